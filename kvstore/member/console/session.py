@@ -204,9 +204,12 @@ class ConsoleSession:
 
         Raises:
             HttpStatusError: The request is cross-origin or unauthenticated.
+            KvError: The session is unknown, but may be newer than this member's state.
         """
         browser.require_same_origin()
         if self._service.machine.auth.enabled and not present_user_of(self._service, caller):
+            if caller.token is not None and not self._service.has_leader:
+                raise ErrorKind.RIGHTS_UNKNOWN.error()
             raise HttpStatusError(401, Code.UNAUTHENTICATED, "log in to use the console")
 
     def _describe(self, caller: CallContext) -> bytes:

@@ -40,6 +40,11 @@ Other requests wait until their deadline, because a slow link delays a new token
 LOGIN_WAIT_SHARE_MAX = 0.75
 """How much of its caller's timeout a login may wait. The check and the token need the rest."""
 
+UNCONFIRMED_HINT = (
+    "This member's last known users and roles do not allow the request, and it cannot reach a "
+    "leader to confirm that."
+)
+
 _OUTDATED = ErrorKind.AUTH_OLD_REVISION.error()
 STALE = (_OUTDATED, ErrorKind.USER_EMPTY.error())
 """The errors that apply returns for an outdated or unknown identity."""
@@ -266,25 +271,27 @@ class Authorizer:
         """Confirm a rejection against up-to-date state before returning it.
 
         Another member may just have issued the token or granted the permission, so catch up with a
-        linearizable read and check again. If that fails, the rejection stands.
+        linearizable read and check again. If that fails, send the caller to another member.
         """
         is_diagnostic = isinstance(request, DIAGNOSTIC)
         recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX if is_diagnostic else deadline
 
         def conclude() -> None:
             if rejection not in UNKNOWN_USER or not is_diagnostic:
-                reply(rejection)
-            elif self._view.identity.root_hash:
-                self._admit_by_password(rejection, request, caller, reply, then)
-            else:
+                reply(self._unconfirmed(rejection, caller))
+            elif not self._view.identity.root_hash:
                 then(ANONYMOUS)
+            elif (caller.token or "").startswith(PREFIX):
+                reply(self._unconfirmed(rejection, caller))
+            else:
+                self._admit_by_password(rejection, request, caller, reply, then)
 
         def current(error: KvError | None) -> None:
             if error == ErrorKind.TIMEOUT.error() and recheck_deadline <= deadline:
                 conclude()
             elif error is not None:
                 # A caller must not make the leader look lost with a short timeout or a flood.
-                reply(rejection)
+                reply(self._unconfirmed(rejection, caller))
             elif self._view.machine.auth.services.issuers:
                 self.when_verifiable(caller.token, decide)
             else:
@@ -297,6 +304,8 @@ class Authorizer:
                 if is_diagnostic and final in UNKNOWN_USER and self._view.commit_error:
                     # A login would have to commit.
                     self._admit_by_password(final, request, caller, reply, then)
+                elif self._view.is_leaderless:
+                    reply(self._unconfirmed(final, caller))
                 else:
                     reply(final)
                 return
@@ -308,6 +317,18 @@ class Authorizer:
             conclude()
         else:
             self._reads.submit(current, min(recheck_deadline, deadline))
+
+    def _unconfirmed(self, rejection: KvError, caller: CallContext) -> KvError:
+        """Replace a rejection that newer state might reverse with an error that clients retry.
+
+        NO_LEADER would not do: etcd's Go client ends a watch on it instead of resuming elsewhere.
+        """
+        is_anonymous = caller.token is None and not (caller.common_name and self._client_cert_auth)
+        if is_anonymous or rejection.retryable:
+            return rejection
+        error = ErrorKind.RIGHTS_UNKNOWN.error()
+        error.hint = UNCONFIRMED_HINT
+        return error
 
     def _admit_by_password(
         self,

@@ -159,6 +159,10 @@ class ServiceWatch:
         self._working = False
 
     def _rejected(self, error: KvError) -> None:
+        if error.retryable:
+            # A client treats a rejected watcher as final, but resumes a failed stream elsewhere.
+            self.fail(error)
+            return
         self._admitting = False
         if not self._closed:
             self._requests.popleft()

@@ -1,4 +1,4 @@
-"""A cluster that began with authentication serves no anonymous caller, even without a leader."""
+"""A member without a leader serves no unknown caller, but its rejections are not final."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.types import NO_LOGIN_HINT, encode_password_header
+from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.node.test_initial_auth import HASH
-from tests.kvstore.member.rpc.keyring import enable, log_in, password_of
+from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in, password_of
 from tests.kvstore.member.rpc.test_auth_matrix import ROWS, WAITING, message
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -183,3 +184,45 @@ async def test_short_timeout_does_not_count_as_a_lost_leader(cluster: Cluster) -
     with pytest.raises(KvError) as raised:
         await leader.call("status", t.StatusRequest(), CallContext(timeout_seconds=0.001))
     assert raised.value == ErrorKind.USER_EMPTY.error()
+
+
+@pytest.mark.parametrize("seconds", [0.0, 5.0], ids=["just cut off", "without a leader"])
+def test_cut_off_member_sends_callers_with_new_credentials_elsewhere(seconds: float) -> None:
+    async def work(cluster: Cluster) -> None:
+        leader, (host, _) = await cluster.wait_leader(), await cluster.followers()
+        root = await log_in(leader, "root")
+        await add_user(leader, "ann", caller=root)
+        granted = await log_in(leader, "ann")
+        await cluster.wait_equal()
+        cluster.wire.isolate(host.member_id)
+        await add_user(leader, "bob", (READWRITE, b"k", b""), caller=root)
+        await leader.call("user_grant_role", t.AuthUserGrantRoleRequest("ann", "bob"), root)
+        created = await leader.call("token_create", t.TokenCreateRequest("ci", ["bob"]), root)
+        service = CallContext(created.token)
+        unconfirmed = ErrorKind.RIGHTS_UNKNOWN.message
+        await asyncio.sleep(seconds)
+        for caller in (service, await log_in(leader, "bob"), granted):
+            for method, request in [
+                ("put", t.PutRequest(b"k", b"v")),
+                ("range", t.RangeRequest(b"k", serializable=True)),
+            ]:
+                with pytest.raises(KvError, match=unconfirmed) as raised:
+                    await host.call(method, request, caller)
+                assert raised.value.retryable
+                await leader.call(method, request, caller)
+            stream = host.run(host.service.open_watch, caller, lambda: None)
+            host.run(stream.request, t.WatchRequest(create_request=t.WatchCreateRequest(b"k")))
+            with pytest.raises(KvError, match=unconfirmed):
+                host.run(stream.take, CountedBudget(10), 1024)
+            host.run(stream.close)
+            assert (await RestClient(host, caller)("PUT", "/v1/kv/k", b"v")).status == 503
+        assert await message(host, "member_list", t.MemberListRequest(), service) == unconfirmed
+        assert await served(host, service) == set()
+        cluster.wire.heal()
+        await cluster.wait_equal()
+        await cluster.wait_leader()
+        await host.call("put", t.PutRequest(b"k", b"v"), service)
+        denied = ErrorKind.PERMISSION_DENIED.message
+        assert await message(host, "put", t.PutRequest(b"other", b"v"), service) == denied
+
+    run_scenario(work, 1, initial_root_password_hash=HASH)
