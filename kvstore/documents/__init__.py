@@ -13,7 +13,7 @@ as a replacement, a patch or an edited text, to the stored tree. ``planning`` co
 with the stored keys, and returns the changes. The CLI, REST and the console share that planner.
 
 A read takes one or more prefixes, called *layers*. ``layers`` types their values by hint or by
-schema (``values``, ``schema_shape``), and merges them. ``spelling`` decides when two names, such
+schema (``values``, ``schema_shape``), and merges them. ``properties`` decides when two names, such
 as ``db.port`` and ``db/port``, are one property. ``output`` encodes the result.
 
 Older versions record types in extra keys. Only ``type_markers`` converts those to and from hints.

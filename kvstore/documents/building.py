@@ -3,20 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
+from typing import Any
 
 from kvstore.documents.layers import EXTENSIONS, Layer, merge_layers
 from kvstore.documents.merging import merged_by_property, values_by_path
-from kvstore.documents.properties import spring_property, variable_property
+from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.schema_shape import Shape
 from kvstore.documents.spelling import with_one_spelling
-
-_PROPERTY_OF: Final = {
-    "properties": spring_property,
-    "env": variable_property,
-    "dotenv": variable_property,
-}
-"""The flat formats, and the names that override each other in each."""
 
 
 def assemble(
@@ -44,7 +37,7 @@ def assemble(
             if not key.isascii() and key.decode(errors="ignore").encode() != key:
                 name = (prefix + key).decode(errors="backslashreplace")
                 raise ValueError(f"{name!r}: the key is not UTF-8 text")
-    is_flat = format_name in _PROPERTY_OF
+    is_flat = format_name in PROPERTY_OF
     spelled = with_one_spelling(layers, is_flat=is_flat, tick=tick)
     objects: list[Any] = []
     document = merge_layers(spelled, shape, tick, is_flat=is_flat, on_layer=objects.append)
@@ -54,7 +47,7 @@ def assemble(
     filled = [values_by_path(each) for each in objects if each and isinstance(each, dict)]
     if not is_flat or len(filled) < 2:
         return document
-    return merged_by_property(filled, _PROPERTY_OF[format_name], _is_heading, tick)
+    return merged_by_property(filled, PROPERTY_OF[format_name], _is_heading, tick)
 
 
 def _is_heading(value: Any) -> bool:

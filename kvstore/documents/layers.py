@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
-from kvstore.documents.merging import UNCHECKED, merged
+from kvstore.documents.merging import UNCHECKED, merged, overridden_path, respelled_override
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
@@ -105,7 +105,7 @@ def merge_layers(
     for layer in with_inherited_hints(layers, tick):
         own = _layer_document(layer, document, shape, tick, is_flat=is_flat)
         on_layer(own)
-        document = merged(document, own, tick)
+        document = merged(document, respelled_override(document, own, tick), tick)
     return document
 
 
@@ -213,10 +213,10 @@ def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> li
 
 
 def _kind_at(path: Sequence[str], *documents: Any) -> str:
-    """Return the type to inherit from the first document that has a value at a path."""
+    """Return the type to inherit from the first document that has a value for a property."""
     for document in documents if path else ():
         value = document
-        for name in path:
+        for name in overridden_path(document, tuple(path)) or path:
             if not isinstance(value, dict) or name not in value:
                 break
             value = value[name]

@@ -10,10 +10,20 @@ both::
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final, TypeAlias, TypeVar
+from functools import reduce
+from operator import getitem
+from typing import Any, Final, TypeVar
+
+from kvstore.documents.properties import (
+    Path,
+    dotted_name,
+    item_steps,
+    list_name,
+    spellings_in,
+    with_lists,
+)
 
 T = TypeVar("T")
-Path: TypeAlias = tuple[str, ...]
 
 UNCHECKED: Final = object()
 """A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
@@ -26,6 +36,70 @@ def merged(base: Any, override: Any, tick: Callable[[], None]) -> Any:
         # An unchecked value may be an object that has the remaining properties.
         return base if base is UNCHECKED and isinstance(override, dict) else override
     return base | {name: merged(base.get(name), value, tick) for name, value in override.items()}
+
+
+def respelled_override(base: Any, override: Any, tick: Callable[[], None]) -> Any:
+    """Move each value that overrides another spelling of its property to that spelling.
+
+    Over ``db: {host: a}``, ``db.host: b`` becomes ``db: {host: b}``. As in Spring, items such as
+    ``regions[0]`` replace the whole list.
+    """
+    if not (base and isinstance(base, dict) and isinstance(override, dict)):
+        return override
+    places: dict[Path, Path] = {}
+    lists: dict[Path, None] = {}
+    for path, _ in values_by_path(override):
+        tick()
+        name = dotted_name(path)
+        if place := overridden_path(base, path):
+            steps = []
+        elif steps := item_steps(name):
+            place = _list_path(base, list_name(name))
+        if place and place != path and _is_free(override, place):
+            places[path] = (*place, *steps)
+            if steps:
+                lists[place] = None
+    if not places:
+        return override
+    result: dict[str, Any] = {}
+    for path, value in values_by_path(override):
+        tick()
+        place = places.get(path, path)
+        # Of two spellings in one layer, the second stays where it is.
+        _insert(result, place if _is_free(result, place) else path, value)
+    for *parents, name in lists:
+        holder = reduce(getitem, parents, result)
+        holder[name] = with_lists(holder[name])
+    return result
+
+
+def overridden_path(base: Any, path: Path) -> Path:
+    """Return the path of the value that a leaf overrides, in any spelling, or an empty one."""
+    spellings = dict(spellings_in(base, dotted_name(path)))
+    leaves = (each for each, value in spellings.items() if not (value and isinstance(value, dict)))
+    return path if path in spellings else next(leaves, ())
+
+
+def _list_path(base: Any, name: str) -> Path:
+    return next((path for path, value in spellings_in(base, name) if isinstance(value, list)), ())
+
+
+def _is_free(document: Any, path: Path) -> bool:
+    """Check that a document has nothing at a path, and only objects above it."""
+    for name in path:
+        if not isinstance(document, dict):
+            return False
+        if name not in document:
+            return True
+        document = document[name]
+    return False
+
+
+def _insert(document: dict[str, Any], path: Path, value: Any) -> None:
+    for name in path[:-1]:
+        document = document.setdefault(name, {})
+    # An empty object may be shared through a YAML alias, and may still get members.
+    document.setdefault(path[-1], {} if value == {} else value)
 
 
 def values_by_path(document: Mapping[str, Any], parent: Path = ()) -> Iterator[tuple[Path, Any]]:
@@ -61,7 +135,7 @@ def merged_by_property(
         for path, value in document:
             tick()
             values[path] = value
-            own.setdefault(property_of(".".join(path)), []).append(path)
+            own.setdefault(property_of(dotted_name(path)), []).append(path)
         latest |= own
     kept = {path for paths in latest.values() for path in paths}
     folders = {path[:end] for path in {path[:-1] for path in kept} for end in range(len(path) + 1)}

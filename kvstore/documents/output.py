@@ -7,12 +7,12 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
+from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
+from kvstore.documents.variable_names import is_protected, is_variable_name
 from kvstore.documents.yaml_output import yaml_lines
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 
-_Path: TypeAlias = tuple[str | int, ...]
 _Tick: TypeAlias = Callable[[], None]
 
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
@@ -46,11 +46,6 @@ def variable_values(document: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the relative key and the text of each variable that the format ``env`` has."""
     for path, value in _leaves(document, (), lambda: None, in_lists=False):
         yield "/".join(map(str, path)), _text(value)
-
-
-def both_set(first: _Path, second: _Path, name: str) -> str:
-    """Describe two values that have the same name in a flat format."""
-    return f"{_shown(first)} and {_shown(second)} both set {name[:200]!r}"
 
 
 def _check_size(size: int) -> None:
@@ -87,7 +82,9 @@ def _yaml(document: Any, _: _Tick) -> Iterator[str]:
     return yaml_lines(document)
 
 
-def _leaves(value: Any, path: _Path, tick: _Tick, *, in_lists: bool) -> Iterator[tuple[_Path, Any]]:
+def _leaves(
+    value: Any, path: ItemPath, tick: _Tick, *, in_lists: bool
+) -> Iterator[tuple[ItemPath, Any]]:
     tick()
     if isinstance(value, dict) or (in_lists and value and isinstance(value, list)):
         for step, child in value.items() if isinstance(value, dict) else enumerate(value):
@@ -100,56 +97,52 @@ def _text(value: object) -> str:
     return value if isinstance(value, str) else "" if value is None else _literal(value)
 
 
-def _shown(path: _Path) -> str:
-    return repr("/".join(map(str, path))[:200])
-
-
-def _claim(paths: dict[str, _Path], name: str, path: _Path) -> None:
-    if (other := paths.setdefault(name, path)) != path:
-        raise ValueError(f"{both_set(other, path, name)}; rename or delete one")
+def _claim(owners: Owners, name: str, path: ItemPath) -> None:
+    if collision := owners.claim(name, path):
+        raise ValueError(f"{collision}; rename or delete one")
 
 
 def _properties(document: Any, tick: _Tick) -> Iterator[str]:
     # Imported here because it loads an XML parser.
     import javaproperties
 
-    paths: dict[str, _Path] = {}
+    owners = Owners()
     written: dict[str, str] = {}
     for path, value in _leaves(document, (), tick, in_lists=True):
-        name = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:]
+        name = dotted_name(path)
         text = "" if value == [] else _text(value)
         # Spring accepts a file that has both a.b and a nested b. Equal values are not ambiguous.
         if written.get(name) != text:
-            _claim(paths, name, path)
+            _claim(owners, name, path)
             written[name] = text
             yield javaproperties.join_key_value(name, text) + "\n"
 
 
 def _env(quote: Callable[[str], str | None], document: Any, tick: _Tick) -> Iterator[str]:
-    paths: dict[str, _Path] = {}
+    owners = Owners()
     for path, value in _leaves(document, (), tick, in_lists=False):
-        name = variable_name("_".join(map(str, path)).encode()).decode()
+        name = variable_of(path)
         if not is_variable_name(name):
             raise ValueError(
-                f"{_shown(path)} is not a valid variable name, which must be ASCII and cannot "
+                f"{shown(path)} is not a valid variable name, which must be ASCII and cannot "
                 "start with a digit; rename the key"
             )
         if is_protected(name):
             raise ValueError(
-                f"{_shown(path)} would set the protected variable {name[:200]}; rename the key, "
+                f"{shown(path)} would set the protected variable {name[:200]}; rename the key, "
                 "or use 'kvstore run --allow'"
             )
-        _claim(paths, name, path)
+        _claim(owners, name, path)
         is_list = isinstance(value, list)
         text = encode_document(value, "json", tick).decode()[:-1] if is_list else _text(value)
         if "\0" in text:
             raise ValueError(
-                f"{_shown(path)} contains a NUL byte, which a variable cannot hold; "
+                f"{shown(path)} contains a NUL byte, which a variable cannot hold; "
                 "encode the value, or use another format"
             )
         if (word := quote(text)) is None:
             raise ValueError(
-                f"{_shown(path)} has a carriage return, or a mix of quotes and backslashes, that "
+                f"{shown(path)} has a carriage return, or a mix of quotes and backslashes, that "
                 "dotenv parsers read differently; use the format json, or 'kvstore run'"
             )
         yield f"{name}={word}\n"

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import reduce
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
 from kvstore.documents.building import assemble
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import Layer, NestingError, read_value
-from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS, both_set, encode_document
+from kvstore.documents.merging import values_by_path
+from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS, encode_document
+from kvstore.documents.properties import ItemPath, Owners, Path, dotted_name, similar_paths
 from kvstore.documents.schema_shape import Shape, type_name
-
-_Path: TypeAlias = tuple[str | int, ...]
 
 
 class Breakage(NamedTuple):
@@ -62,6 +62,15 @@ def new_repeat(before: Layer, after: Layer, shape: Shape, tick: Callable[[], Non
     repeats = _repeats(after, shape, tick)
     stored = _repeats(before, shape, tick) if repeats else {}
     return next((text for repeat, text in repeats.items() if repeat not in stored), "")
+
+
+def new_similar_names(
+    before: Layer, after: Layer, shape: Shape, tick: Callable[[], None]
+) -> list[str]:
+    """Return the relative keys that Spring can no longer tell apart after a change."""
+    similar = _similar(after, shape, tick)
+    stored = _similar(before, shape, tick) if similar else set()
+    return sorted("/".join(path) for path in similar - stored)
 
 
 def converted_strings(
@@ -115,34 +124,47 @@ def _detached(error: ValueError) -> ValueError:
 
 def _repeats(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[tuple[str, bool], str]:
     """Describe each dotted name that two values have, by that name and whether they are equal."""
-    try:
-        document = assemble([layer], shape, "properties", tick)
-    except ValueError:
-        return {}
-    owners: dict[str, tuple[_Path, Any]] = {}
-    repeats = {}
-    size = 0
-    for name, path, value in _properties(document, "", (), tick):
-        first, first_value = owners.setdefault(name, (path, value))
-        if first != path:
-            repeats[name, value == first_value] = both_set(first, path, name[1:])
+    owners, repeats, size = Owners(), {}, 0
+    first_values: dict[str, Any] = {}
+    for path, value in _leaves(_document(layer, shape, tick), (), tick):
+        name = dotted_name(path)
+        first_value = first_values.setdefault(name, value)
+        if collision := owners.claim(name, path):
+            repeats[name, value == first_value] = collision
         size += len(name)
         if size > DOCUMENT_BYTES_MAX:
             break
     return repeats
 
 
-def _properties(
-    value: Any, name: str, path: _Path, tick: Callable[[], None]
-) -> Iterator[tuple[str, _Path, Any]]:
-    """Yield the dotted name, path and value of each leaf. A list precedes its items as ``[]``."""
+def _similar(layer: Layer, shape: Shape, tick: Callable[[], None]) -> set[Path]:
+    paths, size = [], 0
+    for path, _ in values_by_path(_document(layer, shape, tick)):
+        tick()
+        paths.append(path)
+        size += sum(map(len, path))
+        if size > DOCUMENT_BYTES_MAX:
+            break
+    return set(similar_paths(paths))
+
+
+def _document(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[str, Any]:
+    """Return a layer's object, which is empty if its keys form none."""
+    try:
+        return assemble([layer], shape, "properties", tick)
+    except ValueError:
+        return {}
+
+
+def _leaves(value: Any, path: ItemPath, tick: Callable[[], None]) -> Iterator[tuple[ItemPath, Any]]:
+    """Yield the path and value of each leaf. A list precedes its items as ``[]``."""
     tick()
     if isinstance(value, dict):
         for step, child in value.items():
-            yield from _properties(child, f"{name}.{step}", (*path, step), tick)
+            yield from _leaves(child, (*path, step), tick)
     elif isinstance(value, list):
-        yield name, path, []
+        yield path, []
         for index, child in enumerate(value):
-            yield from _properties(child, f"{name}[{index}]", (*path, index), tick)
+            yield from _leaves(child, (*path, index), tick)
     else:
-        yield name, path, value
+        yield path, value

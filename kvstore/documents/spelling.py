@@ -4,12 +4,11 @@ import json
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from typing import Any, Final
+from typing import Final
 
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import Layer, Tree
-from kvstore.documents.properties import INDEX
-from kvstore.documents.values import DEPTH_MAX
+from kvstore.documents.properties import dotted_key, item_steps, list_name, with_lists
 
 _FOLDER_BYTES_MAX: Final = 256
 """Only folders with a path this short are matched, which bounds the memory for each key."""
@@ -36,7 +35,7 @@ def with_one_spelling(
         (key for each in layers for key in each.values), key=lambda key: key.count(b"/")
     ):
         tick()
-        spellings |= {name.replace(b"/", b"."): name for name in (*_folders(key, b"/"), key)}
+        spellings |= {dotted_key(name): name for name in (*_folders(key, b"/"), key)}
     slashes = {key: hint.slashes for each in layers for key, hint in each.hints.items()}
     result: list[tuple[bytes, dict[bytes, bytes], dict[bytes, Hint]]] = []
     for (prefix, values, given), is_dotted in zip(layers, dotted, strict=True):
@@ -44,11 +43,11 @@ def with_one_spelling(
         lists: defaultdict[bytes, Tree] = defaultdict(Tree)
         for key, value in values.items():
             tick()
-            name = spellings[flat := key.replace(b"/", b".")]
-            if is_dotted and INDEX.search(text := flat.decode(errors="replace")):
-                head, *path = INDEX.split(text, maxsplit=DEPTH_MAX // 2)
+            name = spellings[flat := dotted_key(key)]
+            if is_dotted and (steps := item_steps(text := flat.decode(errors="replace"))):
+                head = list_name(text)
                 if (whole := spellings.get(head.encode())) and whole not in values:
-                    lists[whole].add(list(filter(None, path)), value.decode(errors="replace"))
+                    lists[whole].add(steps, value.decode(errors="replace"))
                     continue
                 indexed.add(head.encode() + b"[")
             if is_dotted and b"/" not in name:
@@ -61,10 +60,10 @@ def with_one_spelling(
             if hint := given.get(key):
                 hints[name] = hint if name == key else hint._replace(slashes=slashes.get(name, ()))
         for name, tree in lists.items():
-            layer[name] = json.dumps(_with_lists(tree.holder[""]), ensure_ascii=False).encode()
+            layer[name] = json.dumps(with_lists(tree.holder[""]), ensure_ascii=False).encode()
             hints[name] = Hint("json")
         for _, earlier, _ in result if indexed else ():
-            for key in [k for k in earlier if k[: k.find(b"[") + 1].replace(b"/", b".") in indexed]:
+            for key in [k for k in earlier if dotted_key(k[: k.find(b"[") + 1]) in indexed]:
                 del earlier[key]
         result.append((prefix, layer, hints))
     return [Layer(*each) for each in result]
@@ -74,14 +73,3 @@ def _folders(key: bytes, separator: bytes) -> list[bytes]:
     return list(
         accumulate(part + separator for part in key[:_FOLDER_BYTES_MAX].split(separator)[:-1])
     )
-
-
-def _with_lists(value: Any) -> Any:
-    """Convert each object whose names are all indexes to a list."""
-    if not isinstance(value, dict):
-        return value
-    if all(map(INDEX.fullmatch, value)):
-        return [
-            _with_lists(value[name]) for name in sorted(value, key=lambda name: int(name[1:-1]))
-        ]
-    return {name: _with_lists(each) for name, each in value.items()}

@@ -1,13 +1,22 @@
 """A file that is stored whole: its text is the value of the key that equals the prefix."""
 
+import re
 from collections.abc import Callable
+from typing import Final
 
 from kvstore.documents.values import ParseError, parse_document
+
+_COMMENT: Final = re.compile(rb"(?:\A(?:\xef\xbb\xbf)?|\s)#")
 
 
 def is_whole_file(key: bytes, value: bytes) -> bool:
     """Return whether a key holds its prefix's file. An empty one is a folder of Consul's."""
     return key.endswith(b"/") and bool(value)
+
+
+def may_have_comments(data: bytes) -> bool:
+    """Return whether a YAML file has a comment, or a string that looks like one."""
+    return _COMMENT.search(data) is not None
 
 
 def whole_file_problem(data: bytes, tick: Callable[[], None] = lambda: None) -> str:

@@ -104,9 +104,9 @@ def stored_text(prefix: bytes, tree: Tree, policies: KeyPolicies, text_format: s
 
 def _check_distinct_properties(tree: Tree) -> None:
     """Reject two keys that would share a line, because saving it would delete one of them."""
-    owners: dict[bytes, Leaf] = {}
+    owners: dict[str, Leaf] = {}
     for leaf in leaves_of(tree):
-        if (other := owners.setdefault(b".".join(leaf.path), leaf)) is not leaf:
+        if (other := owners.setdefault(leaf.dotted_name, leaf)) is not leaf:
             names = f"{escape_bytes(other.name)} and {escape_bytes(leaf.name)}"
             raise ShapeError(f"{names} are the same property; delete one, or use YAML or JSON")
 

@@ -5,9 +5,8 @@ The object stays in its key and its format, because other programs read that key
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -19,10 +18,8 @@ from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.parsing.round_trip import caveats_of
 from kvstore.documents.values import parse_document
+from kvstore.documents.whole_file import may_have_comments
 from kvstore.util.quoting import escape_bytes
-
-_COMMENT: Final = re.compile(rb"(?:\A(?:\xef\xbb\xbf)?|\s)#")
-"""It also matches inside a string, where it only rejects a patch that was safe."""
 
 
 def holds_object(leaf: Leaf) -> bool:
@@ -75,7 +72,7 @@ def patched_value(
     if text_format == "json":
         value = msgspec.json.format(value, indent=2 if b"\n" in leaf.value.strip() else 0)
         value += b"\n" if leaf.value.endswith(b"\n") else b""
-    elif _COMMENT.search(leaf.value):
+    elif may_have_comments(leaf.value):
         raise unpatchable(leaf, "its comments would be lost")
     elif any(caveats_of(root)):
         raise unpatchable(leaf, "YAML parsers disagree on some of its text, such as no or 010")

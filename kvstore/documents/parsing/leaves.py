@@ -12,6 +12,7 @@ from kvstore.documents.hints import Hint, slashes_of
 from kvstore.documents.layers import typed_value
 from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
 from kvstore.documents.parsing.reader import parse_file
+from kvstore.documents.properties import dotted_name
 
 _KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
 """The kind of a JSON value, by its first character."""
@@ -47,7 +48,7 @@ class Leaf(NamedTuple):
     @property
     def dotted_name(self) -> str:
         """The name in a properties file."""
-        return b".".join(self.path).decode(errors="surrogateescape")
+        return dotted_name([name.decode(errors="surrogateescape") for name in self.path])
 
     @property
     def is_empty_object(self) -> bool:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
-from kvstore.documents.hints import NO_HINT
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.layers import Layer
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import KeyPolicies, Listing
-from kvstore.documents.properties import list_name, relaxed
-from kvstore.documents.readability import Breakage, breakages, converted_strings, new_repeat
+from kvstore.documents.readability import (
+    Breakage,
+    breakages,
+    converted_strings,
+    new_repeat,
+    new_similar_names,
+)
 from kvstore.errors import ConfigError
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -61,6 +65,7 @@ def check_outcome(
     try:
         broken = breakages(before, after, shape, tick)
         repeat = new_repeat(before, after, shape, tick) if broken and is_file else ""
+        similar = new_similar_names(before, after, shape, tick) if is_file else []
         for name, kind in converted_strings(after._replace(values=written), shape, tick):
             converted[kind].append(escape_bytes(prefix + name))
     except _TooLargeError:
@@ -74,11 +79,11 @@ def check_outcome(
     warnings = list(map(_warning, broken))
     for kind, keys in converted.items():
         warnings.append(f"{some_of(keys)}: the schema reads this string as {kind}")
-    repeated = sorted(set(_repeated(after)) - set(_repeated(before))) if is_file else []
-    if repeated:
+    if similar:
+        keys = [escape_bytes(prefix + name.encode(errors="replace")) for name in similar]
         warnings.append(
-            f"{some_of([escape_bytes(prefix + name) for name in repeated])}: set twice, in "
-            "different spellings, which Spring reads as one property: remove one"
+            f"{some_of(keys)}: separate names, which Spring reads as one property; "
+            "if you meant only one, remove the other"
         )
     return warnings
 
@@ -108,17 +113,3 @@ def _layer(prefix: bytes, listing: Listing, changes: Sequence[PlannedChange]) ->
         {key[len(prefix) :]: value for key, value in values.items()},
         {key[len(prefix) :]: hint for key, hint in hints.items() if key in values},
     )
-
-
-def _repeated(layer: Layer) -> Iterator[bytes]:
-    """Yield the keys that share their property with another key."""
-    owners: defaultdict[str, list[bytes]] = defaultdict(list)
-    items = {}
-    for key in layer.values:
-        name = relaxed(b".".join(layer.hints.get(key, NO_HINT).names(key)).decode(errors="replace"))
-        owners[name].append(key)
-        if list_name(name) != name:
-            items[list_name(name)] = key
-    for name, keys in owners.items():
-        if len(keys) > 1 or name in items:
-            yield from keys

@@ -24,6 +24,7 @@ from kvstore.documents.planning.marker_plan import plan_markers
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
 from kvstore.documents.planning.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
+from kvstore.documents.whole_file import may_have_comments
 from kvstore.errors import ConfigError
 from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
 from kvstore.util.quoting import escape_bytes, some_of
@@ -99,6 +100,7 @@ def plan_changes(
     else:
         changes, warnings = plan_markers(hints, listing, changes, policies, options)
     warnings += _type_warnings(written, stored, hints)
+    warnings += _split_warnings(source, changes)
     warnings += check_outcome(source.prefix, listing, changes, policies, is_file=source.has_types)
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
     notices += [f"warning: {each}" for each in (*syntax_warnings(files), *warnings)]
@@ -150,6 +152,17 @@ def _type_warnings(
             problems.setdefault(problem, []).append(escape_bytes(key))
     for problem, keys in problems.items():
         yield f"{some_of(keys)}: {problem}"
+
+
+def _split_warnings(source: SourceKeys, changes: Sequence[PlannedChange]) -> Iterator[str]:
+    """Warn if separate keys replace a file that is stored whole, with comments."""
+    for change in changes if source.has_types else ():
+        is_split = change.key == source.prefix and change.value is None
+        if is_split and change.before is not None and may_have_comments(change.before.value):
+            yield (
+                f"{escape_bytes(change.key)}: this splits a file that is stored whole into "
+                "separate keys, so its comments are lost"
+            )
 
 
 def _managed_items(

@@ -4,7 +4,7 @@
 
     stored                   written           effect
     server/port              server.port       sets server/port
-    pool/max-size            pool/maxSize      sets pool/max-size, with a warning
+    pool/max-size            pool/maxSize      adds pool/maxSize, which is another name
     regions[0], regions[1]   regions           replaces both keys
     regions                  regions[1]        sets one item in the value of regions
     a file with server/port  server.port       sets server/port, which overrides the whole file
@@ -21,7 +21,7 @@ from kvstore.documents.layers import EXTENSIONS, type_warning
 from kvstore.documents.parsing.leaves import Leaf, format_of_value, members_of, typed, with_digits
 from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.parsing.reader import parse_file
-from kvstore.documents.properties import INDEX, list_name, relaxed, spring_property
+from kvstore.documents.properties import INDEX, list_name
 from kvstore.util.quoting import escape_bytes, some_of
 
 
@@ -91,7 +91,7 @@ class _Speller:
     """Collects the result of ``respelled``.
 
     A stored leaf that the write names exactly is never the target of another written leaf, so a
-    document may still have both ``Team`` and ``team``.
+    document may still have both ``a.b`` and ``a/b``.
     """
 
     def __init__(self, stored: Iterable[Leaf], written: Sequence[Leaf], *, is_patch: bool) -> None:
@@ -103,14 +103,13 @@ class _Speller:
         for leaf in self._stored.values():
             if leaf.name and leaf.name not in self._named:
                 name = leaf.dotted_name
-                self._by_name[relaxed(name)].append(leaf)
+                self._by_name[name].append(leaf)
                 if list_name(name) != name:
-                    self._items[spring_property(name)].append(leaf)
+                    self._items[list_name(name)].append(leaf)
         self._sorted = sorted((leaf.dotted_name, key) for key, leaf in self._stored.items())
         self._leaves: dict[NamePath, Leaf] = {}
         self._lists: dict[NamePath, list[Any]] = {}
         self._removed: dict[NamePath, Leaf] = {}
-        self._inexact: list[str] = []
         self._undeleted: dict[bytes, Leaf] = {}
 
     def add(self, leaf: Leaf) -> None:
@@ -119,7 +118,7 @@ class _Speller:
             self._write(leaf, leaf)
             return
         targets = self._targets(leaf, name)
-        items = self._items.pop(relaxed(name), [])
+        items = self._items.pop(name, [])
         if not targets and list_name(name) != name:
             holders = self._targets(leaf, list_name(name))
             if lists := [each for each in holders if self._load_list(each)]:
@@ -143,11 +142,7 @@ class _Speller:
             value = Leaf.of_value(path, items).value
             self._leaves[path] = self._leaves[path]._replace(value=value)
         leaves = [leaf for leaf in self._leaves.values() if leaf.path not in self._removed]
-        problem = (
-            "updating the stored spelling, because names that differ only in case, - and _ are "
-            "one property; to have both, write both"
-        )
-        warnings = [f"{some_of(self._inexact)}: {problem}"] if self._inexact else []
+        warnings = []
         kept = [
             escape_bytes(name)
             for name, leaf in self._undeleted.items()
@@ -161,14 +156,9 @@ class _Speller:
         return Respelled(leaves, list(self._removed.values()), warnings)
 
     def _targets(self, leaf: Leaf, name: str) -> list[Leaf]:
-        """Return the stored leaves with a dotted name, or else with one that Spring finds equal."""
-        similar = self._by_name.get(relaxed(name), [])
-        exact = [each for each in similar if each.dotted_name == name]
-        if leaf.name in self._stored and name == leaf.dotted_name:
-            return [leaf, *exact]
-        if not exact:
-            self._inexact += (escape_bytes(each.name) for each in similar)
-        return exact or similar
+        """Return the stored leaves that have a dotted name."""
+        others = self._by_name.get(name, [])
+        return [leaf, *others] if leaf.name in self._stored and name == leaf.dotted_name else others
 
     def _below(self, name: str) -> Iterator[Leaf]:
         """Yield the stored leaves whose dotted names continue a name with a dot."""
@@ -217,8 +207,8 @@ def _has_level(leaf: Leaf, name: str) -> bool:
 
 def _set(container: Any, steps: Sequence[int | str], leaf: Leaf, *, deletes: bool) -> bool:
     """Set or append a part of a list, and return False if it has no such place."""
-    for position, written in enumerate(steps, 1):
-        step, is_last = written, position == len(steps)
+    for position, step in enumerate(steps, 1):
+        is_last = position == len(steps)
         if isinstance(step, int) and isinstance(container, list) and step <= len(container):
             if deletes and is_last:
                 # The later items would get other indexes, which the same patch may use.
@@ -226,8 +216,6 @@ def _set(container: Any, steps: Sequence[int | str], leaf: Leaf, *, deletes: boo
             if step == len(container):
                 container.append(None)
         elif isinstance(step, str) and isinstance(container, dict):
-            similar = (name for name in container if relaxed(name) == relaxed(str(written)))
-            step = step if step in container else next(similar, step)
             container.setdefault(step, None)
         else:
             return False

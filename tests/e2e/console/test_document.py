@@ -154,7 +154,9 @@ def test_comments_are_dropped_or_kept_only_by_choice(shop: Shop) -> None:
     assert shop.values() == {"rps": "2"}
 
     set_text(page, text := "# Kept.\nrps:   2\n")
-    button(review(page), "Store the file whole").click()
+    dialog = review(page)
+    expect(dialog).to_contain_text("PATCH requests are rejected")
+    button(dialog, "Store the file whole").click()
     button(page.get_by_role("dialog"), "Save").click()
     expect(page.get_by_text("This file is stored whole")).to_be_visible()
     assert (shop.values(), text_of(page)) == ({"": text}, text)

@@ -247,7 +247,6 @@ def test_later_layer_overrides_only_its_properties(earlier, later, method):
         ({"a": {"b": 1}}, {"a.b": 2}, {"a": {"b": 2}}),
         ({"a.b": 1}, {"a": {"b": 2}}, {"a.b": 2}),
         ({"a": {"b.c": 1}}, {"a.b": {"c": 2}}, {"a": {"b.c": 2}}),
-        ({"max-size": 1}, {"maxSize": 2}, {"max-size": 2}),
         ({"Team": 1}, {"Team": 1, "tEam": 2}, {"Team": 1, "tEam": 2}),
         ({"a[0]": 1, "a[1]": 2}, {"a": [3]}, {"a": [3]}),
         ({"a[0]": 1, "a[1]": 2}, {"a[0]": 3}, {"a[0]": 3, "a[1]": 2}),
@@ -261,6 +260,51 @@ def test_other_spelling_updates_the_stored_property(first, second, expected, opt
     stored.send(second, **options)
     assert json.loads(stored.read("json")) == expected
     assert stored.write(second, **options) == []
+
+
+@pytest.mark.parametrize("storage", ["put", "whole"])
+@pytest.mark.parametrize("options", [{"patch": True}, {"keep": True}], ids=["patch", "keep"])
+def test_similar_name_is_added_with_a_warning(storage, options):
+    stored = Stored()
+    send(stored, storage, {"db-1-1": {"host": "a"}, "ids": [{"a-b": 1}], "my-ids": [1]}, None)
+    warnings = stored.send({"db-11": {"host": "b"}, "ids[0].aB": 2, "myIds": [2]}, **options)
+    assert json.loads(stored.read("json")) == {
+        "db-1-1": {"host": "a"},
+        "db-11": {"host": "b"},
+        "ids": [{"a-b": 1, "aB": 2}],
+        "my-ids": [1],
+        "myIds": [2],
+    }
+    assert warnings[-1].startswith("p/db-1-1/host, p/db-11/host")
+
+
+@pytest.mark.parametrize("storage", ["put", "whole"])
+def test_repeated_deletion_keeps_a_similar_name(storage):
+    stored = Stored()
+    send(stored, storage, {"Ab3x": 5, "aB3X": 9, "a-b[0]": 1}, None)
+    for _ in range(2):
+        stored.send({"aB3X": None, "ab": None}, patch=True)
+        assert json.loads(stored.read("json")) == {"Ab3x": 5, "a-b[0]": 1}
+
+
+@given(SPELLINGS, STORAGES, st.sampled_from(["put", "whole", "patch"]), VALUES.filter(bool))
+def test_override_in_any_spelling_reaches_every_format(paths, storage, method, value):
+    base, prod = Stored(), Stored()
+    send(base, storage, nested((paths[0], "old"), (("a", "z"), 1)), None)
+    send(prod, method, nested((paths[1], value)), None)
+    expected = nested((paths[0], value), (("a", "z"), 1))
+    assert json.loads(prod.read("json", base)) == expected
+    assert prod.properties(base) == properties_of(expected)
+
+
+def test_overriding_items_and_plain_puts_reach_json_readers():
+    base, prod = Stored(), Stored()
+    send(base, "whole", {"db": {"port": 1, "hosts": [{"name": "a"}, {"name": "b"}]}}, None)
+    prod.send({"db.hosts[0].name": "c", "example.com": 1}, patch=True)
+    prod.values[b"p/db.port"] = b"2"
+    expected = {"db": {"port": 2, "hosts": [{"name": "c"}]}, "example.com": 1}
+    assert json.loads(prod.read("json", base)) == expected
+    assert prod.properties(base) == properties_of(expected)
 
 
 @pytest.mark.parametrize(
@@ -294,6 +338,13 @@ def test_empty_mapping_overrides_a_value_but_not_the_names_below_it():
     base.send({"a": 1, "b": {"c": 1}})
     prod.send({"a": {}, "b": {}})
     assert prod.properties(base) == {"b.c": "1"}
+
+
+def test_splitting_a_whole_file_warns_if_it_loses_comments():
+    stored = Stored()
+    for file, count in (("a: 1", 0), ("a: 1 # Why.", 1)):
+        assert stored.send(file, "yaml", whole=True) == []
+        assert sum("its comments are lost" in each for each in stored.send(file, "yaml")) == count
 
 
 def test_patch_of_a_whole_file_uses_its_spelling():

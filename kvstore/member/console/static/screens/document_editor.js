@@ -155,6 +155,7 @@ export class DocumentEditor {
       {},
       "A file that is stored whole keeps every byte in one key, and services read the same document. ",
       "The separate keys are deleted, so programs that read them, such as Traefik, no longer find them. ",
+      "While the file has comments, PATCH requests are rejected, because they would lose them. ",
       'Secret keys stay and override the file, so replace each mask with "".',
     );
     return showDialog(title, [problem, whole], [{ text: "Store the file whole", value: asWholeFile(prefix, stored, { prune: true }) }, drop]);
