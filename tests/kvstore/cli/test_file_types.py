@@ -521,7 +521,7 @@ def test_properties_and_yaml_layers_override_each_other():
     assert built(lists, {}, "properties") == b"a[0]=3\n"
     plain = {"base/": {"a/b": "1"}, "app/": {"a.b": "2"}}
     assert built(plain, {}, "env") == b"A_B='2'\n"
-    assert json.loads(built(plain, {})) == {"a": {"b": "1"}, "a.b": "2"}
+    assert json.loads(built(plain, {})) == {"a": {"b": "2"}}
 
 
 @pytest.mark.parametrize(
