@@ -28,6 +28,11 @@ BLOCKED_MAX: Final = 20_000
 POLL_SECONDS: Final = 2.0
 """The interval between reads of a result that can change without an event in the watched range."""
 STATUSES_MAX: Final = 100_000
+UNKNOWN_CONTACT_MS: Final = 365 * 86_400_000
+"""The ``X-Consul-LastContact`` without a quorum, when the age of a member's data is unknown.
+
+consul-template compares this header with its ``max_stale``, and ignores ``X-Consul-KnownLeader``.
+"""
 SPRING_WAIT_SECONDS: Final = 55.0
 SPRING_EMPTY_SECONDS: Final = 1.0
 """The wait for an empty prefix, if the request has Spring Cloud Consul's default ``wait``.
@@ -112,7 +117,7 @@ class Queries:
         headers = {
             "X-Consul-Index": str(result.consul_index),
             "X-Consul-KnownLeader": "true" if result.has_quorum else "false",
-            "X-Consul-LastContact": "0",
+            "X-Consul-LastContact": "0" if result.has_quorum else str(UNKNOWN_CONTACT_MS),
         }
         if result.is_filtered:
             headers["X-Consul-Results-Filtered-By-ACLs"] = "true"

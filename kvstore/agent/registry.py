@@ -140,6 +140,13 @@ class Registry:
             self._stop(service)
         await asyncio.gather(*tasks, return_exceptions=True)
 
+    def replace_token(self, old: str, new: str) -> None:
+        """Maintain the registrations of a rotated token with its successor."""
+        for service in self.services.values():
+            if service.trusts(old):
+                service.token = new
+                service.changed.set()
+
     def service(self, service_id: str) -> LocalService:
         """Return a service, or raise ``AgentError``."""
         if service_id not in self.services:

@@ -10,7 +10,7 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 from aiohttp import web
 
-from kvstore.agent.cluster import ANONYMOUS
+from kvstore.agent.default_token import DefaultToken
 from kvstore.agent.errors import AgentError, unsupported
 from kvstore.util.durations import nanoseconds
 
@@ -41,14 +41,14 @@ class Call:
     """A request to a route.
 
     Attributes:
-        token: The caller's token, or ``ANONYMOUS``.
+        token: The caller's token, the default token, or ``ANONYMOUS``.
         argument: The decoded rest of the path.
 
     Raises:
         AgentError: The request has an unsupported parameter that would change its result.
     """
 
-    def __init__(self, request: web.BaseRequest, route: Route) -> None:
+    def __init__(self, request: web.BaseRequest, route: Route, default_token: DefaultToken) -> None:
         self.request = request
         self._query = request.query
         self._declared = {*route.parameters, *_COMMON}
@@ -67,7 +67,7 @@ class Call:
         )
         if scheme and not self.token and scheme.lower() != "bearer":
             raise unsupported("this Authorization scheme", "send a token in X-Consul-Token")
-        self.token = self.token or ANONYMOUS
+        self.token = self.token or default_token.current()
 
     def name(self, what: str) -> str:
         """Return the path's argument, which must be text and not empty."""

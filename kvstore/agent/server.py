@@ -20,14 +20,17 @@ from aiohttp.http import HttpProcessingError
 from kvstore.agent.catalog import CatalogEndpoints
 from kvstore.agent.cluster import ANONYMOUS, Cluster
 from kvstore.agent.config_url.endpoints import ConfigEndpoints
+from kvstore.agent.config_url.keeper import CopyKeeper
 from kvstore.agent.config_url.members import Members
 from kvstore.agent.data_directory import DataDirectory
+from kvstore.agent.default_token import DefaultToken
 from kvstore.agent.errors import AgentError, from_store, is_denied, unsupported
 from kvstore.agent.indexes import Indexes
 from kvstore.agent.instances import Node
 from kvstore.agent.kept import KeptInstances
 from kvstore.agent.keys import KeyEndpoints
 from kvstore.agent.local import LocalEndpoints
+from kvstore.agent.monitoring import MonitoringEndpoints
 from kvstore.agent.queries import Queries
 from kvstore.agent.registry import Registry
 from kvstore.agent.request import Call, Route
@@ -80,6 +83,7 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
     allowed_hosts: Collection[str] = ()
     connections_max: int = CONNECTIONS_MAX
     keeps_copies: bool = True
+    default_token_file: Path | None = None
 
 
 class _Connection(web.RequestHandler):
@@ -139,8 +143,15 @@ class _Router:
     """Checks each request, passes it to its route, and turns errors into responses."""
 
     def __init__(
-        self, settings: AgentSettings, routes: Sequence[Route], config: ConfigEndpoints
+        self,
+        settings: AgentSettings,
+        routes: Sequence[Route],
+        config: ConfigEndpoints,
+        keeper: CopyKeeper,
+        default_token: DefaultToken,
     ) -> None:
+        self._keeper = keeper
+        self._default_token = default_token
         self._config = config
         self._routes = routes
         self._datacenter = settings.datacenter
@@ -175,19 +186,29 @@ class _Router:
 
     async def _call_consul_api(self, request: web.Request) -> web.Response:
         route = self._route(request)
-        call = Call(request, route)
+        call = Call(request, route, self._default_token)
         if call.text("dc") not in ("", self._datacenter):
             raise unsupported("other datacenters", f"this agent is in {self._datacenter!r}")
         try:
             response = await route.handler(call)
         except KvError as error:
-            if is_denied(error) and error.code != Code.PERMISSION_DENIED:
-                await self._config.reject_token(call.token)
+            if error.code == Code.PERMISSION_DENIED:
+                await self._on_denial(call)
+            elif is_denied(error):
+                await self._keeper.on_invalid_token(call.token)
             raise from_store(error, has_token=call.token != ANONYMOUS) from None
+        except AgentError as error:
+            if error.status == 403:
+                await self._on_denial(call)
+            raise
         if call.has("pretty") and response.content_type == "application/json":
             assert isinstance(response.body, bytes), "JSON responses have a body"
             response.body = msgspec.json.format(response.body, indent=4) + b"\n"
         return response
+
+    async def _on_denial(self, call: Call) -> None:
+        if call.request.path.startswith("/v1/kv/") and call.token.isascii():
+            await self._keeper.on_denial(call.token, [call.argument.decode("latin-1")])
 
     def _check_origin(self, request: web.Request) -> None:
         """Reject requests from web pages, including those that rebind their name to this host."""
@@ -231,29 +252,34 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
     """Run an agent for the duration of the block, and yield its port.
 
     Raises:
-        ConfigError: The address or the data directory is unusable.
+        ConfigError: The address, the data directory or the default token's file is unusable.
     """
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(cluster.close)
+        default_token = DefaultToken(settings.default_token_file)
         directory = stack.enter_context(contextlib.closing(DataDirectory(settings.data_dir)))
         directory.save_address(settings.node.address)
         copies = directory.open_copies(is_enabled=settings.keeps_copies)
-        config = ConfigEndpoints(Members(cluster.urls, cluster.tls), copies)
-        stack.push_async_callback(config.close)
+        members = Members(cluster.urls, cluster.tls)
+        keeper = CopyKeeper(members, copies, default_token)
+        stack.push_async_callback(keeper.close)
+        config = ConfigEndpoints(members, keeper, default_token)
         indexes = Indexes(directory.take_indexes())
         stack.callback(directory.save_indexes, indexes.results)
         registry = Registry(cluster, settings.node, directory)
         stack.push_async_callback(registry.close)
+        default_token.on_rotation.append(registry.replace_token)
         kept = KeptInstances(cluster, registry.passes)
         stack.push_async_callback(kept.close)
         queries = Queries(cluster, indexes, kept)
         routes = [
+            *MonitoringEndpoints(keeper).routes,
             *KeyEndpoints(cluster, queries).routes,
             *CatalogEndpoints(queries, settings.node, settings.datacenter).routes,
             *LocalEndpoints(cluster, registry, settings.node, settings.datacenter).routes,
         ]
         application = web.Application(client_max_size=BODY_BYTES_MAX)
-        router = _Router(settings, routes, config)
+        router = _Router(settings, routes, config, keeper, default_token)
         application.router.add_route("*", r"/{path:[\s\S]*}", router.handle)
         application.on_shutdown.append(lambda _: config.disconnect())
         application.on_shutdown.append(lambda _: queries.close())

@@ -101,7 +101,9 @@ class Agent(Program):
 
 
 @contextmanager
-def agent_thread(directory: Path, urls: Sequence[str], node: str = "host1") -> Iterator[ConsulApi]:
+def agent_thread(
+    directory: Path, urls: Sequence[str], node: str = "host1", token_file: Path | None = None
+) -> Iterator[ConsulApi]:
     """Run an agent in this process, where a test can lower its limits."""
     settings = AgentSettings(
         host="127.0.0.1",
@@ -110,6 +112,7 @@ def agent_thread(directory: Path, urls: Sequence[str], node: str = "host1") -> I
         datacenter="dc1",
         data_dir=directory / node,
         allowed_hosts=["consul.internal"],
+        default_token_file=token_file,
     )
     port: Future[int] = Future()
     stop: Future[None] = Future()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 from base64 import b64encode
 from collections.abc import Iterator
@@ -11,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.agent.config_url import endpoints, members
+from kvstore.agent.config_url import endpoints, keeper, members
 from kvstore.client import Client
 from tests.e2e.agent import SECONDS, Agent, ConsulApi, Reply, agent_thread, finish
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
-from tests.e2e.processes import Member, Program, wait_for
+from tests.e2e.processes import Member, Program, read_url, wait_for
 from tests.e2e.test_agent import token_for
 
 pytestmark = pytest.mark.long
@@ -84,7 +85,11 @@ def test_responses_equal_a_members(api: ConsulApi, db: Client, shared_cluster: C
         *("format=json", "prefix=%zz", "prefix=a&format=xml", "prefix=a&format=json&typo"),
         *("prefix=a&format=json&wait=601", "prefix=a&format=json&wait=1&wait=2", "prefix=a&watch"),
         *("prefix=a&format=json&watch&wait=1", "prefix=a&format=json&watch=maybe"),
-        "prefix=a&format=json&watch&stored",
+        *(
+            "prefix=a&format=json&watch&stored",
+            "prefix=a&format=json&required",
+            "prefix=a&required",
+        ),
     ]
     for query in queries:
         ours, theirs = fresh(api, f"config?{query}"), member.get(f"config?{query}")
@@ -208,7 +213,7 @@ def test_copy_goes_only_to_the_accepted_token_that_read_it(
         body = fresh(api, SHOP).body
         add_users(db)
         with Client(cluster.urls, user="root", password="root-secret") as root:
-            names = ("kept", "revoked", "revoked-consul", "denied", "unused")
+            names = ("kept", "revoked", "revoked-consul", "denied", "denied-consul", "unused")
             tokens = {name: token_for(root, name, read="shop/") for name in names}
             for name in names[:-1]:
                 assert fresh(api, SHOP, basic("", tokens[name])).body == body
@@ -216,12 +221,15 @@ def test_copy_goes_only_to_the_accepted_token_that_read_it(
             root.token_revoke("revoked")
             root.token_revoke("revoked-consul")
             root.role_revoke_permission("denied", "shop/", b"shop0")
+            root.role_revoke_permission("denied-consul", "shop/", b"shop0")
         anonymous = fresh(api, SHOP)
         assert (anonymous.status, b"no token" in anonymous.body) == (401, True)
         assert 'Basic realm="kvstore"' in anonymous.headers.get_all("WWW-Authenticate", [])
         assert fresh(api, SHOP, bearer(tokens["revoked"])).status == 401
         assert api.get("kv/shop/password", bearer(tokens["revoked-consul"])).status == 403
         assert fresh(api, SHOP, bearer(tokens["denied"])).status == 403
+        assert api.get("kv/shop/password", bearer(tokens["denied-consul"])).status == 403
+        assert api.get("kv/other", bearer(tokens["kept"])).status == 403
         for member in cluster.members:
             member.kill()
     (file,) = (tmp_path / "host1/copies").iterdir()
@@ -243,6 +251,82 @@ def test_copy_goes_only_to_the_accepted_token_that_read_it(
 
         wait_for("the member listens", is_listening, SECONDS)
         assert stale_body(api.get(SHOP, bearer(tokens["kept"]))) == body
+
+
+def test_copy_is_refreshed_and_replaces_an_unreadable_document(
+    db: Client,
+    shared_cluster: Cluster,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+):
+    monkeypatch.setattr(keeper, "REFRESH_SECONDS", 0.1)
+    path = "config?prefix=good/base/&prefix=good/prod/&required&format=json"
+    db.put("good/base/host", "localhost")
+    db.put("good/prod/host", "first")
+    with agent_thread(tmp_path, shared_cluster.urls) as api:
+
+        def has_unreadable(number: int) -> bool:
+            health = json.loads(read_url(f"http://127.0.0.1:{api.port}/health"))
+            return bool(health["unreadable_documents"] == number)
+
+        assert fresh(api, path).json() == {"host": "first"}
+        (file,) = (tmp_path / "host1/copies").iterdir()
+        size = file.stat().st_size
+        db.put("good/prod/host", "the second, and a longer one")
+        wait_for("the copy is refreshed", lambda: file.stat().st_size > size + 20, SECONDS)
+        db.delete("good/prod/host")
+        wait_for("the agent notices", lambda: has_unreadable(1), SECONDS)
+        copy = api.get(path)
+        assert json.loads(stale_body(copy)) == {"host": "the second, and a longer one"}
+        assert "no keys under good/prod/" in copy.headers["X-Kvstore-Stale-Reason"]
+        assert caplog.text.count("good/base/ + good/prod/ as json is unreadable") == 1
+        metrics = read_url(f"http://127.0.0.1:{api.port}/metrics")
+        assert b"\nkvstore_agent_unreadable_documents 1.0\n" in metrics
+        assert b'\nkvstore_agent_copies{refreshed="true"} 1.0\n' in metrics
+        assert fresh(api, path.replace("&required", "")).json() == {"host": "localhost"}
+        assert fresh(api, path, {"If-None-Match": copy.headers["ETag"]}).status == 409
+        db.put("good/prod/host", "third")
+        wait_for("the agent notices", lambda: has_unreadable(0), SECONDS)
+
+
+@pytest.mark.usefixtures("quick_failures")
+def test_default_token_keeps_its_copy_through_rotations_and_an_empty_cluster(
+    new_cluster: ClusterMaker, tmp_path: Path, caplog: pytest.LogCaptureFixture
+):
+    cluster = new_cluster(size=1, flags=["--bcrypt-cost=4"])
+    (member,), file = cluster.members, tmp_path / "token"
+    with cluster.client(SECONDS) as db:
+        db.put("shop/a", "1")
+        add_users(db)
+    with Client(cluster.urls, SECONDS, user="root", password="root-secret") as root:
+        first, second, third = (token_for(root, name, read="shop/") for name in "abc")
+        file.write_text(f"{first}\n")
+        with agent_thread(tmp_path, cluster.urls, token_file=file) as api:
+            body = fresh(api, SHOP).body
+            assert api.get("kv/shop/a?raw").body == b"1"
+            assert fresh(api, SHOP, bearer("wrong")).status == 401
+            # The old token ends before the file has the new one.
+            root.token_revoke("a")
+            assert fresh(api, SHOP).status == 401
+            assert "deleting the copy of shop/ as json" in caplog.text
+            file.write_text(second)
+            assert api.get("kv/shop/a?raw").body == b"1"
+            wait_for("a copy", lambda: list((tmp_path / "host1/copies").glob("*-0")), SECONDS)
+    member.kill()
+    file.write_text(third)
+    with agent_thread(tmp_path, cluster.urls, token_file=file) as api:
+        assert stale_body(api.get(SHOP)) == body
+        file.unlink()
+        shutil.rmtree(member.data_dir)
+        cluster.start()
+        with cluster.client(SECONDS) as db:
+            add_users(db)
+        assert api.get("kv/shop/a").status == 403
+        for path in (SHOP, f"{SHOP}&token={third}"):
+            assert stale_body(api.get(path)) == body
+        wait_for("a warning", lambda: "or has lost data since" in caplog.text, SECONDS)
+        assert "the previous token stays in use" in caplog.text
 
 
 def test_setting_turns_copies_off_and_deletes_them(

@@ -72,6 +72,7 @@ def test_leader_kill_and_loss_of_quorum(agent: Agent, cluster: Cluster):
     api = agent.api
     api.register(Name="web", Port=80, Check=PASSING)
     api.put("kv/a", b"1")
+    assert api.get("kv/a").headers["X-Consul-LastContact"] == "0"
     waiting = api.start("GET", f"kv/a?raw&index={api.get('kv/a').consul_index}")
     old_leader = api.get("status/leader").json()
     cluster.leader().kill()
@@ -83,6 +84,7 @@ def test_leader_kill_and_loss_of_quorum(agent: Agent, cluster: Cluster):
     cluster.leader().kill()
     stale = api.get("kv/a?raw&stale")
     assert (stale.body, stale.headers["X-Consul-KnownLeader"]) == (b"2", "false")
+    assert int(stale.headers["X-Consul-LastContact"]) > 86_400_000
     assert api.put("agent/check/warn/service:web").status == 200
     cluster.start()
     wait_for(

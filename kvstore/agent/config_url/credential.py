@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from kvstore.agent.cluster import ANONYMOUS
 from kvstore.util import jws
 
 _EXPIRY_MAX: Final = 2**53
+_HEADERS: Final = (
+    "X-Consul-Token",
+    "Grpc-Metadata-Token",
+    "Authorization",
+    "Grpc-Metadata-Authorization",
+)
+_SERVICE_TOKEN: Final = re.compile("kvs_[a-z2-7]{52}")
+"""The form of a service token, which may also be sent as the password of its name."""
 
 
 class Credential(NamedTuple):
@@ -25,23 +34,32 @@ class Credential(NamedTuple):
     token: str | None
 
 
-def credential_of(headers: Mapping[str, str]) -> Credential:
-    """Return a request's credential. Members validate it."""
-    authorization = headers.get("X-Consul-Token") or headers.get("Authorization", "")
-    scheme, _, rest = authorization.partition(" ")
-    if scheme.lower() != "basic":
-        return _bearer(rest if scheme.lower() == "bearer" else authorization)
-    try:
-        # Some versions of Spring encode a URL's credentials with the URL-safe alphabet.
-        user, _, password = b64decode(rest, altchars="-_", validate=True).decode().partition(":")
-    except ValueError:
-        return Credential(authorization, None)
-    return Credential(authorization, None) if user else _bearer(password)
+def credential_of(
+    headers: Mapping[str, str],
+    parameter: str = "",
+    default_token: Callable[[], str] = lambda: ANONYMOUS,
+) -> Credential:
+    """Return a request's credential. Members validate it.
 
-
-def _bearer(token: str) -> Credential:
+    Args:
+        headers: The request's headers.
+        parameter: The value of ``?token=``.
+        default_token: Returns the token of a request that has no credential.
+    """
+    authorization = parameter or next(filter(None, map(headers.get, _HEADERS)), "")
+    scheme, _, token = authorization.partition(" ")
+    if scheme.lower() == "basic":
+        try:
+            # Some versions of Spring encode a URL's credentials with the URL-safe alphabet.
+            user, _, token = b64decode(token, altchars="-_", validate=True).decode().partition(":")
+        except ValueError:
+            return Credential(authorization, None)
+        if user and not _SERVICE_TOKEN.fullmatch(token):
+            return Credential(authorization, None)
+    elif scheme.lower() != "bearer":
+        token = authorization
     # Without a token, members would identify the caller by the agent's client certificate.
-    token = token.strip() or ANONYMOUS
+    token = token.strip() or default_token()
     return Credential(f"Bearer {token}", token)
 
 

@@ -75,6 +75,13 @@ log: Final = logging.getLogger("kvstore.agent")
     help="Accept this Host header, besides IP addresses, localhost and the node name. Repeatable.",
 )
 @click.option(
+    "--default-token-file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    envvar="KVSTORE_AGENT_DEFAULT_TOKEN_FILE",
+    help="A file with the token for callers that send no credential. Anyone who can reach the "
+    "agent gets its permissions.",
+)
+@click.option(
     "--no-config-copies",
     is_flag=True,
     envvar="KVSTORE_AGENT_NO_CONFIG_COPIES",
@@ -88,13 +95,14 @@ def agent(
     advertise: str | None,
     datacenter: str,
     allow_host: tuple[str, ...],
+    default_token_file: Path | None,
     no_config_copies: bool,
 ) -> None:
     """Serve configuration and Consul's HTTP API to local services.
 
     Run one on each host, or as a sidecar. GET /v1/config fails over between members, and returns
-    the last document while the cluster is down. Each request uses its own token; the agent takes
-    only the endpoints and TLS settings from the global options.
+    the last good document while the cluster is down. Each request uses its own token, or the
+    default token; the agent takes only the endpoints and TLS settings from the global options.
     """
     # Imported lazily, so that help and completion do not load aiohttp.
     from kvstore.agent.cluster import Cluster
@@ -128,6 +136,7 @@ def agent(
         datacenter=datacenter,
         data_dir=data_dir,
         keeps_copies=not no_config_copies,
+        default_token_file=default_token_file,
         allowed_hosts=allow_host,
         connections_max=min(CONNECTIONS_MAX, relayed_connections_max(raise_fd_limit())),
     )
@@ -135,9 +144,14 @@ def agent(
     if former_address:
         log.warning("there is no route to the cluster; advertising %s as before", former_address)
     if options.user or options.token or options.token_file:
-        log.warning("the configured credentials are not used; each request needs its own token")
+        log.warning(
+            "the configured credentials are not used; each request needs its own token, "
+            "or --default-token-file"
+        )
     if not is_loopback(settings.host):
         log.warning("%s is not a loopback address, and tokens reach it unencrypted", settings.host)
+        if default_token_file:
+            log.warning("anyone who can reach %s gets the default token's permissions", listen)
     watch_files(options=anonymous)
     cluster = Cluster([each.url for each in endpoints], tls, options.command_timeout)
     with asyncio.Runner(loop_factory=loop_factory()) as runner:

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import hmac
 import math
 import time
 from base64 import b64encode, urlsafe_b64encode
 from pathlib import Path
 
 import jwt
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.agent.config_url import copies as module
-from kvstore.agent.config_url.copies import Copies, Copy, Document, Subject
+from kvstore.agent.config_url.copies import Copies, Copy, Source, Subject
 from kvstore.agent.config_url.credential import Credential, credential_of
+from kvstore.agent.config_url.document import Document
+from kvstore.agent.config_url.position import RESTORE_BUMP, Position
+from wal.encryption import Keyring
 
+NOW = Position(cluster_id=7, revision=5, auth_revision=3)
+SERVICE_TOKEN = "kvs_" + "a" * 52
 SHOP = Subject("kvs_secret", ["config/shop/"], "json")
 GOLDEN_NAME = (
     "74bbd3906095bdfe7311c4f271e2c753-80059b38d2d311bae1d761001768d95a-"
@@ -41,7 +48,7 @@ def document(body: bytes = b"hunter2", revision: int = 5) -> Document:
 
 
 def save(copies: Copies, subject: Subject = SHOP, body: bytes = b"hunter2") -> None:
-    copies.save(subject, document(body), math.inf)
+    copies.save(subject, document(body), math.inf, NOW)
 
 
 def body_of(copies: Copies, subject: Subject = SHOP) -> bytes | None:
@@ -116,12 +123,15 @@ def test_corrupt_or_misplaced_file_is_reported_and_replaced(
 def test_rejections_delete_only_what_they_cover(tmp_path: Path) -> None:
     subjects = [SHOP, SHOP._replace(format="yaml"), SHOP._replace(prefixes=["cart/"])]
     subjects.append(SHOP._replace(token="kvs_other"))
+    layered = SHOP._replace(prefixes=["cart/", *SHOP.prefixes])
     copies = Copies(tmp_path)
-    for subject in subjects:
+    for subject in (*subjects, layered):
         save(copies, subject)
-    copies.reject_prefixes(SHOP)
+    copies = Copies(tmp_path)
+    copies.reject(SHOP.token, SHOP.prefixes, NOW)
+    assert Copies(tmp_path).load(layered) is None
     assert [bool(Copies(tmp_path).load(each)) for each in subjects] == [False, False, True, True]
-    copies.reject_token(SHOP.token)
+    copies.reject(SHOP.token, (), NOW)
     assert [bool(Copies(tmp_path).load(each)) for each in subjects] == [False, False, False, True]
 
 
@@ -132,7 +142,7 @@ def test_slow_response_does_not_undo_a_later_one(tmp_path: Path) -> None:
     assert body_of(copies) == b"new"
     copies.save(SHOP, document(b"restored from a backup", 2), math.inf)
     assert body_of(copies) == b"restored from a backup"
-    copies.reject_token(SHOP.token)
+    copies.reject(SHOP.token, (), Position(revision=9))
     copies.save(SHOP, document(b"late", 10), sent_at)
     assert body_of(copies) is None
 
@@ -154,7 +164,7 @@ def test_expired_jwt_gets_no_copy_and_is_evicted_first(
 
 
 @pytest.mark.parametrize(("limit", "value"), [("COPIES_MAX", 2), ("BYTES_MAX", 2500)])
-def test_least_recently_confirmed_copy_is_evicted(
+def test_least_recently_read_copy_is_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str, value: int
 ) -> None:
     monkeypatch.setattr(module, limit, value)
@@ -165,6 +175,129 @@ def test_least_recently_confirmed_copy_is_evicted(
     assert len(list(tmp_path.iterdir())) == 2
 
 
+@pytest.mark.parametrize(("limit", "value"), [("COPIES_MAX", 3), ("BYTES_MAX", 3700)])
+def test_token_with_the_most_copies_loses_one(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    limit: str,
+    value: int,
+) -> None:
+    monkeypatch.setattr(module, limit, value)
+    copies = Copies(tmp_path)
+    greedy = [Subject("greedy", [f"{number}/"], "json") for number in range(5)]
+    for subject in (SHOP, *greedy):
+        save(copies, subject, bytes(300))
+    assert [each for each in (SHOP, *greedy) if copies.load(each)] == [SHOP, *greedy[3:]]
+    assert caplog.text.count("whose token has the most") == 3
+
+
+@pytest.mark.parametrize(
+    ("position", "is_revocation"),
+    [
+        (None, False),
+        (Position(7, 1, 3), False),
+        (Position(7, 9, 2), False),
+        (Position(8, 9, 9), False),
+        (Position(8, RESTORE_BUMP, 2), False),
+        (NOW, True),
+        (Position(7, 9, 4), True),
+        (Position(8, RESTORE_BUMP, 4), True),
+    ],
+)
+def test_only_a_cluster_that_knew_the_token_can_revoke_it(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, position: Position | None, is_revocation: bool
+) -> None:
+    save(Copies(tmp_path))
+    Copies(tmp_path).reject(SHOP.token, (), position)
+    assert (Copies(tmp_path).load(SHOP) is None) == is_revocation
+    assert ("deleting the copy of config/shop/ as json" in caplog.text) == is_revocation
+    assert SHOP.token not in caplog.text
+
+
+@pytest.mark.parametrize("loss", ["layer", "token"])
+def test_copy_outlasts_a_loss_by_a_week_from_when_it_was_seen(tmp_path: Path, loss: str) -> None:
+    clock = Clock()
+
+    def survives() -> bool:
+        copies = Copies(tmp_path, clock)
+        if loss == "layer":
+            copies.save(SHOP, Document([("X-Kvstore-Empty-Prefix", "config/shop/")], b"{}"), 0, NOW)
+        else:
+            copies.reject(SHOP.token, (), Position(7, 1, 1))
+        return body_of(copies) == b"hunter2"
+
+    save(Copies(tmp_path, clock))
+    assert survives()
+    Copies(tmp_path, clock).confirm(SHOP, document().header("ETag"), NOW)
+    clock.now += 2 * module.DISPUTE_SECONDS
+    assert survives()
+    clock.now += module.DISPUTE_SECONDS - 1
+    assert survives()
+    assert Copies(tmp_path, clock).ages([SHOP.token]) == [(3 * module.DISPUTE_SECONDS - 1, True)]
+    clock.now += 1
+    assert not survives()
+
+
+def test_layer_that_was_always_empty_does_not_hold_back_a_copy(tmp_path: Path) -> None:
+    copies = Copies(tmp_path)
+    for body in (b"old", b"new"):
+        copies.save(SHOP, Document([("X-Kvstore-Empty-Prefix", "hosts/a/")], body), math.inf)
+    assert body_of(copies) == b"new"
+
+
+def test_emptied_view_does_not_replace_a_copy(tmp_path: Path) -> None:
+    copies = Copies(tmp_path)
+    full, empty = (
+        msgspec.json.encode({"digest": str(items), "layers": [{"prefix": "a", "items": items}]})
+        for items in ([{}], [])
+    )
+    for body in (full, empty):
+        copies.save(SHOP, Document([], body), math.inf)
+    assert body_of(copies) == full
+
+
+def test_copy_from_0_6_is_refreshed_once_read_and_obeys_rejections(tmp_path: Path) -> None:
+    (tmp_path / GOLDEN_NAME).write_bytes(GOLDEN)
+    copies = Copies(tmp_path)
+    copies.reject(SHOP.token, (), Position(7, 1, 3))
+    copies.reject(SHOP.token, ["other/"], NOW)
+    assert (copies.sources(SHOP.token), body_of(copies)) == ([], b"hunter2")
+    assert copies.sources(SHOP.token) == [Source(SHOP, document().header("ETag"))]
+    for prefixes in ([], SHOP.prefixes, [*SHOP.prefixes, *SHOP.prefixes]):
+        (tmp_path / GOLDEN_NAME).write_bytes(GOLDEN)
+        copies = Copies(tmp_path)
+        copies.reject(SHOP.token, prefixes, NOW)
+        assert body_of(copies) is None
+
+
+def test_0_6_can_read_a_copy(tmp_path: Path) -> None:
+    save(Copies(tmp_path))
+    content = (tmp_path / GOLDEN_NAME).read_bytes().removeprefix(b"KVCOPY1\n")
+    key = hmac.digest(SHOP.token.encode(), b"kvstore copy key", "sha256")
+    plain = Keyring(key).decrypt(content, GOLDEN_NAME.encode(), GOLDEN_NAME)
+    assert msgspec.msgpack.decode(plain, type=Document) == document()
+    assert msgspec.msgpack.decode(plain)[2] == [[7, 5, 3], ["config/shop/"], "json", False, 0]
+
+
+def test_copies_follow_the_default_token_across_a_restart(tmp_path: Path) -> None:
+    rotated, other = SHOP._replace(token="kvs_rotated"), SHOP._replace(token="kvs_other")
+    copies = Copies(tmp_path)
+    copies.set_default_token(SHOP.token)
+    save(copies)
+    save(copies, other, b"other")
+    copies = Copies(tmp_path)
+    copies.set_default_token(rotated.token)
+    assert [body_of(copies, each) for each in (SHOP, rotated, other)] == [
+        None,
+        b"hunter2",
+        b"other",
+    ]
+    assert not any(b"kvs_" in path.read_bytes() for path in tmp_path.iterdir())
+    copies.set_default_token(None)
+    assert len(list(tmp_path.iterdir())) == 2
+
+
 @pytest.mark.parametrize(
     ("authorization", "token"),
     [
@@ -172,6 +305,7 @@ def test_least_recently_confirmed_copy_is_evicted(
         ("Bearer ", "anonymous"),
         ("bearer abc", "abc"),
         ("abc.12", "abc.12"),
+        ("Basic " + b64encode(f"shop:{SERVICE_TOKEN}".encode()).decode(), SERVICE_TOKEN),
         ("Basic " + b64encode(b":").decode(), "anonymous"),
         ("Basic " + b64encode(b":a>>>???").decode(), "a>>>???"),
         ("Basic " + urlsafe_b64encode(b":a>>>???").decode(), "a>>>???"),
@@ -179,6 +313,17 @@ def test_least_recently_confirmed_copy_is_evicted(
 )
 def test_every_spelling_of_a_token_is_one_credential(authorization: str, token: str) -> None:
     assert credential_of({"Authorization": authorization}) == Credential(f"Bearer {token}", token)
+
+
+def test_default_token_is_only_for_callers_without_a_credential() -> None:
+    def token_of(headers: dict[str, str], parameter: str = "") -> str | None:
+        return credential_of(headers, parameter, lambda: "default").token
+
+    assert token_of({}) == "default"
+    assert token_of({}, "own") == "own"
+    for name in ("X-Consul-Token", "Grpc-Metadata-Token", "Grpc-Metadata-Authorization"):
+        assert token_of({name: "own"}) == "own"
+    assert token_of({"Authorization": "Basic " + b64encode(b"ann:secret").decode()}) is None
 
 
 @pytest.mark.parametrize("encoded", [b64encode(b"ann:secret").decode(), "not base64", "/w=="])

@@ -1,0 +1,67 @@
+"""How far a cluster has advanced, which tells a revocation from a loss of data."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import msgspec
+
+from kvstore.agent.config_url.members import Members, Request, UnavailableError
+
+AUTH_STATUS: Final = Request("POST", "/v3/auth/status", {}, b"{}")
+"""A linearizable read that needs no credential, but fails if it has an invalid one."""
+RESTORE_BUMP: Final = 1_000_000_000
+"""What ``kvstore recover`` and the documented restore add to the revision."""
+
+
+class Position(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A point in a cluster's history. A field is 0 if it is unknown, as in a copy from 0.6.0."""
+
+    cluster_id: int = 0
+    revision: int = 0
+    auth_revision: int = 0
+
+    def includes(self, earlier: Position) -> bool:
+        """Return whether a cluster at this position knows the tokens that it knew at another.
+
+        An empty cluster can have the ID of the lost one, but has lower revisions. A restored
+        cluster has a new ID and a bumped revision, and the auth revision of its backup.
+        """
+        return (
+            (earlier.cluster_id in (0, self.cluster_id) or self.is_restored_since(earlier))
+            and self.revision >= earlier.revision
+            and self.auth_revision >= earlier.auth_revision
+        )
+
+    def is_restored_since(self, earlier: Position) -> bool:
+        """Return whether the revision has been bumped since another position."""
+        return self.revision // RESTORE_BUMP > earlier.revision // RESTORE_BUMP
+
+    def __str__(self) -> str:
+        return (
+            f"cluster {self.cluster_id:x} at revision {self.revision} "
+            f"and auth revision {self.auth_revision}"
+        )
+
+
+class _Header(msgspec.Struct):
+    cluster_id: int
+    revision: int = 0
+
+
+class _AuthStatus(msgspec.Struct, rename="camel"):
+    header: _Header
+    auth_revision: int = 0
+
+
+async def read_position(members: Members, url: str, seconds: float) -> Position | None:
+    """Return the position of one member's cluster, or None if no quorum confirms it in time."""
+    try:
+        async with asyncio.timeout(seconds):
+            body = b"".join([chunk async for chunk in members.stream(url, AUTH_STATUS)])
+        # The JSON API writes 64-bit integers as strings.
+        status = msgspec.json.decode(body, type=_AuthStatus, strict=False)
+    except (UnavailableError, TimeoutError, msgspec.DecodeError):
+        return None
+    return Position(status.header.cluster_id, status.header.revision, status.auth_revision)

@@ -1,0 +1,95 @@
+"""A caller's request to the agent's ``/v1/config`` or ``/v1/instances/``."""
+
+from __future__ import annotations
+
+import math
+import re
+from typing import Final
+from urllib.parse import parse_qs, urlencode
+
+from aiohttp import web
+
+from kvstore.agent.config_url.copies import Source, Subject
+from kvstore.agent.config_url.credential import credential_of
+from kvstore.agent.config_url.members import Request
+from kvstore.agent.default_token import DefaultToken
+
+CONFIG_PATH: Final = "/v1/config"
+READ_PARAMETERS: Final = frozenset({"prefix", "format", "instance", "session", "required"})
+
+_FORWARDED_HEADERS: Final = ("Accept", "Content-Type", "If-None-Match")
+_POLL_PARAMETERS: Final = frozenset({"wait", "revision"})
+
+
+class Read:
+    """A caller's request.
+
+    Attributes:
+        upstream: The request that members get.
+        token: The caller's token, or None for a password.
+        subject: The token's copy of these prefixes in this format, or None for a password.
+        is_kept: Whether a successful response may become that copy.
+        is_conditional: Whether the caller may have a newer document than the copy.
+        is_required: Whether an empty layer is an error.
+    """
+
+    def __init__(self, request: web.BaseRequest, default_token: DefaultToken) -> None:
+        query = request.query
+        credential = credential_of(request.headers, query.get("token", ""), default_token.current)
+        headers = {
+            name: ", ".join(request.headers.getall(name))
+            for name in _FORWARDED_HEADERS
+            if name in request.headers
+        }
+        headers["Authorization"] = credential.authorization
+        target = request.rel_url.raw_path_qs
+        if "token" in query:
+            target = without_parameter(target, "token")
+        self.upstream = Request("GET", target, headers)
+        self.token = credential.token
+        self.subject = None
+        if self.token is not None and self.is_valid():
+            # Latin-1 keeps prefixes distinct that are not UTF-8.
+            exact = parse_qs(
+                request.rel_url.raw_query_string, keep_blank_values=True, encoding="latin-1"
+            )
+            self.subject = Subject(self.token, exact.get("prefix", []), query.get("format", ""))
+        # Without a format, no header marks a canary's candidates.
+        may_hide_candidates = "instance" in query and "format" not in query
+        is_document = set(query) <= {"token", *READ_PARAMETERS, *_POLL_PARAMETERS}
+        self.is_kept = is_document and not may_hide_candidates
+        self.is_conditional = "If-None-Match" in headers or not _POLL_PARAMETERS.isdisjoint(query)
+        is_flag_set = query.getall("required", []) in ([""], ["1"], ["true"])
+        self.is_required = is_flag_set and is_document and "format" in query
+
+    def is_valid(self) -> bool:
+        """Return whether the request can be forwarded."""
+        strings = (self.upstream.target, *self.upstream.headers.values())
+        return all(text.isascii() and text.replace("\t", " ").isprintable() for text in strings)
+
+    def waiting(self, seconds: float) -> Request:
+        """Return the request with another duration in ``wait``."""
+        wait = f"wait={max(1, math.ceil(seconds * 1000))}ms"
+        target = re.sub(r"(?<=[?&])wait=[^&]*", wait, self.upstream.target)
+        return self.upstream._replace(target=target)
+
+
+def without_parameter(target: str, name: str) -> str:
+    """Remove a parameter from an encoded path and query."""
+    path, _, query = target.partition("?")
+    return f"{path}?" + "&".join(it for it in query.split("&") if it.partition("=")[0] != name)
+
+
+def refresh_request(source: Source) -> Request:
+    """Return the request that refreshes a copy."""
+    subject = source.subject
+    parameters = [("prefix", prefix) for prefix in subject.prefixes]
+    if source.is_required:
+        parameters.append(("required", "1"))
+    if subject.format:
+        parameters.append(("format", subject.format))
+    # With no-store, a member keeps no snapshot and no watch stream for the next request.
+    headers = {"Authorization": f"Bearer {subject.token}", "Cache-Control": "no-store"}
+    if source.etag:
+        headers["If-None-Match"] = source.etag
+    return Request("GET", f"{CONFIG_PATH}?{urlencode(parameters, encoding='latin-1')}", headers)

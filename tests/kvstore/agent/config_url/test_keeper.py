@@ -1,0 +1,193 @@
+"""A service that has started once starts again, whatever happens, until its token is revoked."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from collections.abc import Iterator
+from copy import deepcopy
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, cast
+from unittest import mock
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import make_mocked_request
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from kvstore.agent.config_url import endpoints, keeper
+from kvstore.agent.config_url.copies import Copies
+from kvstore.agent.config_url.members import Members
+from kvstore.agent.config_url.position import RESTORE_BUMP
+from kvstore.agent.default_token import DefaultToken
+from tests.kvstore.agent.config_url.cluster_model import INVALID, LAYERS, ClusterModel, Data, Health
+
+URL = "/v1/config?prefix=base/&prefix=prod/&required&format=json"
+TOKENS = ("early", "late")
+"""The second one is created after the first backup."""
+
+
+@pytest.fixture(autouse=True, scope="module")
+def without_timers() -> Iterator[None]:
+    with (
+        mock.patch.object(endpoints, "FALLBACK_SECONDS", 3600),
+        mock.patch.multiple(keeper, REFRESH_SECONDS=3600, REJECTION_SECONDS=3600),
+        mock.patch.object(Copies, "was_just_saved", return_value=False),
+    ):
+        yield
+
+
+@dataclass
+class Service:
+    """The expected state of one token.
+
+    Attributes:
+        last_good: The last document that the agent got with it, unless it has seen a revocation.
+        is_known: Whether the running agent has it.
+        has_lost_data: Whether the cluster has lost data since it returned ``last_good``.
+        is_undecided: Whether the agent has seen a rejection that may or may not be a revocation.
+    """
+
+    last_good: bytes | None = None
+    is_known: bool = False
+    has_lost_data: bool = False
+    is_undecided: bool = False
+
+
+class World:
+    """A real agent between modeled members and services. Each step is a method."""
+
+    def __init__(self, directory: Path, *, knows_required: bool) -> None:
+        self._directory = directory
+        self._cluster = ClusterModel(knows_required)
+        self._cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
+        self._backup = deepcopy(self._cluster.data)
+        self._cluster.data.tokens["late"], self._cluster.data.auth_revision = "valid", 3
+        self._services = {token: Service() for token in TOKENS}
+        self._bump = 0
+        self._has_diverged = False
+        """Whether tokens have changed since the cluster last lost data."""
+        self._start_agent()
+
+    def _start_agent(self) -> None:
+        members, default = cast("Members", self._cluster), DefaultToken()
+        self.keeper = keeper.CopyKeeper(members, Copies(self._directory), default)
+        self._endpoints = endpoints.ConfigEndpoints(members, self.keeper, default)
+
+    async def restart_agent(self) -> None:
+        await self.keeper.close()
+        self._start_agent()
+        for service in self._services.values():
+            service.is_known = False
+
+    async def write(self, layer: str, value: str | None) -> None:
+        data = self._cluster.data
+        data.revision += 1
+        data.layers.pop(layer, None)
+        if value is not None:
+            data.layers[layer] = value
+
+    async def set_health(self, health: Health) -> None:
+        self._cluster.health = health
+
+    async def end_access(self, token: str, how: Any) -> None:
+        data = self._cluster.data
+        if data.tokens.get(token) == "valid":
+            data.tokens[token] = how
+            data.auth_revision += 1
+            self._has_diverged = True
+
+    async def back_up(self) -> None:
+        self._backup = deepcopy(self._cluster.data)
+
+    async def restore(self) -> None:
+        has_lost_data = self._backup != self._cluster.data
+        self._bump += RESTORE_BUMP
+        self._replace_data(deepcopy(self._backup), has_lost_data=has_lost_data)
+        self._cluster.data.revision = self._backup.revision % RESTORE_BUMP + self._bump
+        self._cluster.cluster_id += 1
+
+    async def wipe(self, id_change: int) -> None:
+        self._replace_data(Data(), has_lost_data=True)
+        self._cluster.cluster_id += id_change
+
+    def _replace_data(self, data: Data, *, has_lost_data: bool) -> None:
+        self._cluster.data = data
+        self._has_diverged = any(access != "valid" for access in data.tokens.values())
+        for service in self._services.values():
+            service.has_lost_data |= has_lost_data
+
+    async def refresh(self) -> None:
+        await self.keeper.refresh()
+        for token, service in self._services.items():
+            if service.is_known and service.last_good is not None:
+                self._expect_read(token)
+
+    async def start_service(self, token: str) -> None:
+        request = make_mocked_request("GET", URL, {"Authorization": f"Bearer {token}"})
+        response = await self._endpoints.handle(request)
+        assert isinstance(response, web.Response)
+        service, current = self._services[token], self._expect_read(token)
+        if service.is_undecided and response.status != 200:
+            service.last_good = None
+        service.is_undecided, service.is_known = False, True
+        if service.last_good is None:
+            assert response.status in (401, 403, 409, 503)
+        else:
+            assert (response.status, response.body) == (200, service.last_good)
+            assert ("X-Kvstore-Stale" in response.headers) == (current is None)
+
+    def _expect_read(self, token: str) -> bytes | None:
+        """Update a service's expected state, and return the document that members give it."""
+        service, data = self._services[token], self._cluster.data
+        access = data.tokens.get(token)
+        if self._cluster.health != "up":
+            return None
+        if access == "valid":
+            if (document := data.document()) is not None:
+                service.last_good, service.has_lost_data = document, False
+            return document
+        if not service.has_lost_data:
+            service.last_good = None
+        elif self._has_diverged:
+            # Auth revisions cannot order two histories that have both changed since a backup.
+            service.is_undecided = True
+        return None
+
+
+def _step(name: str, *choices: Any) -> st.SearchStrategy[tuple[Any, ...]]:
+    return st.tuples(st.just(name), *map(st.sampled_from, choices))
+
+
+STEPS = st.one_of(
+    _step("write", LAYERS, ["second", "third", INVALID, None]),
+    _step("set_health", ["up", "down", "leaderless"]),
+    _step("end_access", TOKENS, ["revoked", "denied"]),
+    _step("wipe", [0, 1]),
+    _step("start_service", TOKENS),
+    *map(_step, ("back_up", "restore", "refresh", "restart_agent")),
+)
+
+
+@settings(max_examples=60, deadline=None)
+@given(steps=st.lists(STEPS, min_size=5, max_size=20), knows_required=st.booleans())
+@example([("write", "base/", "second"), ("refresh",), ("write", "prod/", None)], False)
+@example([("back_up",), ("restore",), ("end_access", "late", "revoked")], True)
+@example([("end_access", "late", "denied"), ("refresh",), ("set_health", "down")], True)
+def test_service_starts_again_until_its_token_is_revoked(
+    steps: list[tuple[Any, ...]], knows_required: bool
+) -> None:
+    starts = [("start_service", token) for token in TOKENS]
+
+    async def run(directory: Path) -> None:
+        world = World(directory, knows_required=knows_required)
+        try:
+            for name, *arguments in (*starts, *steps, *starts, ("set_health", "down"), *starts):
+                await getattr(world, name)(*arguments)
+        finally:
+            await world.keeper.close()
+
+    with tempfile.TemporaryDirectory() as directory:
+        asyncio.run(run(Path(directory)))
