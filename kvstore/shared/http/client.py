@@ -5,6 +5,7 @@ import contextlib
 import os
 import ssl
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, Protocol, TypeAlias, runtime_checkable
 
 from kvstore.resolver import RESOLVER
@@ -25,17 +26,21 @@ from kvstore.shared.http.head_parser import (
     head_end,
     read_response,
 )
+from kvstore.shared.http.reset import reset_on_close
 from kvstore.shared.http.tls.contexts import reason
 from kvstore.shared.http.tls.transport import create_connection
 
-IDLE_SECONDS_SAFE: Final = 2.0
-"""Common servers never close a connection that has been idle for less than this."""
+IDLE_SECONDS_SAFE: Final = 1.0
+"""Half of the shortest common keep-alive timeout, which is gunicorn's."""
 IDLE_CONNECTIONS_MAX: Final = 256
 """Per address. Further connections are closed after their response."""
 IDLE_SECONDS_MAX: Final = 60.0
 """Many servers keep idle connections open forever, and each costs a file descriptor."""
 _CONTINUE: Final = 100
 _FINAL: Final = 200
+_SERVER_ERRORS: Final = 500
+SUCCESSES: Final = range(200, 300)
+UPLOAD_CUT: Final = "it reported success, but closed before it had received the whole request"
 _READ_BYTES: Final = 64 * 1024
 _BEGIN: Final = b"HTTP/1."
 _TLS_ALERT: Final = b"\x15\x03"
@@ -85,6 +90,9 @@ def pass_interim(receiver: ResponseReceiver, response: ResponseHead) -> None:
 class ClientConnection(asyncio.Protocol):
     """A connection to a server.
 
+    A server may report success before it has read the request body. The upload then continues, and
+    the end of the response is held until the body is sent, because many clients stop there.
+
     Args:
         pool: The pool that takes it back when it is idle.
     """
@@ -103,10 +111,15 @@ class ClientConnection(asyncio.Protocol):
         self._is_chunked = False
         self._is_sent = False
         """Whether the whole request has been written."""
+        self._is_plain = True
+        """Whether the request was written at once, and reading its response never paused."""
+        self._status = 0
+        self._held: tuple[ResponseReceiver, Callable[[], None]] | None = None
+        """The receiver of an early success, and the call that passes on its end."""
         self._keeps_alive = True
         self._tls: ssl.SSLObject | None = None
         """The TLS session, while a response is delimited by the close."""
-        self._is_paused = False
+        self._is_paused = self._was_paused = False
 
     # --- asyncio.Protocol -------------------------------------------------------------------------
 
@@ -121,7 +134,8 @@ class ClientConnection(asyncio.Protocol):
         receiver = self._receiver
         if receiver is None:
             # It must not be mistaken for the response to the next request.
-            self.abort()
+            if self.transport is not None:
+                self.transport.abort()
             return
         body = self._body
         try:
@@ -133,10 +147,14 @@ class ClientConnection(asyncio.Protocol):
             self._lose(str(error))
             self.abort()
             return
-        if rest is not None:
-            self._finish(rest)
-        if chunk or rest is not None:
-            receiver.on_response_body(chunk, is_last=rest is not None, trailers=body.trailers)
+        if rest is None:
+            if chunk:
+                receiver.on_response_body(chunk, is_last=False)
+        elif self._finish(rest):
+            receiver.on_response_body(chunk, is_last=True, trailers=body.trailers)
+        else:
+            ending = partial(receiver.on_response_body, chunk, is_last=True, trailers=body.trailers)
+            self._hold(receiver, ending)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the request, or complete a response that is delimited by the close."""
@@ -148,6 +166,14 @@ class ClientConnection(asyncio.Protocol):
                 while data := _unread(transport):
                     self.data_received(data)
         self._pool.forget(self)
+        if self._held is not None:
+            (waiting, ending), self._held = self._held, None
+            if self._keeps_alive:
+                waiting.on_lost(UPLOAD_CUT, response_started=True)
+            else:
+                # It announced the close, so it does not want the rest (RFC 9112 §9.5).
+                ending()
+            return
         receiver = self._receiver
         if receiver is None or exc is not None or not isinstance(self._body, EndlessBody):
             self._lose(reason(exc) if exc else "the connection was closed")
@@ -161,11 +187,16 @@ class ClientConnection(asyncio.Protocol):
         """Notify the receiver that the server is not keeping up."""
         if self._receiver is not None:
             self._receiver.on_server_slow(is_slow=True)
+        elif self._held is not None:
+            self._held[0].on_server_slow(is_slow=True)
 
     def resume_writing(self) -> None:
         """Notify the receiver that the server has caught up."""
         if self._receiver is not None:
             self._receiver.on_server_slow(is_slow=False)
+        elif self._held is not None:
+            self._held[0].on_server_slow(is_slow=False)
+            self._end_if_uploaded()
 
     # --- Requests ---------------------------------------------------------------------------------
 
@@ -192,7 +223,7 @@ class ClientConnection(asyncio.Protocol):
         assert self.transport is not None, "only an open connection is used"
         self._receiver = receiver
         self._method = method
-        self._is_sent = is_whole
+        self._is_sent = self._is_plain = is_whole
         self._is_chunked = length == CHUNKED
         lines = b""
         if self._is_chunked:
@@ -209,11 +240,14 @@ class ClientConnection(asyncio.Protocol):
             data = chunk(data) + (last_chunk(trailers) if is_last else b"")
         if self.transport is not None and data:
             self.transport.write(data)
+        if self._held is not None:
+            self._end_if_uploaded()
 
     def pause(self) -> None:
         """Pause reading, unless the response is complete and the connection is back in the pool."""
         if self.transport is not None and self._receiver is not None and not self._is_paused:
-            self._is_paused = True
+            self._is_paused = self._was_paused = True
+            self._is_plain = False
             self.transport.pause_reading()
 
     def resume(self) -> None:
@@ -227,7 +261,7 @@ class ClientConnection(asyncio.Protocol):
         if self._receiver is not None and self._body is None:
             # The server may be frozen, and would still accept the next connection.
             RESOLVER.report_failure(self._pool.host, self._pool.port, self.ip)
-        self._receiver = None
+        self._receiver = self._held = None
         if self.transport is not None:
             self.transport.abort()
 
@@ -250,35 +284,82 @@ class ClientConnection(asyncio.Protocol):
             receiver.on_response(response, data[end:], is_whole=False)
             return
         self._keeps_alive = response.keeps_alive
-        if len(data) - end == response.length:
+        self._status = response.status
+        if len(data) - end == response.length and self._finish(b""):
             # Most responses arrive in one read.
-            self._finish(b"")
             receiver.on_response(response, data[end:], is_whole=True)
             return
         self._body = body = body_of(response.length)
         if isinstance(body, EndlessBody) and self.transport is not None:
             self._tls = self.transport.get_extra_info("ssl_object")
         first, rest = body.take(data[end:])
-        if rest is not None:
-            self._finish(rest)
-        receiver.on_response(response, first, is_whole=rest is not None and not body.trailers)
-        if body.trailers:
-            receiver.on_response_body(b"", is_last=True, trailers=body.trailers)
+        if rest is None:
+            receiver.on_response(response, first, is_whole=False)
+        elif self._finish(rest):
+            _pass_whole(receiver, response, first, body.trailers)
+        else:
+            self._hold(receiver, partial(_pass_whole, receiver, response, first, body.trailers))
 
-    def _finish(self, rest: bytes) -> None:
-        """Return the connection to the pool after a complete response, or close it."""
+    def _finish(self, rest: bytes) -> bool:
+        """Return the connection to the pool after a complete response, or close it.
+
+        Returns:
+            False if the response is a success, and the upload has to complete first.
+        """
         self._receiver = None
         self._body = None
-        self.resume()
-        if rest or not (self._keeps_alive and self._is_sent):
-            self.abort()
-        else:
+        is_reusable = self._keeps_alive and self._status < _SERVER_ERRORS and not rest
+        if is_reusable and self._is_plain:
             self._pool.release(self)
+            return True
+        self.resume()
+        if not self._is_uploaded():
+            if self._status in SUCCESSES:
+                return False
+        elif is_reusable:
+            self._pool.release(self, is_fresh=not self._was_paused)
+            self._was_paused = False
+            return True
+        elif self._keeps_alive and self.transport is not None:
+            # uvicorn closes the connection shortly after an unhandled exception, without notice.
+            # A reset leaves no port in TIME_WAIT, so frequent errors cannot use up the ports.
+            reset_on_close(self.transport, is_enabled=True)
+        self.abort()
+        return True
+
+    def _is_uploaded(self) -> bool:
+        transport = self.transport
+        return self._is_sent and not (transport is not None and transport.get_write_buffer_size())
+
+    def _hold(self, receiver: ResponseReceiver, ending: Callable[[], None]) -> None:
+        self._held = receiver, ending
+        self._end_if_uploaded()
+
+    def _end_if_uploaded(self) -> None:
+        """Pass on a held response once the whole request has reached the socket."""
+        if self._held is None or self.transport is None or not self._is_sent:
+            return
+        if self._is_uploaded():
+            _, ending = self._held
+            # The server is still reading, so another request would have to wait.
+            self.abort()
+            ending()
+        else:
+            # This makes the transport call ``resume_writing`` when its buffer is empty.
+            self.transport.set_write_buffer_limits(0)
 
     def _lose(self, cause: str) -> None:
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.on_lost(cause, response_started=bool(self._head) or self._body is not None)
+
+
+def _pass_whole(
+    receiver: ResponseReceiver, response: ResponseHead, body: bytes, trailers: bytes
+) -> None:
+    receiver.on_response(response, body, is_whole=not trailers)
+    if trailers:
+        receiver.on_response_body(b"", is_last=True, trailers=trailers)
 
 
 def peer_ip(transport: asyncio.BaseTransport) -> str:
@@ -339,13 +420,13 @@ class Pool:
     def take(self, now: float, *, is_repeatable: bool) -> ClientConnection | None:
         """Take the most recently used idle connection, if there is a suitable one.
 
-        Some servers close idle connections after five seconds, and a request that races with the
+        Some servers close idle connections after two seconds, and a request that races with the
         close may or may not arrive. A request that is unsafe to repeat therefore gets only a
         connection that was used very recently.
         """
         while self._idle:
             connection = self._idle[-1]
-            if not is_repeatable and now - connection.idle_since > IDLE_SECONDS_SAFE:
+            if not is_repeatable and now - connection.idle_since >= IDLE_SECONDS_SAFE:
                 return None
             self._idle.pop()
             if RESOLVER.has_moved(self.host, connection.ip):
@@ -365,9 +446,15 @@ class Pool:
             address = self.host, self.port
             return await create_connection(lambda: ClientConnection(self), address, context, name)
 
-    def release(self, connection: ClientConnection) -> None:
-        """Return a connection to the pool."""
-        connection.idle_since = self._now()
+    def release(self, connection: ClientConnection, *, is_fresh: bool = True) -> None:
+        """Return a connection to the pool.
+
+        Args:
+            connection: The connection.
+            is_fresh: False if its response was read late, so that the server's keep-alive timeout
+                may have been running for a while.
+        """
+        connection.idle_since = self._now() if is_fresh else self._now() - IDLE_SECONDS_SAFE
         if len(self._idle) < IDLE_CONNECTIONS_MAX:
             self._idle.append(connection)
         else:

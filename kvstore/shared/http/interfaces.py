@@ -2,11 +2,24 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.peer import Peer
+
+
+class Backlog(NamedTuple):
+    """The bytes of one exchange that wait in memory for a slow reader.
+
+    Attributes:
+        moved_at: When they last made progress, on the loop's clock.
+        cancel: Aborts the exchange, which frees them.
+    """
+
+    moved_at: float
+    size_bytes: int
+    cancel: Callable[[], None]
 
 
 class Receiver(Protocol):

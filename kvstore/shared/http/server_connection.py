@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import socket
-import struct
 from typing import TYPE_CHECKING, Final
 
 from kvstore.shared.http.bodies import (
@@ -20,8 +17,9 @@ from kvstore.shared.http.bodies import (
 )
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import HEAD_END, Request, head_end
-from kvstore.shared.http.interfaces import BodyErrorReceiver
+from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver
 from kvstore.shared.http.peer import Peer, peer_of
+from kvstore.shared.http.reset import reset_on_close
 from kvstore.shared.http.timeouts import LATE_BODY, LATE_HEAD, ClientTimer
 
 if TYPE_CHECKING:
@@ -333,6 +331,15 @@ class ServerConnection(asyncio.Protocol):
         if self.transport is not None and not self.is_busy:
             self.transport.close()
 
+    @property
+    def backlog_bytes(self) -> int:
+        """The bytes that wait in memory for the client to read them."""
+        return 0 if self.transport is None else self.transport.get_write_buffer_size()
+
+    def backlogs(self) -> list[Backlog]:
+        """Return the backlog of the current response."""
+        return [Backlog(self._timer.taken_at, self.backlog_bytes, self.abort)]
+
     def on_tick(self, now: float) -> None:
         """See ``Timed``."""
         transport = self.transport
@@ -436,7 +443,7 @@ class ServerConnection(asyncio.Protocol):
             length = CHUNKED if request.head.minor else UNTIL_CLOSED
             if length == UNTIL_CLOSED:
                 # A normal close would complete the response, even if this process is killed.
-                _reset_on_close(transport, is_enabled=True)
+                reset_on_close(transport, is_enabled=True)
         is_early = self._body is not None and length == len(first)
         if length == UNTIL_CLOSED or is_early:
             # The response may end before the request does; do not wait for the rest.
@@ -495,7 +502,7 @@ class ServerConnection(asyncio.Protocol):
         if self._framing == CHUNKED and self.transport is not None:
             self.transport.write(last_chunk(trailers))
         elif self._framing == UNTIL_CLOSED and self.transport is not None:
-            _reset_on_close(self.transport, is_enabled=False)
+            reset_on_close(self.transport, is_enabled=False)
         self._is_complete = True
         if self._body is not None:
             self._keeps_alive = False
@@ -507,15 +514,5 @@ class ServerConnection(asyncio.Protocol):
         if self.transport is not None:
             if self._framing == UNTIL_CLOSED and self.transport.get_write_buffer_size():
                 # The response may have ended, but its last bytes are about to be discarded.
-                _reset_on_close(self.transport, is_enabled=True)
+                reset_on_close(self.transport, is_enabled=True)
             self.transport.abort()
-
-
-def _reset_on_close(transport: asyncio.Transport, *, is_enabled: bool) -> None:
-    """Choose whether closing the socket resets the connection, which a client sees as an error."""
-    connection = transport.get_extra_info("socket")
-    if connection is not None:
-        # The client may have closed the connection already.
-        with contextlib.suppress(OSError):
-            linger = struct.pack("ii", is_enabled, 0)
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)

@@ -17,7 +17,7 @@ from kvstore.shared.http.h2.messages import Requests, read_request_fields
 from kvstore.shared.http.h2.protocol import Http2Protocol
 from kvstore.shared.http.h2.proxy_stream import PipedStream
 from kvstore.shared.http.h2.server_connection import Http2Connection
-from kvstore.shared.http.interfaces import BodyErrorReceiver
+from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver
 from kvstore.shared.http.peer import Peer, peer_of
 from kvstore.shared.http.timeouts import LATE_BODY
 
@@ -46,8 +46,8 @@ class ServerStream(PipedStream):
     """
 
     __slots__ = (
-        "_handler", "_heard_at", "_receiver", "_requests", "_sent_at", "_wants_body", "is_stream",
-        "peer", "trailers",
+        "_handler", "_heard_at", "_held_bytes", "_receiver", "_requests", "_sent_at", "_wants_body",
+        "is_stream", "peer", "trailers",
     )  # fmt: skip
     is_eager = True
     is_chunked = False
@@ -71,6 +71,8 @@ class ServerStream(PipedStream):
         self._wants_body = length != 0
         self._heard_at = connection.now
         """The time at which body data last arrived, or reading last resumed."""
+        self._held_bytes = 0
+        """Body bytes received while the reader was paused."""
         self._sent_at: float | None = None
         """When the response was completely sent, if the request body was still arriving."""
         self.is_stream = False
@@ -122,16 +124,44 @@ class ServerStream(PipedStream):
         self._heard_at = self.connection.now
         if self._receiver is not None and self._wants_body and not self.is_responded:
             self._receiver.on_body(data[start:end], is_last=is_last)
-        if self._is_paused or not is_last:
-            self.took(end - start)
+        if self._is_paused and not self.is_over:
+            self._held_bytes += end - start
+            self.connection.hold(end - start)
+        elif not is_last:
+            self.refill()
         if is_last and self._sent_at is not None and not self.is_over:
-            super().on_sent()
+            self._close()
+
+    def resume(self) -> None:
+        """See ``PipedStream``."""
+        if self._is_paused:
+            self._release()
+            super().resume()
+
+    def _release(self) -> None:
+        held, self._held_bytes = self._held_bytes, 0
+        if held:
+            self.connection.hold(-held)
+
+    def _close(self) -> None:
+        self._release()
+        self.connection.close(self)
+
+    def backlog(self) -> Backlog:
+        """Return the bytes that wait for the client, or for the reader of its upload."""
+        moved_at = self.moved_at if self.pending else self._heard_at
+        return Backlog(moved_at, self.pending_bytes + self._held_bytes, self._shed)
+
+    def _shed(self) -> None:
+        # gRPC clients report this code as RESOURCE_EXHAUSTED.
+        self.connection.reset(self, ErrorCode.ENHANCE_YOUR_CALM)
+        self._protocol.wake()
 
     def on_sent(self) -> None:
         """Close the stream, or linger during an upload: curl hides a response before a reset."""
         self._receiver = None
         if self.is_client_done or self._requests[0].is_grpc:
-            super().on_sent()
+            self._close()
             return
         self._sent_at = self._protocol.now()
         # After an error response, a client may end its body short of the declared length.
@@ -140,7 +170,7 @@ class ServerStream(PipedStream):
 
     def on_abort(self) -> None:
         """Notify the receiver that the client canceled the request or disconnected."""
-        self.release()
+        self._release()
         receiver, self._receiver = self._receiver, None
         if receiver is not None and not self.is_responded:
             receiver.on_client_lost()
@@ -155,7 +185,7 @@ class ServerStream(PipedStream):
         limits = self._protocol.limits
         if self._sent_at is not None:
             if now >= self._sent_at + limits.linger_seconds:
-                super().on_sent()
+                self._close()
         elif self.is_stream and not self.is_responded:
             return
         elif self.connection.outbox.has_stalled(self, now, limits.stall_seconds):
@@ -311,6 +341,16 @@ class ServerProtocol(Http2Protocol):
     def close_if_idle(self) -> None:
         """Stop accepting requests, and close after the last one."""
         self.drain()
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The bytes that wait in memory for the client, or for the readers of its uploads."""
+        return self._connection.outbox.pending_bytes + self._connection.held_bytes
+
+    def backlogs(self) -> list[Backlog]:
+        """Return the backlog of each stream."""
+        streams = self._connection.streams.values()
+        return [each.backlog() for each in streams if isinstance(each, ServerStream)]
 
     def on_tick(self, now: float) -> None:
         """Drain an idle connection near the limit. The protocol's own timer checks the rest."""

@@ -6,6 +6,7 @@ body. Backpressure applies in both directions.
 
 import asyncio
 import logging
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
@@ -25,7 +26,10 @@ log = logging.getLogger("kvstore.http")
 
 HTTP2_BEGIN: Final = b"PRI * HTTP/2.0\r\n\r\n"
 """The start of the HTTP/2 preface, which looks like an HTTP/1 head (RFC 9113 §3.4)."""
-HTTP2_LIMITS: Final = Http2Limits(max_streams=1024)
+HTTP2_LIMITS: Final = Http2Limits(max_streams=1024, stream_held_bytes_max=sys.maxsize)
+"""Paused uploads never close the connection's window, which would block its other requests. A
+handler that pauses uploads limits each connection's ``backlog_bytes`` instead.
+"""
 READING_SECONDS: Final = 0.005
 """The time budget for reading HTTP/2 requests in one loop iteration."""
 _LIMITS: Final = Limits()

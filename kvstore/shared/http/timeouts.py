@@ -91,20 +91,21 @@ class ClientTimer:
 
     Attributes:
         since: The time at which the current wait started or last made progress.
+        taken_at: The last check at which the client had read more of its response.
     """
 
-    __slots__ = ("_taken_at", "_unsent", "since")
+    __slots__ = ("_unsent", "since", "taken_at")
 
     def __init__(self, now: float) -> None:
         self.since = now
         self._unsent = 0
         """Unsent response bytes at the last check."""
-        self._taken_at = now
+        self.taken_at = now
 
     def has_stalled(self, unsent: int, now: float, seconds: float) -> bool:
         """Return whether the client has read nothing of its response for ``seconds``."""
         # An increase also counts as progress, because the response is still being written.
         if not unsent or unsent != self._unsent:
             self._unsent = unsent
-            self._taken_at = now
-        return now - self._taken_at >= seconds
+            self.taken_at = now
+        return now - self.taken_at >= seconds

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from kvstore.resolver import RESOLVER
-from kvstore.shared.http.client import pass_interim, peer_ip
+from kvstore.shared.http.client import SUCCESSES, UPLOAD_CUT, pass_interim, peer_ip
 from kvstore.shared.http.h2.client_connection import ClientHttp2
 from kvstore.shared.http.h2.connection import Stream
 from kvstore.shared.http.h2.frames import ErrorCode
@@ -20,10 +21,13 @@ from kvstore.shared.http.h2.hpack_encode import header_frames, request_block
 from kvstore.shared.http.h2.messages import ResponseFields
 from kvstore.shared.http.h2.protocol import Http2Protocol
 from kvstore.shared.http.h2.proxy_stream import PipedStream
+from kvstore.shared.http.head_parser import GRPC_TYPE, ResponseHead
 from kvstore.shared.http.tls.contexts import reason
 from kvstore.shared.http.tls.transport import create_connection
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvstore.shared.http.client import ResponseReceiver, TlsOptions
     from kvstore.shared.http.h2.protocol import Connections
 
@@ -35,10 +39,10 @@ _BODILESS: Final = frozenset({204, 304})
 
 
 class ClientStream(PipedStream):
-    """One request and its response."""
+    """One request and its response. Like ``ClientConnection``, it holds an early success."""
 
     __slots__ = (
-        "_link", "_method", "_receiver", "_response_started", "_sent", "_sent_bytes",
+        "_held", "_link", "_method", "_receiver", "_response", "_sent", "_sent_bytes",
     )  # fmt: skip
 
     def __init__(self, protocol: ClientProtocol, connection: ClientHttp2) -> None:
@@ -46,7 +50,9 @@ class ClientStream(PipedStream):
         self._link = protocol
         self._receiver: ResponseReceiver | None = None
         self._method = b""
-        self._response_started = False
+        self._response: ResponseHead | None = None
+        self._held: Callable[[], None] | None = None
+        """Passes on the end of an early success."""
         self._sent: list[bytes] = []
         """The body sent so far, kept for a retry until the response starts or it grows too long."""
         self._sent_bytes = 0
@@ -57,16 +63,18 @@ class ClientStream(PipedStream):
         if receiver is None:
             return
         if isinstance(head, bytes):
-            if not (self._response_started and is_last) or self.expected_bytes:
+            if self._response is None or not is_last or self.expected_bytes:
                 # An HTTP/1 client would read the next response as the rest of this one.
                 self._lose("received trailers in the middle of a response")
                 return
-            self._end()
-            receiver.on_response_body(b"", is_last=True, trailers=head)
+            if self._end():
+                receiver.on_response_body(b"", is_last=True, trailers=head)
+            else:
+                self._held = partial(receiver.on_response_body, b"", is_last=True, trailers=head)
             return
         response = head[1 if is_last else 0]
         if (
-            self._response_started
+            self._response is not None
             or (response.status < _FINAL and is_last)
             or response.status == _SWITCHING
         ):
@@ -75,7 +83,7 @@ class ClientStream(PipedStream):
         if response.status < _FINAL:
             pass_interim(receiver, response)
             return
-        self._response_started = True
+        self._response = response
         self._sent.clear()
         if self._method == b"HEAD" or response.status in _BODILESS:
             # An HTTP/1 client would read a body as the next response.
@@ -87,34 +95,44 @@ class ClientStream(PipedStream):
         if is_last and self.expected_bytes:
             self._lose("the response declared a body but had none")
             return
-        if is_last:
-            self._end()
-        receiver.on_response(response, b"", is_whole=is_last)
+        if not is_last or self._end():
+            receiver.on_response(response, b"", is_whole=is_last)
+        else:
+            self._held = partial(receiver.on_response, response, b"", is_whole=True)
 
     def on_data(self, data: bytes, start: int, end: int, is_last: bool) -> None:
         """Pass response body data to the receiver."""
         receiver = self._receiver
         if receiver is None:
             return
-        if not self._response_started:
+        if self._response is None:
             self._lose("received a body before the response head")
             return
-        if is_last:
-            self._end()
-        receiver.on_response_body(data[start:end], is_last=is_last)
-        self.took(end - start)
+        if not is_last:
+            receiver.on_response_body(data[start:end], is_last=False)
+            self.refill()
+        elif self._end():
+            receiver.on_response_body(data[start:end], is_last=True)
+        else:
+            self._held = partial(receiver.on_response_body, data[start:end], is_last=True)
 
     def on_abort(self) -> None:
         """Notify the receiver that the stream was reset or the connection was lost."""
-        self.release()
         receiver, self._receiver = self._receiver, None
+        held, self._held = self._held, None
         if receiver is None:
             return
-        is_unread = self.id in self._link.connection.unprocessed and not self._response_started
+        if held is not None:
+            if self.id == self._link.connection.declined:
+                held()
+            else:
+                receiver.on_lost(UPLOAD_CUT, response_started=True)
+            return
+        is_unread = self.id in self._link.connection.unprocessed and self._response is None
         has_all = self._sent_bytes <= SENT_BYTES_MAX
         unread = b"".join(self._sent) if is_unread and has_all else None
         reason = self._link.loss_reason(self)
-        receiver.on_lost(reason, response_started=self._response_started, unread=unread)
+        receiver.on_lost(reason, response_started=self._response is not None, unread=unread)
 
     def notify_writer(self, *, is_slow: bool) -> None:
         """See ``PipedStream``."""
@@ -122,7 +140,11 @@ class ClientStream(PipedStream):
             self._receiver.on_server_slow(is_slow=is_slow)
 
     def on_sent(self) -> None:
-        """Keep the stream open after the request is sent: the response closes it."""
+        """Pass on a held response. Otherwise, the response closes the stream."""
+        if self._held is not None:
+            held, self._held, self._receiver = self._held, None, None
+            self.connection.close(self)
+            held()
 
     # --- Requests ---------------------------------------------------------------------------------
 
@@ -150,7 +172,7 @@ class ClientStream(PipedStream):
     def write(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Send more of the request body."""
         if not (self.is_over or self.is_responded) and (data or is_last):
-            if not self._response_started:
+            if self._response is None:
                 self._keep(data)
             if data or not trailers:
                 self.send_data(data, is_last=is_last and not trailers)
@@ -172,14 +194,26 @@ class ClientStream(PipedStream):
             self.connection.reset(self, ErrorCode.CANCEL)
             self._protocol.wake()
 
-    def _end(self) -> None:
-        """Close the stream after a complete response, dropping any unsent request data."""
-        self._receiver = None
-        self.release()
+    def _end(self) -> bool:
+        """Close the stream after a complete response, dropping any unsent request data.
+
+        Returns:
+            False if the response is a success, and the upload has to complete first.
+        """
         if self.is_responded and not self.pending:
+            self._receiver = None
             self.connection.close(self)
-        else:
-            self.connection.reset(self, ErrorCode.NO_ERROR)
+            return True
+        response = self._response
+        assert response is not None, "a response is complete"
+        # The status of a gRPC call ends it in both directions.
+        if response.status in SUCCESSES and not any(
+            name == b"content-type" and GRPC_TYPE.match(value) for name, value in response.headers
+        ):
+            return False
+        self._receiver = None
+        self.connection.reset(self, ErrorCode.NO_ERROR)
+        return True
 
     def _lose(self, cause: str) -> None:
         receiver = self._receiver
@@ -286,6 +320,9 @@ class Http2Pool:
         for connection in self._connections:
             if RESOLVER.has_moved(self.host, connection.ip):
                 connection.drain()
+                continue
+            if connection.connection.outbox.window <= 0:
+                # Some servers let uploads that they read slowly use up the connection's window.
                 continue
             stream = connection.new_stream()
             if stream is not None:

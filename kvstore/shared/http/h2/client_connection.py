@@ -42,9 +42,11 @@ class ClientHttp2(Connection):
     Attributes:
         reasons: The close reason of each stream that is being closed, by stream ID.
         unprocessed: The IDs of closing streams whose requests the server did not process.
+        declined: The ID of a closing stream whose remaining request the server does not want
+            (RFC 9113 §8.1), or 0.
     """
 
-    __slots__ = ("_streams_max", "reasons", "unprocessed")
+    __slots__ = ("_streams_max", "declined", "reasons", "unprocessed")
 
     def __init__(
         self,
@@ -57,6 +59,7 @@ class ClientHttp2(Connection):
         self._streams_max = STREAMS_MAX
         self.reasons: dict[int, str] = {}
         self.unprocessed: set[int] = set()
+        self.declined = 0
         own_settings = {ENABLE_PUSH: 0, MAX_HEADER_LIST_SIZE: HEADER_LIST_BYTES_MAX}
         self.outbox.frames += (
             PREFACE,
@@ -113,6 +116,8 @@ class ClientHttp2(Connection):
             self.reasons[stream_id] = f"the server reset the stream ({_NAMES.get(code, code)})"
             if code == ErrorCode.REFUSED_STREAM:
                 self.unprocessed.add(stream_id)
+            elif code == ErrorCode.NO_ERROR:
+                self.declined = stream_id
         super()._on_rst_stream(payload, stream_id)
         self.reasons.clear()
         self.unprocessed.clear()

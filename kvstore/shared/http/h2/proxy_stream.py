@@ -1,7 +1,7 @@
 """A stream that relays a body with backpressure.
 
-Its window is large, for the benefit of distant clients. Data that arrives while the reader is
-paused counts against the connection's limit for all streams.
+Its window is large, for the benefit of distant clients, unless the connection has many streams. A
+paused reader closes only its own stream's window, because other callers may share the connection.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvstore.shared.http.h2.connection import Stream
-from kvstore.shared.http.h2.frames import DATA, END_STREAM, frame
+from kvstore.shared.http.h2.frames import DATA, END_STREAM, WINDOW_BYTES_DEFAULT, frame
 from kvstore.shared.http.h2.hpack_encode import header_frames, trailer_block
 
 if TYPE_CHECKING:
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 WINDOW_BYTES: Final = 512 * 1024
 """The stream's receive window."""
+FULL_WINDOWS_MAX: Final = 32
+"""More streams on a connection divide this many windows among them, down to the default size."""
 SLOW_BYTES: Final = 64 * 1024
 """Unsent bytes on a stream above which its writer is paused."""
 SLOW_BYTES_TOTAL: Final = 8 * 1024 * 1024
@@ -27,7 +29,7 @@ SLOW_BYTES_TOTAL: Final = 8 * 1024 * 1024
 class PipedStream(Stream):
     """One side of a proxied request."""
 
-    __slots__ = ("_held_bytes", "_is_paused", "_is_slow", "_protocol")
+    __slots__ = ("_is_paused", "_is_slow", "_protocol")
 
     def __init__(
         self,
@@ -38,23 +40,23 @@ class PipedStream(Stream):
     ) -> None:
         super().__init__(connection, stream_id, expected_bytes)
         self._protocol = protocol
-        self._held_bytes = 0
-        """Bytes received while the reader was paused."""
         self._is_paused = False
         self._is_slow = False
         """Whether the writer is paused."""
 
     # --- Input ------------------------------------------------------------------------------------
 
-    def took(self, size: int) -> None:
-        """Account for body bytes that were passed on."""
-        if self.is_over:
+    def refill(self) -> None:
+        """Refill the peer's window, unless the reader is paused."""
+        if self._is_paused or self.is_client_done:
             return
-        if self._is_paused:
-            self._held_bytes += size
-            self.connection.hold(size)
+        connection = self.connection
+        count = len(connection.streams)
+        if count <= FULL_WINDOWS_MAX:
+            connection.refill(self, WINDOW_BYTES)
         else:
-            self.connection.refill(self, WINDOW_BYTES)
+            share = WINDOW_BYTES * FULL_WINDOWS_MAX // count
+            connection.refill(self, max(share, WINDOW_BYTES_DEFAULT))
 
     def pause(self) -> None:
         """Stop refilling the peer's window."""
@@ -64,20 +66,8 @@ class PipedStream(Stream):
         """Refill the peer's window again."""
         if self._is_paused:
             self._is_paused = False
-            self.release()
-            self.connection.refill(self, WINDOW_BYTES)
+            self.refill()
             self._protocol.wake()
-
-    def release(self) -> None:
-        """Release the bytes held against the connection's limit."""
-        held, self._held_bytes = self._held_bytes, 0
-        if held:
-            self.connection.hold(-held)
-
-    def on_sent(self) -> None:
-        """Release held bytes and close the stream."""
-        self.release()
-        super().on_sent()
 
     # --- Output -----------------------------------------------------------------------------------
 

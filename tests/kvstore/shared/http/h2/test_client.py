@@ -29,6 +29,7 @@ from kvstore.shared.http.h2.frames import (
 )
 from kvstore.shared.http.h2.limits import WINDOW_IN_BYTES, Http2Limits, StreamCounters
 from kvstore.shared.http.h2.protocol import Connections
+from kvstore.shared.http.h2.proxy_stream import FULL_WINDOWS_MAX, WINDOW_BYTES
 from kvstore.shared.http.head_parser import ResponseHead
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.shared.http.h2.raw import data, frames_of, last_data, reset, setting, update
@@ -209,21 +210,76 @@ async def test_paused_response_gets_no_more_window() -> None:
     assert len(asker.body) == 48_000
 
 
-async def test_paused_responses_share_a_connection_limit() -> None:
+async def test_paused_responses_leave_the_connection_window_open() -> None:
     wire = Wire()
-    streams = [wire.ask()[0] for _ in range(WINDOW_IN_BYTES // 2 // 60_000 + 1)]
+    streams = [wire.ask()[0] for _ in range(2 * WINDOW_IN_BYTES // 60_000)]
+    _, bystander = wire.ask()
     wire.take()
     for stream in streams:
         stream.pause()
         wire.say(wire.head(stream.id, OK))
         for _ in range(4):
             wire.say(data(stream.id, bytes(15_000)))
-    assert wire.protocol.connection.held_bytes == 60_000 * len(streams) > HELD_BYTES
-    assert wire.take() == []
-    for stream in streams:
-        stream.abort()
-    assert wire.protocol.connection.held_bytes == 0
-    assert [each[2] for each in wire.take() if each[0] == WINDOW_UPDATE] == [0]
+    assert {(kind, stream_id) for kind, _, stream_id, _ in wire.take()} == {(WINDOW_UPDATE, 0)}
+    wire.say(wire.head(streams[-1].id + 2, OK) + last_data(streams[-1].id + 2, b"ok"))
+    assert (bystander.body, bystander.is_done) == (b"ok", True)
+
+
+@pytest.mark.parametrize(
+    ("count", "window_bytes"),
+    [
+        (FULL_WINDOWS_MAX, WINDOW_BYTES),
+        (2 * FULL_WINDOWS_MAX, WINDOW_BYTES // 2),
+        (16 * FULL_WINDOWS_MAX, WINDOW_BYTES_DEFAULT),
+    ],
+)
+async def test_many_streams_get_smaller_windows(count: int, window_bytes: int) -> None:
+    wire = Wire()
+    stream, *_ = (wire.ask()[0] for _ in range(count))
+    wire.say(wire.head(1, OK) + 2 * data(1, bytes(16_384)))
+    assert window_bytes - 16_384 <= stream.window_in <= window_bytes
+
+
+async def test_pool_skips_a_connection_whose_window_an_upload_has_used_up() -> None:
+    wire = Wire()
+    wire.pool._connections.append(wire.protocol)
+    wire.ask(POST, CHUNKED, bytes(WINDOW_BYTES_DEFAULT), is_whole=False)
+    wire.take()
+    assert wire.pool.take(0.0, is_repeatable=True) is None
+    wire.say(update(0, 1))
+    assert wire.pool.take(0.0, is_repeatable=True) is not None
+
+
+@pytest.mark.parametrize("has_body", [False, True])
+async def test_early_success_is_held_until_the_upload_is_sent(has_body: bool) -> None:
+    wire = Wire()
+    stream, asker = wire.ask(POST, CHUNKED, b"first", is_whole=False)
+    wire.say(wire.head(1, OK) + last_data(1, b"ok") if has_body else wire.head(1, OK, END_STREAM))
+    stream.write(bytes(WINDOW_BYTES_DEFAULT), is_last=True)
+    frames = wire.take()
+    assert not asker.is_done
+    wire.say(update(0, 100) + update(1, 100))
+    frames += wire.take()
+    assert sum(len(each[3]) for each in frames if each[0] == DATA) == 5 + WINDOW_BYTES_DEFAULT
+    assert (asker.is_done, wire.protocol.connection.streams) == (True, {})
+
+
+@pytest.mark.parametrize("code", [ErrorCode.NO_ERROR, ErrorCode.INTERNAL_ERROR])
+async def test_early_success_stands_only_if_the_server_declines_the_rest(code: ErrorCode) -> None:
+    wire = Wire()
+    _, asker = wire.ask(POST, CHUNKED, b"first", is_whole=False)
+    wire.say(wire.head(1, OK, END_STREAM) + reset(1, code))
+    assert asker.is_done == (asker.lost is None) == (code is ErrorCode.NO_ERROR)
+
+
+@pytest.mark.parametrize(
+    "fields", [[(":status", "413")], [*OK, ("content-type", "application/grpc")]]
+)
+async def test_early_error_or_grpc_status_ends_the_upload(fields: Any) -> None:
+    wire = Wire()
+    _, asker = wire.ask(POST, CHUNKED, b"first", is_whole=False)
+    wire.say(wire.head(1, fields, END_STREAM))
+    assert (asker.is_done, wire.take()[-1][0]) == (True, RST_STREAM)
 
 
 async def test_full_connection_opens_no_stream() -> None:
