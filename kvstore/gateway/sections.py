@@ -120,6 +120,13 @@ class Section:
             self.reject(name, "expected a string, not a list")
         return strings[0] if strings else ""
 
+    def boolean(self, name: str) -> bool | None:
+        """Return a Boolean field, or None if it is absent."""
+        text = self.text(name).lower()
+        if text not in ("", "true", "false"):
+            self.reject(name, f"expected true or false, not {text!r}")
+        return text == "true" if text else None
+
     def strings(self, name: str) -> tuple[str, ...]:
         """Return a list of strings. A single string counts as a list of one."""
         strings = []

@@ -37,6 +37,7 @@ from kvstore.gateway.discovery.instances import (
 from kvstore.gateway.discovery.store_cache import CacheFile, PrefixCache, confirm
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets, ListenOptions
+from kvstore.gateway.proxy.backlog import BacklogLimit
 from kvstore.gateway.proxy.client_ip import Networks
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.expired import Entries, ExpiredInstances
@@ -246,6 +247,7 @@ class Worker:
             )[:REPORTED_INSTANCES_MAX],
             errors=self._dispatcher.errors.measure(now),
             counts_errors=True,
+            knows_buffer=True,
             traffic=traffic.published,
             sticky=traffic.sticky,
             counts_traffic=traffic.is_supported,
@@ -419,6 +421,7 @@ class Worker:
             tasks.append(asyncio.create_task(self._cache_file.run()))
         tasks.append(asyncio.create_task(self._begin_to_route()))
         tasks.append(asyncio.create_task(self._expired.run()))
+        tasks.append(asyncio.create_task(BacklogLimit(self._servers).run()))
         if all(each.known.is_set() for each in self._caches):
             # Clients wait in the sockets' queues, instead of getting errors.
             await self._is_routing.wait()

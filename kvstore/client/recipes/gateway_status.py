@@ -44,6 +44,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
             before it, by key.
         sticky: Those of these services that have sticky clients.
         counts_traffic: Whether it publishes ``traffic``, as from version 0.5.0.
+        knows_buffer: Whether it accepts the route field ``buffer``, as from version 0.7.0.
     """
 
     name: str = ""
@@ -66,6 +67,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     traffic: dict[str, tuple[Traffic, Traffic]] = {}
     sticky: list[str] = []
     counts_traffic: bool = False
+    knows_buffer: bool = False
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

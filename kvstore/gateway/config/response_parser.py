@@ -52,15 +52,13 @@ def _cors(section: Section) -> Cors:
     origins = dict.fromkeys(_origin(section, text) for text in section.strings("origins"))
     if not origins:
         section.reject("origins", "required; list origins such as https://app.example.com, or '*'")
-    credentials = section.text("credentials").lower() or "false"
-    if credentials not in ("true", "false"):
-        section.reject("credentials", f"expected true or false, not {credentials!r}")
+    credentials = section.boolean("credentials") or False
     headers, exposed = _names(section, "headers"), _names(section, "expose_headers")
-    if credentials == "true" and ANY_ORIGIN in origins:
+    if credentials and ANY_ORIGIN in origins:
         section.reject(
             "credentials", "with the origin '*', any site could act as your users; list the origins"
         )
-    if credentials == "true" and b"*" in exposed:
+    if credentials and b"*" in exposed:
         section.reject("expose_headers", "browsers ignore '*' with credentials; list the headers")
     patterns = [origin.partition(b"*") for origin in origins]
     return Cors(
@@ -69,7 +67,7 @@ def _cors(section: Section) -> Cors:
         frozenset() if "*" in section.strings("methods") else read_methods(section),
         frozenset(() if b"*" in headers else headers),
         tuple(exposed),
-        credentials == "true",
+        credentials,
         _max_age(section),
     )
 

@@ -72,7 +72,7 @@ _NOT_SET_BY_ROUTES: Final = frozenset(
 FIELDS: Final = (
     *("host", "path", "methods", "headers", "service", "targets", "sticky", "rewrite"),
     *("encoded_slashes", "timeouts", "retry", "rate_limit", "body_limit", "allow"),
-    *("cors", "response_headers"),
+    *("cors", "response_headers", "buffer"),
 )
 """The top-level fields of a route."""
 
@@ -105,6 +105,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
         _nested(document, "rate_limit", _rate_limit),
         _rules(document),
         read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
+        document.boolean("buffer"),
     )
     document.end()
     return GatewayRoute(name, conditions, targets, sticky, rewrite, policy, keeps_slashes)

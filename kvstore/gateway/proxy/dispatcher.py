@@ -1,4 +1,4 @@
-"""State shared by all in-flight requests: the load balancer, timeouts and the retry budget."""
+"""State shared by all in-flight requests: the load balancer, timeouts and retry budgets."""
 
 from __future__ import annotations
 
@@ -17,10 +17,12 @@ from kvstore.gateway import grpc_status
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.buffering import BufferSpace
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.proxy.request_queue import RequestQueues
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES
+from kvstore.gateway.proxy.retry_budget import RetryBudgets
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
 from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
@@ -39,9 +41,6 @@ log = logging.getLogger("kvstore.gateway")
 
 _json: Final = msgspec.json.Encoder().encode
 TICK_SECONDS: Final = 0.5
-RETRY_SHARE: Final = 0.2
-RETRY_BURST: Final = 10.0
-"""The capacity of the retry budget. Each request refills a fifth of a retry."""
 _NO_CONTENT: Final = 204
 _UNAUTHENTICATED: Final = 401
 _PROBLEM: Final = b"Content-Type: application/problem+json\r\n"
@@ -99,7 +98,8 @@ class Dispatcher:
         self.draw = rng.random
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_flight: set[InFlightRequest] = set()
-        self._retries = RETRY_BURST
+        self.retry_budgets = RetryBudgets()
+        self.buffer_space = BufferSpace()
         self._timer = loop.call_later(TICK_SECONDS, self._tick)
 
     def send_error(self, exchange: Exchange, rejection: GatewayError, request: Request) -> int:
@@ -154,13 +154,12 @@ class Dispatcher:
         increase(self._records.counts.shed, instance.service)
         self.traffic.count(instance.service, instance.name, has_failed=True, is_rejected=False)
 
-    def may_retry(self) -> bool:
-        """Spend one retry from the budget. Return False if it is exhausted."""
-        if self._retries < 1:
-            self._records.counts.retry_budget_exhausted += 1
-            return False
-        self._retries -= 1
-        return True
+    def may_retry(self, service: str) -> bool:
+        """Spend one retry from a service's budget. Return False if it is exhausted."""
+        if self.retry_budgets.spend(service, self.now()):
+            return True
+        self._records.counts.retry_budget_exhausted += 1
+        return False
 
     def new_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that is canceled on ``close``."""
@@ -200,11 +199,6 @@ class Dispatcher:
         self._in_flight.add(request)
         return self._records.begin(headers)
 
-    def on_routed(self) -> None:
-        """Refill the retry budget for a routed request."""
-        if self._retries < RETRY_BURST:
-            self._retries += RETRY_SHARE
-
     def on_ended(self, request: InFlightRequest, outcome: RequestOutcome) -> None:
         """Stop tracking a request and record its outcome."""
         self._in_flight.discard(request)
@@ -217,6 +211,7 @@ class Dispatcher:
         for task in self._tasks:
             task.cancel()
         self.balancer.close()
+        self.buffer_space.close()
 
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_SECONDS, self._tick)
@@ -229,6 +224,7 @@ class Dispatcher:
         for each in timed_out:
             each.expire()
         self.balancer.close_expired(now)
+        self.retry_budgets.forget_old(now)
 
 
 def closing_error_response(rejection: GatewayError) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -122,7 +123,7 @@ class Proxy:
                 self._complete_auth(relay, consumer, is_open=is_open, is_public=is_public)
             )
         else:
-            self._admit(relay, routed, consumer)
+            self._admit(relay, routed, consumer, is_public)
         return relay
 
     def reject(self, exchange: Exchange, request: Request, response: GatewayError) -> Relay:
@@ -146,7 +147,13 @@ class Proxy:
         # The routes may have changed in the meantime.
         decision = self._route(relay, is_public)
         if decision is not None:
-            self._admit(relay, decision, consumer)
+            self._admit(relay, decision, consumer, is_public)
+
+    def _on_buffered(self, relay: Relay, consumer: Consumer | None, is_public: bool) -> None:
+        # The routes and instances may have changed during the upload.
+        decision = self._route(relay, is_public)
+        if decision is not None:
+            self._admit(relay, decision, consumer, is_public, is_buffered=True)
 
     def _route(self, relay: Relay, is_public: bool) -> Decision | None:
         """Route a request, or send an error response and return None."""
@@ -174,7 +181,13 @@ class Proxy:
         return decision
 
     def _admit(
-        self, relay: Relay, decision: Decision, consumer: Consumer | GatewayError | None
+        self,
+        relay: Relay,
+        decision: Decision,
+        consumer: Consumer | GatewayError | None,
+        is_public: bool,
+        *,
+        is_buffered: bool = False,
     ) -> None:
         if isinstance(consumer, GatewayError):
             relay.reject(consumer)
@@ -194,7 +207,7 @@ class Proxy:
             relay.reject(access_error(consumer))
             return
         limit = decision.policy.rate_limit
-        if limit is not None:
+        if limit is not None and not is_buffered:
             head = relay.request.head
             address = (relay.origin or relay.client.peer).address
             by = counted_by(limit, head, relay.consumer, address)
@@ -205,6 +218,15 @@ class Proxy:
         lines = self._lines(relay.request, decision, consumer)
         if isinstance(lines, GatewayError):
             relay.reject(lines)
+            return
+        # A gRPC client may wait for a response before it ends its request.
+        if (
+            decision.policy.buffer
+            and relay.request.length
+            and not (is_buffered or relay.request.is_grpc)
+        ):
+            # Nothing is cached for this head, so it never takes the fast path.
+            relay.buffer(decision, partial(self._on_buffered, relay, consumer, is_public))
             return
         number = 0 if self._table.has_drawn(decision) else self._table_number
         consumers = self._registry.consumers

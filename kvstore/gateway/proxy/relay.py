@@ -1,7 +1,7 @@
 """The relay of one request to an instance, and of its response back to the client.
 
 Bodies are streamed with backpressure in both directions, so a request never buffers more than a few
-chunks.
+chunks, unless its route has ``buffer`` (``buffering.py``).
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import msgspec
 
 from kvstore.gateway import grpc_status
 from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedBody
 from kvstore.gateway.proxy.request_headers import forwarded_trailers
 from kvstore.gateway.proxy.response_headers import (
     MOVED,
@@ -32,6 +33,8 @@ from kvstore.shared.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.shared.tracing.propagation import formats_of, lines
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvstore.gateway.proxy.client_ip import Origin
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
@@ -45,7 +48,9 @@ STREAM_SECONDS: Final = 1.0
 applies to closing them.
 """
 GRPC_SILENCE_SECONDS: Final = 3.0
-"""A gRPC stream on a draining instance ends after this much silence, and the client reconnects."""
+"""During a drain, a gRPC call that is open in both directions ends after this much silence. Such a
+call, like a watch, lasts until its client leaves, and the client reconnects.
+"""
 TRACE: Final = "trace"
 """The metadata key with which an instance requests additional trace header formats."""
 BUFFERED_BYTES_MAX: Final = 64 * 1024
@@ -64,12 +69,13 @@ class Relay:
         service: The requested service, or empty if it is unknown.
         last_activity: The time of the last activity, on the loop's clock.
         status: The response status, or 0 before the response starts.
-        task: The pending authentication or connection attempt.
+        task: The pending authentication, connection attempt or work on a buffered body.
     """
 
     __slots__ = (
         "_attempts",
         "_began",
+        "_body",
         "_body_bytes_max",
         "_buffered",
         "_decision",
@@ -119,6 +125,8 @@ class Relay:
         """The head to forward, without the body framing headers."""
         self._buffered = b""
         """Body bytes received but not yet forwarded."""
+        self._body: BufferedBody | None = None
+        """The body while it is being buffered, and afterward if it is in a file."""
         self._replay: list[bytes] | None = None
         """All body bytes received so far, or None if the request cannot be repeated."""
         self._trailers = b""
@@ -137,11 +145,68 @@ class Relay:
         self._stream: Frames | Events | None = None
         """A long-lived response whose client can be asked to reconnect."""
 
+    # --- Buffering --------------------------------------------------------------------------------
+
+    def buffer(self, decision: Decision, on_buffered: Callable[[], None]) -> None:
+        """Read the whole request body, and then call ``on_buffered``."""
+        self._decision = decision
+        self._body_bytes_max = decision.policy.body_bytes_max
+        if self._is_ended or self._is_too_long(max(self.request.length, self._received_bytes)):
+            return
+        if self.request.length > BODY_BYTES_MAX:
+            self.reject(TOO_LARGE)
+            return
+        self.client.send_continue()
+        self.client.resume_body()
+        self._body = body = BufferedBody(self._dispatcher.buffer_space, self.client)
+        self.task = self._dispatcher.new_task(self._collect(body, on_buffered))
+        received, self._buffered = self._buffered, b""
+        if error := body.add(received, is_last=self._is_body_complete):
+            self.reject(error)
+
+    async def _collect(self, body: BufferedBody, on_buffered: Callable[[], None]) -> None:
+        try:
+            data = await body.collect()
+        except OSError as error:
+            self.reject(self._dispatcher.buffer_space.file_error(error))
+            return
+        self.task = None
+        if data is not None:
+            body.close()
+            self._body, self._buffered = None, data
+        # Django and other WSGI applications read only a body with a length. Trailers need chunks.
+        length = CHUNKED if self._trailers else body.size_bytes or CHUNKED
+        self.request = msgspec.structs.replace(self.request, length=length, expects_continue=False)
+        self.last_activity = self._dispatcher.now()
+        on_buffered()
+
+    async def _send_file(
+        self, body: BufferedBody, connection: ClientConnection | ClientStream
+    ) -> None:
+        def write(data: bytes, is_last: bool) -> None:
+            self.last_activity = self._dispatcher.now()
+            if is_last:
+                self._write_last(connection, data)
+            else:
+                connection.write(data, is_last=False)
+
+        try:
+            await body.send(write)
+        except OSError as error:
+            connection.abort()
+            self._server = None
+            rejection = self._dispatcher.buffer_space.file_error(error)
+            if self.status:
+                self._abort("buffer_unreadable")
+            else:
+                self.reject(rejection)
+
     # --- To the instance --------------------------------------------------------------------------
 
     def begin(self, decision: Decision, head: bytes) -> None:
         """Forward the request to an instance."""
-        self._dispatcher.on_routed()
+        if self._dispatcher.retry_budgets.used:
+            self._dispatcher.retry_budgets.refill(decision.service)
         if self._is_ended:
             return
         self._decision = decision
@@ -217,6 +282,10 @@ class Relay:
         is_whole = self._is_body_complete and not self._trailers
         # In HTTP/1, only a chunked body can have trailers.
         length = CHUNKED if request.has_trailers and request.length else request.length
+        if self._body is not None:
+            connection.send(self, request.head.method, head, length, b"", is_whole=False)
+            self.task = self._dispatcher.new_task(self._send_file(self._body, connection))
+            return
         connection.send(self, request.head.method, head, length, buffered, is_whole=is_whole)
         if self._trailers:
             self._write_last(connection, b"")
@@ -241,13 +310,20 @@ class Relay:
         elif self._replay is not None and data:
             self._replay.append(data)
         if self._server is None:
-            self._buffered += data
-            if len(self._buffered) >= BUFFERED_BYTES_MAX:
-                self.client.pause_body()
+            self._keep(data, is_last=is_last)
         elif self._trailers:
             self._write_last(self._server, data)
         else:
             self._server.write(data, is_last=is_last)
+
+    def _keep(self, data: bytes, *, is_last: bool) -> None:
+        """Keep body data until there is a connection to an instance."""
+        if self._body is None:
+            self._buffered += data
+            if len(self._buffered) >= BUFFERED_BYTES_MAX:
+                self.client.pause_body()
+        elif error := self._body.add(data, is_last=is_last):
+            self.reject(error)
 
     def _is_too_long(self, size: int) -> bool:
         """Reject the request and return True if its body exceeds the route's limit."""
@@ -266,7 +342,9 @@ class Relay:
 
     def on_server_slow(self, *, is_slow: bool) -> None:
         """Apply the instance's backpressure to the request body."""
-        if is_slow:
+        if self._body is not None:
+            self._body.on_server_slow(is_slow=is_slow)
+        elif is_slow:
             self.client.pause_body()
         else:
             self.client.resume_body()
@@ -376,6 +454,7 @@ class Relay:
         """Retry or fail the request after the instance's connection closed early."""
         was_kept_alive = self._attempts.was_idle and isinstance(self._server, ClientConnection)
         self._server = None
+        self._cancel_task()
         decision = self._decision
         assert decision is not None, "a request is routed before it is sent"
         self._attempts.fail(f"Service {decision.service} did not respond", reason)
@@ -453,9 +532,10 @@ class Relay:
 
     def _must_drain_grpc(self, now: float) -> bool:
         """Return whether this is a silent gRPC stream whose instance or gateway is draining."""
-        return self.status > 0 and now > (
-            max(self._attempts.draining_since, self.last_activity) + GRPC_SILENCE_SECONDS
-        )
+        # The response to a complete request may be finite, however long the instance is silent.
+        if not self.status or self._is_body_complete or self.client.is_slow:
+            return False
+        return now > max(self._attempts.draining_since, self.last_activity) + GRPC_SILENCE_SECONDS
 
     def expire(self) -> None:
         """End the request because it timed out or its instance is draining."""
@@ -520,13 +600,20 @@ class Relay:
         self._finish()
         self.client.end_response(trailers and self._without_removed(trailers))
 
+    def _cancel_task(self) -> None:
+        task, self.task = self.task, None
+        if task is not None:
+            task.cancel()
+
     def _finish(self) -> None:
         if self._is_ended:
             return
         self._is_ended = True
         if self.task is not None:
             # The request has ended, so the pending work is no longer needed.
-            self.task.cancel()
+            self._cancel_task()
+        if self._body is not None:
+            self._body.close()
         now = self._dispatcher.clock()
         attempts = self._attempts
         code = grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else ""

@@ -190,7 +190,7 @@ class Attempts:
     def may_retry(self, decision: Decision, *, is_free: bool) -> bool:
         """Return whether another attempt is allowed. A free retry does not spend the budget."""
         return len(self.retries) - self._refusals < decision.policy.retry.times and (
-            is_free or self._dispatcher.may_retry()
+            is_free or self._dispatcher.may_retry(decision.service)
         )
 
     def excuse_refusal(self, decision: Decision) -> bool:

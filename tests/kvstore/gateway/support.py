@@ -97,8 +97,14 @@ class Gateway:
     """A proxy on a free port."""
 
     def __init__(
-        self, port: int, proxy: Proxy, dispatcher: Dispatcher, registry: ConsumerRegistry
+        self,
+        port: int,
+        proxy: Proxy,
+        dispatcher: Dispatcher,
+        registry: ConsumerRegistry,
+        server: Server,
     ) -> None:
+        self.server = server
         self.port = port
         self.proxy = proxy
         self.dispatcher = dispatcher
@@ -137,7 +143,7 @@ async def gateway(*servers: Listening, protocol: str = "http") -> AsyncIterator[
     server = Server(proxy, lambda: None)
     listening = await loop.create_server(server, "127.0.0.1", 0)
     try:
-        yield Gateway(listening.sockets[0].getsockname()[1], proxy, dispatcher, registry)
+        yield Gateway(listening.sockets[0].getsockname()[1], proxy, dispatcher, registry, server)
     finally:
         listening.close()
         for connection in list(server.connections):

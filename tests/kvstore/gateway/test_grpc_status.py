@@ -25,6 +25,7 @@ class Calls(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
 
     def __init__(self) -> None:
         self.cancelled = asyncio.Event()
+        self.resumed = asyncio.Event()
         self.poured = 0
         self.metadata: dict[str, str] = {}
         self.health = b"\x08\1"
@@ -37,6 +38,7 @@ class Calls(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             "Hang": grpc.unary_unary_rpc_method_handler(self.hang),
             "Count": grpc.unary_stream_rpc_method_handler(self.count),
             "Pour": grpc.unary_stream_rpc_method_handler(self.pour),
+            "Pause": grpc.unary_stream_rpc_method_handler(self.pause),
             "Sum": grpc.stream_unary_rpc_method_handler(self.sum),
             "Chat": grpc.stream_stream_rpc_method_handler(self.chat),
         }
@@ -78,6 +80,14 @@ class Calls(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         while True:
             yield bytes(MIB)
             self.poured += 1
+
+    async def pause(
+        self, request: bytes, context: grpc.aio.ServicerContext
+    ) -> AsyncIterator[bytes]:
+        del request, context
+        yield b"before"
+        await self.resumed.wait()
+        yield b"after"
 
     async def sum(self, requests: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> bytes:
         del context
@@ -238,6 +248,18 @@ async def test_silent_stream_ends_when_the_gateway_drains(
         with pytest.raises(grpc.aio.AioRpcError, match=r"\(left\)") as caught:
             await chat.read()
         assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
+
+
+async def test_drain_does_not_cut_a_silent_response_to_a_complete_request() -> None:
+    async with grpc_gateway() as (fake, channel, front), asyncio.timeout(20):
+        call = channel.unary_stream("/a.B/Pause")(b"")
+        assert await call.read() == b"before"
+        front.dispatcher.draining_since = now = front.dispatcher.now()
+        [request] = front.dispatcher._in_flight
+        assert not request.is_overdue(now + 10 * relay.GRPC_SILENCE_SECONDS)
+        fake.calls.resumed.set()
+        assert await call.read() == b"after"
+        assert await call.code() is grpc.StatusCode.OK
 
 
 async def test_gateway_errors_become_grpc_statuses() -> None:

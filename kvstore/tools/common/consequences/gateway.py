@@ -9,6 +9,7 @@ from kvstore import types as t
 from kvstore.client import Item
 from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
+from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.document_types import GATEWAY, READERS, validation_error
@@ -31,6 +32,7 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     """Yield the warnings about changing keys under ``gateway/``."""
     for question, warnings, needs in (
         ("whether this exposes a service", _route_warnings, ROUTES),
+        ("whether all gateways support buffer", _older_gateway_warnings, GATEWAYS),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
         ("whether the documents are valid", _invalid_documents, "them"),
@@ -124,6 +126,33 @@ def _route_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     existing = {_name(key, ROUTES) for key, (old, _) in changed.items() if old is not None}
     if any(name not in before or before[name].policy.rules for name in existing & after.keys()):
         yield from exposure_warnings(routing_table(reader), after)
+
+
+def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    # Only the new values are read here, so that other writes need no further permission.
+    names = [
+        name
+        for put in changes.puts
+        if put.key.startswith(ROUTES.encode())
+        and not validation_error(put.key, value := put.resolve(reader))
+        and read_route(name := _name(put.key, ROUTES), value).policy.buffer is not None
+    ]
+    if not names:
+        return
+    records = reader.under(GATEWAYS.encode()).items()
+    parsed = (Gateway.of(item_of(t.KeyValue(key, value=value))) for key, value in records)
+    running = [each for each in parsed if each is not None]
+    effect = (
+        f"reject {_listed('route', names)} because of the field buffer, and then keep an earlier "
+        "version or drop the route, including its allow"
+    )
+    if older := sorted({each.gateway for each in running if not each.knows_buffer}):
+        yield (
+            f"gateways older than 0.7.0 are running ({some_of(older)}); they {effect}; upgrade "
+            "them first, or remove the field"
+        )
+    elif not running:
+        yield f"no gateway is running; if you start any older than 0.7.0, they {effect}"
 
 
 def _consumer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -91,6 +91,25 @@ def test_wait_names_the_gateways_that_are_behind(run, db, folder):
     assert run(*apply) == (0, b"routes/shop unchanged\n", "in effect on all gateways\n")
 
 
+@pytest.mark.parametrize("value", ["true", "false"])
+def test_buffer_warns_unless_all_gateways_support_it(run, db, tmp_path, value):
+    file = tmp_path / "shop.yaml"
+    file.write_text(f"service: shop\nbuffer: {value}\n")
+    diff = ("gateway", "diff", "-f", str(file))
+    assert "no gateway is running; if you start any older than 0.7.0" in run(*diff)[2]
+    db.put("gateway/members/new/1", '{"knows_buffer": true}')
+    assert run(*diff)[2] == ""
+    db.put("gateway/members/old/1", "{}")
+    for command in (
+        ("gateway", "apply", "-f", str(file)),
+        ("put", "gateway/routes/shop", file.read_text()),
+    ):
+        code, _, err = run(*command)
+        assert code == 0
+        assert "older than 0.7.0 are running (old); they reject route shop" in err
+        assert "including its allow" in err
+
+
 def test_delete_is_atomic(run, db, folder):
     run("gateway", "apply", "-f", str(folder))
     assert "document x not found" in run("gateway", "delete", "shop", "x")[2]

@@ -47,6 +47,7 @@ timeouts: {connect: 500ms, response: 1m30s, total: 1h}
 retry: {times: 2, methods: [POST]}
 rate_limit: {requests: 100, per: 1m, by: header:X-Tenant}
 body_limit: 10MiB
+buffer: true
 allow: {consumers: ada, groups: [no, 007]}
 """
 
@@ -54,6 +55,7 @@ allow: {consumers: ada, groups: [no, 007]}
 def test_every_field_is_parsed() -> None:
     route = read_route("r", FULL.encode())
     conditions, policy = route.conditions, route.policy
+    assert policy.buffer is True
     assert conditions.hosts == (b"shop.example.com", b"*.example.org")
     assert conditions.methods == {b"GET", b"HEAD", b"POST"}
     # Scalars that YAML would read as booleans or numbers stay strings.

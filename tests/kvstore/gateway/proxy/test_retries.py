@@ -7,10 +7,17 @@ import socket
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.proxy.dispatcher import RETRY_BURST
+from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.retries import REFUSALS_MAX, REPLAY_BYTES_MAX
+from kvstore.gateway.proxy.retry_budget import FORGET_SECONDS, RETRY_BURST, RETRY_SHARE
 from kvstore.shared.http.client import IDLE_SECONDS_SAFE
-from tests.kvstore.gateway.messages import Message, call, read_message
+from tests.kvstore.gateway.messages import (
+    Message,
+    RecordingInstance,
+    call,
+    call_http1,
+    read_message,
+)
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.workers import until
 
@@ -79,6 +86,49 @@ async def test_request_that_may_not_be_repeatable_avoids_an_old_connection(
         front.dispatcher.now = lambda: later
         response = await call(front, "http", _request(method, size, is_chunked=is_chunked))
     assert (response.start, len(instance.heads)) == (b"204", 2)
+
+
+async def test_post_avoids_a_connection_that_gunicorn_is_about_to_close():
+    instance = await ClosingInstance().start()
+    async with gateway(instance) as front:
+        await call(front, "http", Message(b"GET /"))
+        later = front.dispatcher.now() + 1.5
+        front.dispatcher.now = lambda: later
+        response = await call(front, "http", _request(b"POST", 2, is_chunked=False))
+    assert (response.start, instance.connections) == (b"204", 2)
+
+
+@pytest.mark.parametrize(("status", "connections"), [(b"404", 1), (b"500", 2), (b"503", 2)])
+async def test_connection_is_not_reused_after_a_server_error(status: bytes, connections: int):
+    instance = RecordingInstance(response=Message(status, [(b"content-length", b"0")]))
+    async with gateway(await instance.start()) as front:
+        for _ in range(2):
+            assert (await call(front, "http", Message(b"GET /"))).start == status
+    assert instance.connections == connections
+
+
+async def test_each_service_has_its_own_retry_budget():
+    async def hang_up(head: bytes, reader: Reader, writer: Writer) -> None:
+        del head, reader
+        writer.close()
+
+    broken = [await FakeInstance(hang_up).start() for _ in range(2)]
+    working = await FakeInstance(echo_request).start()
+    async with gateway(*broken) as front:
+        other = ServiceInstance("other", "1", f"127.0.0.1:{working.port}")
+        front.proxy.table = front.proxy.table.with_instances({b"services/other/1": other})
+        requests = 3 * int(RETRY_BURST)
+        for _ in range(requests):
+            await call(front, "http", Message(b"GET /"))
+            for _ in range(4):
+                await call_http1(front.port, Message(b"GET /", [(b"host", b"other")]))
+        await working.stop()
+        retries = sum(len(each.heads) for each in broken) - requests
+        assert RETRY_BURST < retries <= RETRY_BURST + RETRY_SHARE * requests
+        assert len(working.heads) == 4 * requests
+        assert [front.dispatcher.may_retry("other") for _ in range(11)] == [True] * 10 + [False]
+        front.dispatcher.retry_budgets.forget_old(front.dispatcher.now() + FORGET_SECONDS)
+        assert not front.dispatcher.retry_budgets.used
 
 
 async def test_request_is_repeated_while_its_body_is_still_arriving():
