@@ -27,8 +27,9 @@ class Proxy(Program):
 
     Args:
         directory: Directory for nginx's files.
-        node_url: The upstream URL.
+        node_url: The upstream URL. With ``grpc://``, the proxy speaks HTTP/2 on both sides.
         settings: Extra proxy directives.
+        upstream: The directives of the upstream named ``backend``, if ``node_url`` uses it.
         certificate: The certificate and its key, or None for plain HTTP.
     """
 
@@ -38,6 +39,7 @@ class Proxy(Program):
         node_url: str,
         settings: str = "",
         certificate: tuple[str, str] | None = None,
+        upstream: str = "",
     ) -> None:
         self._address = HOST, free_ports(1)[0]
         self.url = "http://{}:{}".format(*self._address)
@@ -45,7 +47,12 @@ class Proxy(Program):
         if certificate is not None:
             self.url = f"https://{listen}"
             listen += " ssl; ssl_certificate {}; ssl_certificate_key {}".format(*certificate)
-        server = f"server {{ listen {listen}; location / {{ proxy_pass {node_url}; {settings} }} }}"
+        forward = f"proxy_pass {node_url}"
+        if node_url.startswith("grpc://"):
+            listen, forward = f"{listen} http2", f"grpc_pass {node_url}"
+        server = f"server {{ listen {listen}; location / {{ {forward}; {settings} }} }}"
+        if upstream:
+            server += f"\nupstream backend {{ {upstream} }}"
         directory.mkdir(exist_ok=True)
         file = directory / "nginx.conf"
         file.write_text(NGINX.format(directory=directory, servers=server))
