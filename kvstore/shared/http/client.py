@@ -38,7 +38,7 @@ IDLE_SECONDS_MAX: Final = 60.0
 """Many servers keep idle connections open forever, and each costs a file descriptor."""
 _CONTINUE: Final = 100
 _FINAL: Final = 200
-_SERVER_ERRORS: Final = 500
+_SERVER_ERROR: Final = 500
 SUCCESSES: Final = range(200, 300)
 UPLOAD_CUT: Final = "it reported success, but closed before it had received the whole request"
 _READ_BYTES: Final = 64 * 1024
@@ -265,6 +265,12 @@ class ClientConnection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.abort()
 
+    def reset(self) -> None:
+        """Close without leaving a port in TIME_WAIT, so that errors cannot use up the ports."""
+        if self.transport is not None:
+            reset_on_close(self.transport, is_enabled=True)
+        self.abort()
+
     def _take_head(self, receiver: ResponseReceiver, data: bytes) -> None:
         while True:
             end = head_end(data)
@@ -308,23 +314,25 @@ class ClientConnection(asyncio.Protocol):
         """
         self._receiver = None
         self._body = None
-        is_reusable = self._keeps_alive and self._status < _SERVER_ERRORS and not rest
-        if is_reusable and self._is_plain:
+        is_reusable = self._keeps_alive and not rest
+        if is_reusable and self._is_plain and self._status < _SERVER_ERROR:
             self._pool.release(self)
             return True
         self.resume()
-        if not self._is_uploaded():
-            if self._status in SUCCESSES:
-                return False
-        elif is_reusable:
-            self._pool.release(self, is_fresh=not self._was_paused)
-            self._was_paused = False
-            return True
-        elif self._keeps_alive and self.transport is not None:
+        was_paused, self._was_paused = self._was_paused, False
+        is_uploaded = self._is_uploaded()
+        if not is_uploaded and self._status in SUCCESSES:
+            return False
+        if not (is_uploaded and is_reusable):
+            self.abort()
+        elif self._status == _SERVER_ERROR:
             # uvicorn closes the connection shortly after an unhandled exception, without notice.
-            # A reset leaves no port in TIME_WAIT, so frequent errors cannot use up the ports.
-            reset_on_close(self.transport, is_enabled=True)
-        self.abort()
+            self.reset()
+        elif was_paused or self._status > _SERVER_ERROR:
+            # The server has been idle for a while, or an exception handler chose the status.
+            self._pool.release_doubtful(self)
+        else:
+            self._pool.release(self)
         return True
 
     def _is_uploaded(self) -> bool:
@@ -426,7 +434,7 @@ class Pool:
         """
         while self._idle:
             connection = self._idle[-1]
-            if not is_repeatable and now - connection.idle_since >= IDLE_SECONDS_SAFE:
+            if not is_repeatable and now - connection.idle_since > IDLE_SECONDS_SAFE:
                 return None
             self._idle.pop()
             if RESOLVER.has_moved(self.host, connection.ip):
@@ -446,15 +454,17 @@ class Pool:
             address = self.host, self.port
             return await create_connection(lambda: ClientConnection(self), address, context, name)
 
-    def release(self, connection: ClientConnection, *, is_fresh: bool = True) -> None:
-        """Return a connection to the pool.
+    def release_doubtful(self, connection: ClientConnection) -> None:
+        """Return a connection that may close soon. Repeatable requests get it as a last resort."""
+        connection.idle_since = self._now() - 2 * IDLE_SECONDS_SAFE
+        if len(self._idle) < IDLE_CONNECTIONS_MAX:
+            self._idle.insert(0, connection)
+        else:
+            connection.reset()
 
-        Args:
-            connection: The connection.
-            is_fresh: False if its response was read late, so that the server's keep-alive timeout
-                may have been running for a while.
-        """
-        connection.idle_since = self._now() if is_fresh else self._now() - IDLE_SECONDS_SAFE
+    def release(self, connection: ClientConnection) -> None:
+        """Return a connection to the pool."""
+        connection.idle_since = self._now()
         if len(self._idle) < IDLE_CONNECTIONS_MAX:
             self._idle.append(connection)
         else:

@@ -98,12 +98,18 @@ async def test_post_avoids_a_connection_that_gunicorn_is_about_to_close():
     assert (response.start, instance.connections) == (b"204", 2)
 
 
-@pytest.mark.parametrize(("status", "connections"), [(b"404", 1), (b"500", 2), (b"503", 2)])
-async def test_connection_is_not_reused_after_a_server_error(status: bytes, connections: int):
+@pytest.mark.parametrize(
+    ("status", "start", "connections"),
+    [(b"404", b"POST /", 1), (b"500", b"GET /", 2), (b"503", b"GET /", 1), (b"503", b"POST /", 2)],
+)
+async def test_connection_that_may_close_after_a_server_error_is_avoided(
+    status: bytes, start: bytes, connections: int, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr("kvstore.shared.http.client.IDLE_SECONDS_SAFE", 15)
     instance = RecordingInstance(response=Message(status, [(b"content-length", b"0")]))
     async with gateway(await instance.start()) as front:
         for _ in range(2):
-            assert (await call(front, "http", Message(b"GET /"))).start == status
+            assert (await call(front, "http", Message(start))).start == status
     assert instance.connections == connections
 
 
