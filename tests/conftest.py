@@ -48,6 +48,10 @@ settings.register_profile(
 
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 
+# Most tests of failover stop or cut off the first endpoint, and expect the client to be on it.
+# Tests of the default, a random order, remove this variable.
+os.environ["KVSTORE_ENDPOINT_ORDER"] = "listed"
+
 # A shell makes background jobs ignore SIGINT. Child processes would inherit that, and commands that
 # a test interrupts would keep running.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -4,6 +4,7 @@
 //	go run examples/go/main.go shop-1 127.0.0.1:8080
 //
 // KVSTORE_ENDPOINTS lists the members' URLs, and KVSTORE_TOKEN is an optional token.
+// The service chooses a member at random, unless KVSTORE_ENDPOINT_ORDER is "listed".
 package main
 
 import (
@@ -15,6 +16,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	mathrand "math/rand"
 	"net"
 	"net/http"
 	"net/url"
@@ -42,6 +44,7 @@ var (
 	config    atomic.Pointer[Config]
 	endpoints = []string{"http://127.0.0.1:2379"}
 	client    = http.Client{Timeout: 5 * time.Second}
+	random    = mathrand.New(mathrand.NewSource(time.Now().UnixNano()))
 )
 
 // apply validates a document, and puts it into effect.
@@ -55,6 +58,13 @@ func apply(document []byte) error {
 	}
 	config.Store(&next)
 	return nil
+}
+
+// shuffle spreads instances over the members, unless they must keep the listed order.
+func shuffle(urls []string) {
+	if os.Getenv("KVSTORE_ENDPOINT_ORDER") != "listed" {
+		random.Shuffle(len(urls), func(i, j int) { urls[i], urls[j] = urls[j], urls[i] })
+	}
 }
 
 // call sends one request. After a failure, the next call goes to another member.
@@ -84,6 +94,7 @@ func call(ctx context.Context, method, path, etag string, body any) (*http.Respo
 		err = fmt.Errorf("%s: %s", response.Status, payload)
 	}
 	if err != nil && ctx.Err() == nil {
+		shuffle(endpoints[1:])
 		endpoints = append(endpoints[1:], endpoints[0])
 	}
 	return response, payload, err
@@ -127,7 +138,7 @@ func follow(ctx context.Context, name, address string) {
 		}
 		if err != nil && ctx.Err() == nil {
 			log.Print(err)
-			time.Sleep(time.Second)
+			time.Sleep(time.Duration(500+random.Intn(1000)) * time.Millisecond)
 		}
 	}
 	for _, path := range []string{service, instance} {
@@ -143,6 +154,7 @@ func main() {
 	}
 	if list := os.Getenv("KVSTORE_ENDPOINTS"); list != "" {
 		endpoints = strings.Split(list, ",")
+		shuffle(endpoints)
 	}
 	listener, err := net.Listen("tcp", os.Args[2])
 	if err != nil {

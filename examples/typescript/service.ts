@@ -4,6 +4,7 @@
 //   node examples/typescript/service.ts shop-1 127.0.0.1:8080    # before Node.js 22.18, use tsc
 //
 // KVSTORE_ENDPOINTS lists the members' URLs, and KVSTORE_TOKEN is an optional token.
+// The service chooses a member at random, unless KVSTORE_ENDPOINT_ORDER is "listed".
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -12,9 +13,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 type Config = { greeting: string };
 
-const endpoints = (process.env.KVSTORE_ENDPOINTS || "http://127.0.0.1:2379").split(",");
+let endpoints = shuffled((process.env.KVSTORE_ENDPOINTS || "http://127.0.0.1:2379").split(","));
 let config: Config | undefined;
 let isStopping = false;
+
+/** Spreads instances over the members, unless they must keep the listed order. */
+function shuffled(urls: string[]): string[] {
+  if (process.env.KVSTORE_ENDPOINT_ORDER === "listed") return urls;
+  const ranked = urls.map((url) => ({ url, rank: Math.random() }));
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ url }) => url);
+}
 
 /** Validates a document and puts it into effect. Returns the reason if it is rejected. */
 function apply(next: Config): string {
@@ -36,7 +44,7 @@ async function call(method: string, path: string, body?: object, etag?: string) 
     if (response.status >= 400 && !isInvalid) throw new Error(`${response.status}: ${text}`);
     return { status: response.status, headers: response.headers, text };
   } catch (error) {
-    endpoints.push(endpoints.shift()!);
+    endpoints = [...shuffled(endpoints.slice(1)), endpoints[0]];
     throw error;
   }
 }
@@ -61,7 +69,7 @@ async function follow(name: string, address: string) {
       await call("PUT", instance, { revision, rollout, error, reload: "live" });
     } catch (error) {
       console.error(String(error));
-      await sleep(1000);
+      await sleep(500 + Math.random() * 1000);
     }
   }
   for (const path of [service, instance]) await call("DELETE", path).catch(console.error);

@@ -13,7 +13,7 @@ import aiohttp
 
 from kvstore.agent.errors import AgentError, is_denied
 from kvstore.client import AsyncStore, aconnect, prefix_end
-from kvstore.client.lowlevel import Lookup
+from kvstore.client.lowlevel import ClusterTracker, Lookup
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.types import KeyValue, MemberListRequest, RangeRequest, StatusRequest, calls
@@ -71,12 +71,20 @@ class Cluster:
     """One client per token. The agent has no credentials of its own.
 
     Attributes:
-        urls: The members' client URLs.
+        urls: The members' client URLs at the start.
         tls: The TLS context for those that need one.
+        tracker: Keeps both up to date, for all clients.
         permitted: By token, the prefixes of instances that it has read, and not been denied since.
     """
 
-    def __init__(self, urls: Sequence[str], tls: ssl.SSLContext | None, timeout: float) -> None:
+    def __init__(
+        self,
+        urls: Sequence[str],
+        tls: ssl.SSLContext | None,
+        timeout: float,
+        tracker: ClusterTracker | None = None,
+    ) -> None:
+        self.tracker = tracker
         self.urls = urls
         self.tls = tls
         self._timeout = timeout
@@ -99,6 +107,8 @@ class Cluster:
                 )
             except ValueError as error:
                 raise AgentError(f"Permission denied: {error}", 403) from None
+            if self.tracker is not None:
+                store.transport.follow(self.tracker)
         self._stores[token] = store
         now = self._used_at[token] = monotonic()
         while self._is_stale(oldest := next(iter(self._stores)), now):
@@ -238,11 +248,12 @@ class Cluster:
         return voters.get(leader, ""), sorted(voters.values())
 
     async def _first_healthy(self, urls: Sequence[str]) -> str:
+        tls = self.tls if self.tracker is None else self.tracker.settings().context
         timeout = aiohttp.ClientTimeout(QUORUM_SECONDS)
         async with aiohttp.ClientSession(connector=tcp_connector(), timeout=timeout) as session:
             for url in urls:
                 try:
-                    async with session.get(f"{url}/health", ssl=self.tls or True) as response:
+                    async with session.get(f"{url}/health", ssl=tls or True) as response:
                         if response.ok:
                             return url
                 except (aiohttp.ClientError, TimeoutError):

@@ -260,7 +260,7 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         directory = stack.enter_context(contextlib.closing(DataDirectory(settings.data_dir)))
         directory.save_address(settings.node.address)
         copies = directory.open_copies(is_enabled=settings.keeps_copies)
-        members = Members(cluster.urls, cluster.tls)
+        members = Members(cluster.urls, cluster.tls, cluster.tracker)
         keeper = CopyKeeper(members, copies, default_token)
         stack.push_async_callback(keeper.close)
         config = ConfigEndpoints(members, keeper, default_token)

@@ -22,7 +22,17 @@ IDENTITIES: Final = ("token", "token-file", "user")
 """Alternative credentials, in order of precedence within one source."""
 PATHS: Final = ("token-file", "cacert", "cert", "key")
 SWITCHES: Final = ("insecure-skip-tls-verify", "insecure-transport")
-NAMES: Final = ("endpoints", "timeout", "user", "password", "token", *PATHS, *SWITCHES)
+ORDERS: Final = ("random", "listed")
+NAMES: Final = (
+    "endpoints",
+    "endpoint-order",
+    "timeout",
+    "user",
+    "password",
+    "token",
+    *PATHS,
+    *SWITCHES,
+)
 
 _VARIABLES: Final = {
     "KVSTORE_AUTH_JWT_TOKEN": "token",
@@ -116,6 +126,7 @@ def _parse(path: Path) -> dict[str, str]:
     for name in SWITCHES:
         boolean(settings, name, default=False)
     seconds(settings, default=1)
+    is_random_order(settings)
     return settings
 
 
@@ -173,6 +184,14 @@ def merge(
     return merged
 
 
+def split_user(settings: dict[str, str]) -> dict[str, str]:
+    """Separate the password in ``user: name:password``, unless there is a password setting."""
+    name, separator, password = settings.get("user", "").partition(":")
+    if not separator or "password" in settings:
+        return settings
+    return settings | {"user": name, "password": password}
+
+
 def has_tls(settings: Mapping[str, str]) -> bool:
     """Return whether there is a TLS setting, which makes HTTPS the default scheme."""
     return (
@@ -200,6 +219,18 @@ def boolean(settings: Mapping[str, str], name: str, *, default: bool) -> bool:
     if value is None:
         raise ValueError(f"{name} must be true or false, not {settings[name]!r}")
     return value
+
+
+def is_random_order(settings: Mapping[str, str]) -> bool:
+    """Return whether a long-running client chooses its endpoints at random.
+
+    Raises:
+        ValueError: The order is unknown.
+    """
+    order = settings.get("endpoint-order", "random")
+    if order not in ORDERS:
+        raise ValueError(f"endpoint-order must be {' or '.join(ORDERS)}, not {order!r}")
+    return order == "random"
 
 
 def seconds(settings: Mapping[str, str], *, default: float) -> float:

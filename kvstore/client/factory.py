@@ -7,22 +7,20 @@ import os
 import ssl
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar
 
 from kvstore.client.async_store import AsyncStore
-from kvstore.client.config import (
-    CONFIG_VARIABLE,
-    boolean,
-    from_environment,
-    from_file,
-    has_tls,
-    merge,
-    seconds,
-)
+from kvstore.client.config import CONFIG_VARIABLE, from_environment, merge, seconds, split_user
+from kvstore.client.reloading import SettingsFiles
 from kvstore.client.store import Store
-from kvstore.client.transport.base import TIMEOUT_SECONDS
+from kvstore.client.transport.base import TIMEOUT_SECONDS, Failover
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls, TlsOption
-from kvstore.client.transport.token import Login, credentials
+from kvstore.client.transport.token import credentials
+from kvstore.client.transport.tracker import ClusterTracker
+
+T = TypeVar("T", bound=Failover[Any])
 
 
 def connect(
@@ -44,13 +42,16 @@ def connect(
     from the configuration file. With a file, credentials for HTTPS endpoints are not sent to
     plain HTTP ``endpoints``.
 
+    The client chooses an endpoint at random, unless ``KVSTORE_ENDPOINT_ORDER`` or the file says
+    ``listed``. It reads its files again when they change, and finds replacements of its members.
+
     Args:
         endpoints: Member URLs (``http://host:port`` or ``https://host:port``), as a list or a
             comma-separated string. Defaults to ``http://127.0.0.1:2379``.
         user: The user name, if authentication is enabled.
         password: The user's password.
         token: A service token or a JWT from a trusted issuer, instead of ``user``.
-        token_file: A file with the token. It is read again every minute and after a rejection.
+        token_file: A file with the token. It is read again when it changes.
         tls: The trusted CAs and the client certificate for HTTPS endpoints, or an SSL context.
         timeout: The total time limit for each request in seconds, including failover. Defaults to
             10.
@@ -67,8 +68,8 @@ def connect(
         ...     db.get("greeting").text
         'hello'
     """
-    options = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
-    return Store(Transport(*options, clock=since_boot))
+    files = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
+    return Store(_following(Transport, files))
 
 
 def aconnect(
@@ -86,20 +87,32 @@ def aconnect(
     # Imported here so that synchronous programs do not load asyncio.
     from kvstore.client.transport.aio import AsyncTransport
 
-    options = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
-    return AsyncStore(AsyncTransport(*options, clock=since_boot))
+    files = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
+    return AsyncStore(_following(AsyncTransport, files))
 
 
 def async_store_factory(transport: Transport) -> Callable[[], AsyncStore]:
     """Return a function that creates asyncio clients with exactly this transport's settings."""
     from kvstore.client.transport.aio import AsyncTransport
 
-    login = transport.login.arguments() if transport.login else {}
-    urls = [endpoint.url for endpoint in transport.endpoints]
-    timeout, tls = transport.timeout_seconds, transport.tls
-    return lambda: AsyncStore(
-        AsyncTransport(urls, timeout, credentials(**login), tls, clock=since_boot)
-    )
+    def create() -> AsyncStore:
+        urls = [endpoint.url for endpoint in transport.endpoints]
+        login = credentials(**transport.login.arguments()) if transport.login else None
+        copy = AsyncTransport(
+            urls, transport.timeout_seconds, login, transport.tls, clock=since_boot
+        )
+        return AsyncStore(copy)
+
+    def create_following(tracker: ClusterTracker) -> AsyncStore:
+        # The files may be invalid by now, so only loaded settings are used.
+        settings = tracker.settings()
+        copy = AsyncTransport(
+            settings.urls, transport.timeout_seconds, tls=settings.context, clock=since_boot
+        )
+        copy.follow(tracker)
+        return AsyncStore(copy)
+
+    return create if transport.tracker is None else partial(create_following, transport.tracker)
 
 
 def _resolve(
@@ -111,7 +124,7 @@ def _resolve(
     tls: TlsOption | None,
     timeout: float | None,
     config: str | os.PathLike[str] | None,
-) -> tuple[str | Sequence[str] | None, float, Login | None, TlsOption | None]:
+) -> SettingsFiles:
     """Complete the arguments from the environment and the configuration file."""
     if sum(map(bool, (user, token, token_file))) > 1:
         raise ValueError("use only one of user, token and token_file")
@@ -127,35 +140,30 @@ def _resolve(
         "token-file": os.fspath(token_file),
         "timeout": "" if timeout is None else str(timeout),
     }
-    path = os.environ.get(CONFIG_VARIABLE) if config is None else config
-    settings = merge(
-        {name: value for name, value in arguments.items() if value},
-        from_environment(os.environ),
-        from_file(path) if path else {},
-        logging.getLogger("kvstore.client").warning,
-    )
-    if password and "user" not in settings:
-        raise ValueError("password requires user")
-    name, secret = settings.get("user", ""), settings.get("password", "")
-    if not user and not secret:
-        name, _, secret = name.partition(":")
-    return (
-        # An empty string is probably a missing setting, so it must not fall back to localhost.
-        settings.get("endpoints") if endpoints is None else endpoints,
-        seconds(settings, default=TIMEOUT_SECONDS),
-        credentials(name, secret, settings.get("token", ""), settings.get("token-file", "")),
-        tls or _tls(settings),
-    )
+    explicit = {name: value for name, value in arguments.items() if value}
+    environ = from_environment(os.environ)
+
+    def complete(file: dict[str, str]) -> dict[str, str]:
+        values = merge(explicit, environ, file, logging.getLogger("kvstore.client").warning)
+        if password and "user" not in values:
+            raise ValueError("password requires user")
+        if endpoints is not None:
+            # An empty string is probably a missing setting, so it must not fall back to localhost.
+            values["endpoints"] = arguments["endpoints"]
+        return values if user else split_user(values)
+
+    path = os.environ.get(CONFIG_VARIABLE, "") if config is None else config
+    return SettingsFiles(complete, path, tls=tls)
 
 
-def _tls(settings: dict[str, str]) -> Tls | None:
-    tls = Tls(
-        ca_file=settings.get("cacert", ""),
-        cert_file=settings.get("cert", ""),
-        key_file=settings.get("key", ""),
-        skip_verification=boolean(settings, "insecure-skip-tls-verify", default=False),
-    )
-    return tls if has_tls(settings) else None
+def _following(kind: Callable[..., T], files: SettingsFiles) -> T:
+    """Create a transport that follows the files and the cluster's members."""
+    settings = files.settings
+    urls = settings.urls if "endpoints" in files.values else None
+    timeout = seconds(files.values, default=TIMEOUT_SECONDS)
+    transport = kind(urls, timeout, tls=settings.context, clock=since_boot)
+    transport.follow(ClusterTracker(files))
+    return transport
 
 
 def since_boot() -> float:

@@ -16,19 +16,23 @@ from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
+from kvstore.client.transport.order import EndpointOrder, jittered
+from kvstore.client.transport.replacements import MemberListCall
 from kvstore.client.transport.retry import error_from_response, is_stale_token, is_unknown_call
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
 from kvstore.client.transport.token import Bearer
+from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.client.watch.status import FollowStatus
 
 if TYPE_CHECKING:
     from kvstore.client.factory import async_store_factory
     from kvstore.client.kv import KeyOperations
     from kvstore.client.recipes.registry import Lookup
+    from kvstore.client.reloading import SettingsFiles
     from kvstore.client.watch.follower import RangeFollower
 else:
-    _SOURCES = ("factory", "kv", "recipes.registry", "watch.follower")
+    _SOURCES = ("factory", "kv", "recipes.registry", "reloading", "watch.follower")
 
     def __getattr__(name: str) -> object:
         return load_export(__name__, name, _SOURCES)
@@ -39,11 +43,16 @@ else:
 
 __all__ = [
     "Bearer",
+    "ClusterTracker",
+    "ConnectionSettings",
+    "EndpointOrder",
     "Failover",
     "FollowStatus",
     "KeyOperations",
     "Lookup",
+    "MemberListCall",
     "RangeFollower",
+    "SettingsFiles",
     "Transport",
     "async_store_factory",
     "describe_error",
@@ -51,6 +60,7 @@ __all__ = [
     "is_emergency",
     "is_stale_token",
     "is_unknown_call",
+    "jittered",
     "keep_alive",
     "run",
 ]

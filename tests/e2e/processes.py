@@ -71,7 +71,7 @@ def environment() -> dict[str, str]:
     variables = {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(("KVSTORE_", "ETCD_"))
+        if not name.startswith(("KVSTORE_", "ETCD_")) or name == "KVSTORE_ENDPOINT_ORDER"
     }
     # No test trusts a public CA, and loading them all takes a sixth of a node's start.
     return variables | {"SSL_CERT_FILE": os.devnull}

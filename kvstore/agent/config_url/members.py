@@ -5,17 +5,20 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 import aiohttp
 import msgspec
 from yarl import URL
 
+from kvstore.client.lowlevel import ClusterTracker, EndpointOrder, MemberListCall, jittered
 from kvstore.errors import KvstoreError
 from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.tls.contexts import reason
+from kvstore.types import MemberListResponse
 
 HEDGE_SECONDS: Final = 0.5
 """How long a member may be late before the next one is tried as well."""
@@ -38,6 +41,7 @@ _RELAYED_HEADERS: Final = (
     "x-content-type-options",
     "x-kvstore-",
 )
+_BAD_REQUEST: Final = 400
 _TOO_MANY_REQUESTS: Final = 429
 
 
@@ -80,11 +84,22 @@ class _ErrorBody(msgspec.Struct):
 
 
 class Members:
-    """Sends each request to the member that last responded, and then to the others."""
+    """Sends each request to the member that last responded, and then to the others.
 
-    def __init__(self, urls: Sequence[str], tls: ssl.SSLContext | None) -> None:
-        self._urls = list(urls)
-        self._tls = tls
+    With a tracker, its settings replace ``urls`` and ``tls``.
+    """
+
+    def __init__(
+        self, urls: Sequence[str], tls: ssl.SSLContext | None, tracker: ClusterTracker | None = None
+    ) -> None:
+        self._tracker = tracker
+        self._applied = None if tracker is None else tracker.settings()
+        if self._applied is None:
+            self._order, self._tls = EndpointOrder(urls), tls
+        else:
+            self._order = EndpointOrder(self._applied.urls, is_random=self._applied.is_random)
+            self._tls = self._applied.context
+        self._member_check: asyncio.Task[None] | None = None
         self._session = aiohttp.ClientSession(
             # The agent limits its clients' connections, and a poll must not wait for another one.
             connector=tcp_connector(connections_max=0),
@@ -103,6 +118,8 @@ class Members:
     async def close(self) -> None:
         """Close all connections, which fails the requests in flight."""
         await self._session.close()
+        if self._member_check is not None:
+            self._member_check.cancel()
 
     async def send(self, request: Request, wait: Wait | None = None) -> Reply:
         """Return the first response that is not a member's own failure.
@@ -116,16 +133,21 @@ class Members:
         """
         clock = asyncio.get_running_loop().time
         failures: dict[str, Reply | str] = {}
+        self._refresh()
         reply = await self._try_all(request, wait, failures)
+        if reply is None and self._refresh(after_failure=True):
+            failures.clear()
+            reply = await self._try_all(request, None, failures)
         retry_until = clock() + RETRY_SECONDS
         while reply is None and clock() < retry_until and _may_recover(failures):
-            await asyncio.sleep(RETRY_PAUSE_SECONDS)
+            await asyncio.sleep(jittered(RETRY_PAUSE_SECONDS))
             reply = await self._try_all(request, None, failures)
         if reply is None:
             reasons = (f"{url}: {_reason(failure)}" for url, failure in failures.items())
             raise UnavailableError("; ".join(reasons))
-        self._urls.remove(reply.url)
-        self._urls.insert(0, reply.url)
+        self._order.prefer(reply.url)
+        if reply.status < _BAD_REQUEST:
+            self._start_member_check(request)
         return reply
 
     async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes, None]:
@@ -138,15 +160,48 @@ class Members:
             async with self._open(url, request) as response:
                 response.raise_for_status()
                 async for chunk in response.content.iter_any():
+                    self._start_member_check(request)
                     yield chunk
         except (aiohttp.ClientError, OSError) as error:
             raise UnavailableError(f"{url}: {_describe(error)}") from None
+
+    def _refresh(self, *, after_failure: bool = False) -> bool:
+        """Apply any change of the tracker's settings, and return whether there was one."""
+        if self._tracker is None:
+            return False
+        settings = self._tracker.settings(after_failure=after_failure)
+        if settings is self._applied:
+            return False
+        self._applied, self._tls = settings, settings.context
+        self._order.replace(settings.urls, is_random=settings.is_random)
+        return True
+
+    def _start_member_check(self, accepted: Request) -> None:
+        """Check the members if that is due. The agent has no credentials but its callers'."""
+        is_running = self._member_check is not None and not self._member_check.done()
+        if self._tracker is not None and not is_running and self._tracker.claim_member_check():
+            self._refresh()
+            list_members = partial(self._list_members, accepted.headers.get("Authorization", ""))
+            check = self._tracker.check_members(self._order.current, list_members)
+            self._member_check = asyncio.create_task(check)
+
+    async def _list_members(self, authorization: str, url: str) -> MemberListResponse | None:
+        headers = {"Content-Type": "application/json"}
+        if authorization:
+            headers["Authorization"] = authorization
+        request = Request("POST", MemberListCall.PATH, headers, MemberListCall.BODY)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(MemberListCall.SECONDS):
+                reply = await self._attempt(url, request, 0)
+            if isinstance(reply, Reply) and reply.status < _BAD_REQUEST:
+                return MemberListCall.parse(reply.body)
+        return None
 
     async def _try_all(
         self, request: Request, wait: Wait | None, failures: dict[str, Reply | str]
     ) -> Reply | None:
         """Try each member once, moving on when one fails or is late. Late ones may still win."""
-        untried = list(self._urls)
+        untried = list(self._order.current)
         attempts: dict[asyncio.Task[Reply | str], str] = {}
         try:
             while untried or attempts:
@@ -197,7 +252,7 @@ class Members:
             raise aiohttp.ClientConnectionError("the agent is stopping")
         return self._session.request(
             request.method,
-            URL(url + request.target, encoded=True),
+            URL(url.rstrip("/") + request.target, encoded=True),
             headers=request.headers,
             data=request.body,
             ssl=self._tls or True,

@@ -18,9 +18,9 @@ from kvstore.cli.backup.metrics_server import MetricsServer
 from kvstore.cli.backup.restore import disk_errors, no_loop
 from kvstore.cli.common import logs
 from kvstore.cli.common.dry_run import dry_run_option
+from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import FORMS, ClientCommand, DurationType, client_command
 from kvstore.cli.common.output import counted
-from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client
 from kvstore.errors import ConfigError, KvstoreError
@@ -117,7 +117,7 @@ def backup(
             job.run_once()
             return
         _listen(listen_metrics_urls, metrics)
-        watch_files()
+        follow_cluster(client)
         try:
             job.run_every(every)
         except KeyboardInterrupt:

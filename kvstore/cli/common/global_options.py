@@ -45,6 +45,7 @@ class GlobalOptions(NamedTuple):
 
     config_path: str | None
     endpoints: tuple[str, ...]
+    endpoint_order: str
     command_timeout: float
     user: str | None
     password: str | None
@@ -145,7 +146,15 @@ OPTIONS: Final = (
         multiple=True,
         default=[DEFAULT_ENDPOINT],
         show_default=True,
-        help="Comma-separated host:port addresses. The first that responds is used.",
+        help="Comma-separated host:port addresses of members.",
+    ),
+    _option(
+        "--endpoint-order",
+        type=click.Choice(client_config.ORDERS),
+        default="random",
+        envvar="KVSTORE_ENDPOINT_ORDER",
+        show_default=True,
+        help="How services, such as the gateway, choose an endpoint. Other commands use the first.",
     ),
     _option(
         "--command-timeout",
@@ -313,6 +322,20 @@ _CONFIGURABLE: Final = {
 """The options that a configuration file can set, by their names there."""
 
 
+class Sources(NamedTuple):
+    """A command's client settings by source, in order of precedence."""
+
+    flags: dict[str, str]
+    variables: dict[str, str]
+    file: dict[str, str]
+
+
+def current_sources() -> Sources:
+    """Return the sources of the running command's global options."""
+    sources: Sources = click.get_current_context().meta[__name__]
+    return sources
+
+
 def _merge_sources(ctx: click.Context) -> None:
     """Apply the precedence of flags, variables and the file to the parsed parameters."""
     path = ctx.params["config_path"]
@@ -329,11 +352,12 @@ def _merge_sources(ctx: click.Context) -> None:
         print(f"warning: --{name} is ignored: --{identities[0]} takes precedence", file=sys.stderr)
     # The variables' credentials are for these endpoints, even if a flag overrides them.
     if endpoints := _CONFIGURABLE["endpoints"].resolve_envvar_value(ctx):
-        variables["endpoints"] = endpoints
+        variables["endpoints"] = ",".join(endpoints.split())
     try:
         file = client_config.from_file(path) if path else {}
     except ValueError as error:
         raise ConfigError(str(error)) from error
+    ctx.meta[__name__] = Sources(flags, variables, file)
     merged = client_config.merge(
         flags, variables, file, lambda message: print(f"warning: {message}", file=sys.stderr)
     )
@@ -362,7 +386,8 @@ def _print_options(options: GlobalOptions) -> None:
         value = getattr(options, option.name or "")
         flag = "--auth-jwt-token" if option.name == "token" else option.opts[0]
         name = flag.removeprefix("--").replace("-", "_").upper()
-        prefix = PREFIXES[0] if option.name in ("token_file", "config_path") else PREFIXES[1]
+        is_own = option.name in ("token_file", "config_path", "endpoint_order")
+        prefix = PREFIXES[0] if is_own else PREFIXES[1]
         secret = name in ("PASSWORD", "AUTH_JWT_TOKEN", "USER") and value
         # An endpoint with a password is rejected only later.
         shown = re.sub(r"[^/]*@", "…@", _as_typed(value)) if name == "ENDPOINTS" else value

@@ -19,6 +19,7 @@ import click
 import msgspec
 
 from kvstore.cli.common import logs
+from kvstore.cli.common.following import create_tracker
 from kvstore.cli.common.global_options import ClientGroup, DurationType, connect, current_options
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.gateway import config, consumers, explain, status
@@ -167,6 +168,8 @@ def run(
     logs.set_up(log_level, log_format, sys.stderr)
     click.get_current_context().with_resource(surviving_hangup())
     with connect(current_options()) as client:
+        tracker = create_tracker(client)
+        client.transport.follow(tracker)
         # Not aconnect(), which would read the variables that the flags have overridden.
         make_store = async_store_factory(client.transport)
     count = workers or cpu_count()
@@ -208,7 +211,7 @@ def run(
     def work(process: int) -> int:
         if process == 0:
             # Not in the supervisor, which must not fork while a thread is in OpenSSL.
-            watch_files()
+            watch_files(tracker.settings)
         own = msgspec.structs.replace(settings, process=process)
         return _run_worker(make_store, own_sockets(sockets, process), admin_sockets, own)
 

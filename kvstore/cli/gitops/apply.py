@@ -14,6 +14,7 @@ import click
 from kvstore.cli.common import logs
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, escape_text
+from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import (
     ClientCommand,
     DurationType,
@@ -120,6 +121,7 @@ def apply(client: Client, location: Path, **options: Any) -> int:
         options=read_options(options),
     )
     logs.set_up("info", "text", sys.stderr)
+    follow_cluster(client)
     loop = ApplyLoop(
         Store(client.transport),
         states,

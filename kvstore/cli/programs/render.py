@@ -12,8 +12,8 @@ from typing import Any
 
 import click
 
+from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
-from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.programs.options import feed_options, instance_name
 from kvstore.client import Client
 from kvstore.client.recipes.config_cache import ConfigCache
@@ -114,7 +114,7 @@ def render(
     source, dest = None if format_name else Path(paths[0]), paths[-1]
     template = None if source is None else Template(source)
     document = DocumentWriter(client, prefixes, format_name or "")
-    watch_files(*([partial(_check_template, source)] if source else []))
+    follow_cluster(client, *([partial(_check_template, source)] if source else []))
     destination = Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
     if dest != "-" and destination.undo_unchecked():

@@ -14,8 +14,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
-from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.programs.options import feed_options, instance_name
 from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.client import Client
@@ -149,7 +149,7 @@ def run(
     same code. Signals are forwarded.
     """
     queue_stderr()
-    watch_files()
+    follow_cluster(client)
 
     def convert(view: ConfigView) -> dict[str, str]:
         return variables_of(flat_keys(view), env_prefix, allow)

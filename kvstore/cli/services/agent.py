@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kvstore.cli.common import logs
+from kvstore.cli.common.following import create_tracker
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.shared.http.addresses import is_loopback
@@ -122,9 +123,8 @@ def agent(
     options = current_options()
     anonymous = options._replace(user=None, token=None, token_file=None)
     with connect(anonymous) as client:
-        endpoints = client.transport.endpoints
+        tracker = create_tracker(client, is_anonymous=True)
         advertise = advertise or local_host(client.transport, (socket.AF_INET, socket.AF_INET6))
-    tls = next((each.context for each in endpoints if each.context), None)
     state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
     data_dir = data_dir or state / "kvstore" / f"agent-{address[2]}"
     # Services need their copies even if an outage includes DNS or the route to the cluster.
@@ -152,8 +152,9 @@ def agent(
         log.warning("%s is not a loopback address, and tokens reach it unencrypted", settings.host)
         if default_token_file:
             log.warning("anyone who can reach %s gets the default token's permissions", listen)
-    watch_files(options=anonymous)
-    cluster = Cluster([each.url for each in endpoints], tls, options.command_timeout)
+    watch_files(tracker.settings)
+    initial = tracker.settings()
+    cluster = Cluster(initial.urls, initial.context, options.command_timeout, tracker)
     with asyncio.Runner(loop_factory=loop_factory()) as runner:
         runner.run(_run(settings, cluster))
 

@@ -13,10 +13,10 @@ import click
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
+from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
@@ -71,7 +71,7 @@ def register(
     registered again. To also pass configuration to COMMAND, use 'kvstore run --service'.
     """
     queue_stderr()
-    watch_files()
+    follow_cluster(client)
     registrar = Registrar(client, name, notifies=when_ready or not command, **options)
     readiness = registrar.readiness("--when-ready") if when_ready else None
     with ChildProcess() as child:

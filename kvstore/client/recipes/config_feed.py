@@ -16,8 +16,9 @@ from kvstore.client.recipes.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.recipes.config_view import ConfigView, ViewReader, is_access_denied
 from kvstore.client.recipes.turns import Turns
 from kvstore.client.recipes.workers import join_parent, join_program
-from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
+from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.order import PAUSE_SECONDS_MAX
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
@@ -310,7 +311,7 @@ class BaseConfigFeed:
                 except KvError as error:
                     if not self.closed:
                         self._status.report(error)
-                    await rest(PAUSE_SECONDS_MAX)
+                    await rest(self._transport.jitter(PAUSE_SECONDS_MAX))
                 else:
                     self._publish(view)
                     await self._save()

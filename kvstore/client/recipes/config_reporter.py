@@ -139,7 +139,7 @@ class ReportSender:
             response = await self._request(report, self._ttl / 2)
         except KvError as error:
             if is_transient(error) and not is_unsupported(error):
-                return min(PAUSE_SECONDS, interval)
+                return min(self.transport.jitter(PAUSE_SECONDS), interval)
             if error != self._logged and not is_unsupported(error):
                 log.warning("instance %s cannot report: %s", self.reporter.name, error)
             self._logged = error

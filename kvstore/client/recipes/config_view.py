@@ -14,6 +14,7 @@ import msgspec
 import kvstore.types as t
 from kvstore.client.models import Pages, range_of
 from kvstore.client.transport import json_codec
+from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import Connection, Failover, Rest, headers
 from kvstore.client.transport.error_text import names_certificate_alert
 from kvstore.client.transport.retry import is_unknown_call
@@ -101,6 +102,7 @@ class ViewReader:
         self._view = ConfigView(0, ())
         self._digest = ""
         self._connection: Connection | None = None
+        self._endpoint: Address | None = None
         self._changed = transport.signal()
         self._closed = False
         self._is_supported = True
@@ -165,10 +167,12 @@ class ViewReader:
         # A dedicated connection leaves the pool to the application, and ``close`` can end it.
         transport = self._transport
         token = await transport.obtain_token()
+        if self._endpoint is not None and self._endpoint.is_retired:
+            self.disconnect()
         connection = self._connection
         if connection is None:
-            connection = await transport.dial(transport.ordered_endpoints()[0], SLACK_SECONDS)
-            self._connection = connection
+            self._endpoint = transport.ordered_endpoints()[0]
+            connection = self._connection = await transport.dial(self._endpoint, SLACK_SECONDS)
         if self._closed:
             return None
         connection.allow(WAIT_SECONDS + SLACK_SECONDS)

@@ -72,7 +72,7 @@ class BaseEphemeralKey(BaseLease):
                     await first_event(watcher)
                 pause = 0
             except KvError as error:
-                pause = RETRY_SECONDS
+                pause = self._transport.jitter(RETRY_SECONDS)
                 # ``_keep`` deals with outages and expired leases.
                 if not is_transient(error) and error != ErrorKind.LEASE_NOT_FOUND.error():
                     pause = max(self.ttl, RETRY_SECONDS)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
 import math
 from collections.abc import Iterator
 from typing import Any, Final, TypeVar
@@ -108,7 +107,8 @@ class ConcurrencyMethods(ClientMethods):
         transport = self.transport
         seen: t.KeyValue | None = None
         failures = 0
-        for endpoint in itertools.cycle(transport.ordered_endpoints()):
+        endpoint = transport.ordered_endpoints()[0]
+        while True:
             try:
                 for response in self._observe_at(endpoint, name, idle_seconds, status):
                     failures = 0
@@ -129,6 +129,7 @@ class ConcurrencyMethods(ClientMethods):
                 if lacks_quorum or failures >= len(transport.endpoints):
                     status.report(error)
             transport.rest()
+            endpoint = transport.order.after(endpoint)
 
     def _observe_at(
         self, endpoint: Endpoint, name: bytes, idle_seconds: float, status: FollowStatus

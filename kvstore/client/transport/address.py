@@ -55,6 +55,8 @@ class Address:
         """The IP address in use, or "" if the next connection chooses one."""
         self.failovers = 0
         """How many times an IP address was abandoned after a failure."""
+        self.is_retired = False
+        """Whether the client no longer lists it, so that its connections are not kept."""
         self.has_responded = False
         self.is_unresolved = False
         """Whether the last attempt to connect failed to resolve the host name."""

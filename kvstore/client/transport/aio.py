@@ -10,6 +10,7 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any
 
 from kvstore.client.transport.address import Address, OpenStream
@@ -147,6 +148,15 @@ class LoopState:
         finally:
             await self.close()
 
+    def release(self, endpoints: Sequence[Address]) -> None:
+        """Close these endpoints' idle connections, and forget those that are retired."""
+        for endpoint in endpoints:
+            for connection in self.idle.pop(endpoint, ()):
+                connection.close()
+            if endpoint.is_retired:
+                self.slots.pop(endpoint, None)
+                self.streams.pop(endpoint, None)
+
     async def close(self) -> None:
         """Close the idle connections."""
         connections = [connection for idle in self.idle.values() for connection in idle]
@@ -193,15 +203,24 @@ class AsyncTransport(Failover[AsyncEndpoint]):
     async def close(self) -> None:
         """Close idle connections now, and busy ones when their requests finish."""
         self._closed = True
+        self._end_member_check()
         await self._state.close()
+
+    def release(self, endpoints: Sequence[AsyncEndpoint]) -> None:
+        """Close these endpoints' idle connections, and forget those that are retired."""
+        for loop, state in list(self._loops.items()):
+            # The loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(state.release, endpoints)
 
     @contextlib.asynccontextmanager
     async def borrow(self, endpoint: AsyncEndpoint, seconds: float) -> AsyncIterator[Connection]:
         """Borrow a pooled connection for one request."""
         state = self._state
+        slots = state.slots[endpoint]
         try:
             async with asyncio.timeout(seconds):
-                await state.slots[endpoint].acquire()
+                await slots.acquire()
         except TimeoutError as error:
             raise TimeoutError(f"all {CONNECTIONS_MAX} connections were busy") from error
         connection = None
@@ -214,11 +233,11 @@ class AsyncTransport(Failover[AsyncEndpoint]):
             # A slow lookup continues in the background, while the next endpoint is tried.
             connection = connection or await self.reconnect(endpoint, min(seconds, CONNECT_SECONDS))
             yield connection
-            if connection.kept and not self._closed:
+            if connection.kept and not (self._closed or endpoint.is_retired):
                 state.idle[endpoint].append(connection)
                 connection = None
         finally:
-            state.slots[endpoint].release()
+            slots.release()
             if connection is not None:
                 connection.close()
 
@@ -279,7 +298,7 @@ class AsyncTransport(Failover[AsyncEndpoint]):
             is_mine = state.login is None
             if state.login is None:
                 state.login = asyncio.create_task(authenticate())
-                state.login.add_done_callback(self._logged_in)
+                state.login.add_done_callback(partial(self._logged_in, login))
             # The login is already limited by the deadline of the task that started it.
             timeout = None if is_mine else max(until - self.call_clock(), 0)
             try:
@@ -295,10 +314,10 @@ class AsyncTransport(Failover[AsyncEndpoint]):
                     raise
         return login.token
 
-    def _logged_in(self, task: asyncio.Task[str]) -> None:
+    def _logged_in(self, login: Login, task: asyncio.Task[str]) -> None:
         self._state.login = None
-        if self.login is not None and not task.cancelled() and task.exception() is None:
-            self.login.token = task.result()
+        if not task.cancelled() and task.exception() is None:
+            login.token = task.result()
 
     def start(self, work: Callable[[Rest], Coroutine[Any, Any, None]]) -> Callable[[], None]:
         """Run ``work`` in a task, and return a function that cancels it."""

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import contextlib
 import http
-import itertools
 import math
 import socket
 import sys
@@ -40,6 +39,8 @@ from kvstore.client.transport.error_text import (
     is_tls_error,
 )
 from kvstore.client.transport.json_codec import decode, encode, path_of
+from kvstore.client.transport.order import EndpointOrder, jittered, pauses
+from kvstore.client.transport.replacements import MemberListCall
 from kvstore.client.transport.retry import (
     UnreachableError,
     error_from_response,
@@ -52,16 +53,15 @@ from kvstore.client.transport.sync_bridge import forbids_threads
 from kvstore.client.transport.tls import TlsOption, context_of
 from kvstore.client.transport.token import Bearer, Login
 from kvstore.client.transport.tracing import add_trace
+from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.resolver import REFRESH_SECONDS, RESOLVER, SlowLookupError
-from kvstore.types import calls
+from kvstore.types import MemberListResponse, calls
 from kvstore.types.rows import RequestT, ResponseT, Rpc
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:2379"
 TIMEOUT_SECONDS: Final = 10.0
 """Exceeds the server's timeout (5 s plus two election timeouts), so the client sees its error."""
-PAUSES_SECONDS: Final = (0.05, 0.1, 0.2, 0.4)
-PAUSE_SECONDS_MAX: Final = 0.5
 SHARES_MAX: Final = 3
 """The addresses of one name share its time limit, but each gets at least a third."""
 
@@ -170,6 +170,8 @@ def headers(token: str) -> dict[str, str]:
 class Failover(ABC, Generic[A]):
     """The base transport. It sends requests to the first endpoint that works and stays with it.
 
+    Its settings are fixed, unless it is told to ``follow`` a tracker.
+
     Args:
         endpoints: URLs, as a list or a comma-separated string. None means the local default.
         kind: Creates an endpoint object from a URL.
@@ -210,7 +212,13 @@ class Failover(ABC, Generic[A]):
         self.clock = clock
         self.call_clock = clock
         """The clock for request timeouts. It keeps real time when tests advance ``clock``."""
-        self._first = 0
+        self.order = EndpointOrder(self.endpoints)
+        self.tracker: ClusterTracker | None = None
+        self._kind = kind
+        self._applied: ConnectionSettings | None = None
+        """The tracker's settings that ``endpoints``, ``tls`` and ``login`` reflect."""
+        self._applying = threading.Lock()
+        self._stop_member_check: Callable[[], None] | None = None
         self._prefetch_at = -math.inf if len(self.endpoints) > 1 else math.inf
         self.forks = 0
         """The number of forks since creation. Threads and leases stay with the parent."""
@@ -275,23 +283,118 @@ class Failover(ABC, Generic[A]):
     def interruption(self) -> Interruption:
         """Return an interruption for the calling code."""
 
+    @abstractmethod
+    def release(self, endpoints: Sequence[A]) -> None:
+        """Close these endpoints' idle connections, and forget those that are retired."""
+
+    # --- Following the cluster ---
+
+    def follow(self, tracker: ClusterTracker) -> None:
+        """Take the settings from a tracker from now on, and add jitter to pauses.
+
+        The transport keeps its own credentials for as long as the tracker has none.
+        """
+        self.tracker, self._applied = tracker, None
+        self.refresh()
+        self._choose_endpoint()
+
+    def refresh(self, *, after_failure: bool = False) -> None:
+        """Apply any change of the tracker's settings."""
+        tracker = self.tracker
+        if (
+            tracker is not None
+            and tracker.settings(after_failure=after_failure) is not self._applied
+        ):
+            with self._applying:
+                self._apply(tracker.settings())
+
+    def jitter(self, seconds: float) -> float:
+        """Return the length of a pause before a retry."""
+        return seconds if self.tracker is None else jittered(seconds)
+
+    def _choose_endpoint(self) -> None:
+        if self._applied is not None and self._applied.is_random:
+            self.order = EndpointOrder(self.endpoints, is_random=True)
+
+    def _apply(self, settings: ConnectionSettings) -> None:
+        known = {each.url: each for each in self.endpoints}
+        endpoints = [known.get(url) or self._kind(url, settings.tls) for url in settings.urls]
+        outdated = [each for each in self.endpoints if each not in endpoints]
+        for each in outdated:
+            each.is_retired = True
+        for each in endpoints:
+            if each.url.startswith("https://") and each.context is not settings.context:
+                each.context = settings.context
+                outdated.append(each)
+        if settings.login is not (self._applied.login if self._applied else None):
+            self.login = settings.login
+        self.endpoints, self.tls, self._applied = endpoints, settings.tls, settings
+        self.order.replace(endpoints, is_random=settings.is_random)
+        self._prefetch_at = -math.inf if len(endpoints) > 1 else math.inf
+        self.release(outdated)
+
+    def _start_member_check(self, token: str) -> None:
+        """Check the members in the background if that is due, with a token that has just worked."""
+        tracker = self.tracker
+        if tracker is None or not tracker.claim_member_check() or forbids_threads():
+            return
+
+        async def check_members(rest: Rest) -> None:
+            order = [each.url for each in self.order.current]
+            await tracker.check_members(order, partial(self._list_members, token))
+            if not await rest(0):
+                # The client was closed, and this check may have connected again.
+                self.release(self.endpoints)
+
+        # The request has succeeded, so it must not fail because no thread can be started.
+        with contextlib.suppress(RuntimeError):
+            self._stop_member_check = self.start(check_members)
+
+    def _end_member_check(self) -> None:
+        stop, self._stop_member_check = self._stop_member_check, None
+        if stop is not None:
+            stop()
+
+    async def _list_members(self, token: str, url: str) -> MemberListResponse | None:
+        assert self._applied is not None, "the transport follows a tracker"
+        endpoint = next((each for each in self.endpoints if each.url == url), None)
+        if endpoint is None:
+            endpoint = self._kind(url, self.tls)
+            endpoint.context, endpoint.is_retired = self._applied.context, True
+            if url.startswith("https://") != (endpoint.context is not None):
+                return None
+        call = MemberListCall
+        try:
+            response = await self._attempt(
+                endpoint, call.PATH, call.BODY, token, call.SECONDS, safe=True
+            )
+            return call.parse(response)
+        except KvError:
+            return None
+        finally:
+            if endpoint.is_retired:
+                self.release([endpoint])
+
     # --- Failover ---
 
     def forget(self) -> None:
         """Abandon the parent process's connections after a fork."""
         self.forks += 1
-        self.sharing = threading.Lock()
+        self.sharing, self._applying = threading.Lock(), threading.Lock()
+        self._stop_member_check = None
+        self._choose_endpoint()
         if self.login is not None:
             self.login.forget()
 
     def ordered_endpoints(self, only: A | None = None) -> list[A]:
         """Return the endpoints to try, starting with the one that worked last."""
-        return [only] if only else self.endpoints[self._first :] + self.endpoints[: self._first]
+        self.refresh()
+        return [only] if only else list(self.order.current)
 
     @property
     def preferred(self) -> int:
         """The index of the endpoint that worked last."""
-        return self._first
+        return self.endpoints.index(self.order.current[0])
 
     async def invoke(
         self,
@@ -371,6 +474,7 @@ class Failover(ABC, Generic[A]):
         return await self._token(self.call_clock() + self.timeout_seconds, None, stale=stale)
 
     async def _token(self, deadline: float, only: A | None, *, stale: str | None = None) -> str:
+        self.refresh(after_failure=stale is not None)
         login = self.login
         if login is None:
             return ""
@@ -402,7 +506,7 @@ class Failover(ABC, Generic[A]):
         self, path: str, body: bytes, token: str, deadline: float, *, safe: bool, only: A | None
     ) -> bytes:
         order = self.ordered_endpoints(only)
-        pauses = itertools.chain(PAUSES_SECONDS, itertools.repeat(PAUSE_SECONDS_MAX))
+        applied, pauses_seconds = self._applied, pauses()
         is_read = safe and path not in WRITES
         shares_max = SHARES_MAX if safe and only is None else 1
         unknown: UnknownOutcomeError | None = None
@@ -420,8 +524,10 @@ class Failover(ABC, Generic[A]):
                     response = await self._attempt(
                         endpoint, path, body, token, seconds, shares_max, safe=is_read
                     )
-                    self._first = self.endpoints.index(endpoint)
+                    self.order.prefer(endpoint)
                     self._prefetch_names()
+                    if path != LOG_IN:
+                        self._start_member_check(token)
                     return response
                 except UnreachableError as error:
                     reasons[tried] = error.message
@@ -432,8 +538,7 @@ class Failover(ABC, Generic[A]):
                 except UnknownOutcomeError as error:
                     # The member may be frozen. Trying it first again would make every later write
                     # wait for its whole timeout.
-                    position = self.endpoints.index(endpoint)
-                    self._first = (position + 1) % len(self.endpoints)
+                    self.order.prefer(self.order.after(endpoint))
                     if not safe:
                         raise
                     last_error = unknown = error
@@ -444,9 +549,13 @@ class Failover(ABC, Generic[A]):
                         reasons[tried] = f"{endpoint.url}: {error.message}"
                     else:
                         raise
+            self.refresh(after_failure=True)
+            if self._applied is not applied:
+                order, applied, reasons = self.ordered_endpoints(only), self._applied, {}
+                continue
             if last_error is None and not was_lost:
                 raise unknown or self._unreachable([*reasons.values()])
-            pause = next(pauses)
+            pause = self.jitter(next(pauses_seconds))
             if self.call_clock() + pause >= deadline:
                 raise unknown or last_error or self._unreachable([*reasons.values()])
             await self.pause(pause)

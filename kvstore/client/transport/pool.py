@@ -122,7 +122,7 @@ class Endpoint(Address):
             # A slow lookup continues in the background, while the next endpoint is tried.
             connection = connection or self.reconnect(min(seconds, CONNECT_SECONDS))
             yield connection
-            is_reusable = connection.kept
+            is_reusable = connection.kept and not self.is_retired
         finally:
             with self._changed:
                 self._borrowed -= 1

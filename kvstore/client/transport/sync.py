@@ -12,8 +12,9 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from kvstore.client.transport.address import Address, OpenStream
-from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Connection, Failover, Rest, headers
+from kvstore.client.transport.base import Connection, Failover, Rest, headers
 from kvstore.client.transport.duplex import BlockingDuplex, BlockingSignal
+from kvstore.client.transport.order import PAUSE_SECONDS_MAX
 from kvstore.client.transport.pool import Endpoint
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync_bridge import run
@@ -57,12 +58,26 @@ class Transport(Failover[Endpoint]):
 
     def rest(self) -> None:
         """Sleep briefly before retrying an endpoint."""
-        self._pause(PAUSE_SECONDS_MAX)
+        self._pause(self.jitter(PAUSE_SECONDS_MAX))
 
     def close(self) -> None:
         """Close idle connections now, and busy ones after use. A later request reconnects."""
-        for endpoint in self.endpoints:
+        detect_fork()
+        self._end_member_check()
+        self.release(self.endpoints)
+
+    def release(self, endpoints: Sequence[Endpoint]) -> None:
+        """Close these endpoints' idle connections, and forget those that are retired."""
+        for endpoint in endpoints:
             endpoint.close()
+            if endpoint.is_retired:
+                self._streams.pop(endpoint, None)
+
+    def refresh(self, *, after_failure: bool = False) -> None:
+        """Apply any change of the tracker's settings."""
+        # A change closes connections, which must not be those of a parent process.
+        detect_fork()
+        super().refresh(after_failure=after_failure)
 
     def forget(self) -> None:
         """Abandon the parent process's connections after a fork."""

@@ -135,7 +135,7 @@ class RangeFollower:
                 if reload_after_outage or isinstance(error, WatchCanceledError):
                     self._must_load = True
                 self._status.report(error)
-                seconds = RETRY_SECONDS
+                seconds = self._transport.jitter(RETRY_SECONDS)
 
     def _resync_or_raise(self, error: WatchCanceledError) -> None:
         self._cluster_changed = isinstance(error, ClusterChangedError)

@@ -135,6 +135,9 @@ class SharedStream:
         pause = CHECK_INTERVAL_SECONDS
         while await rest(pause) and self.error is None:
             pause = CHECK_INTERVAL_SECONDS
+            if self._endpoint.is_retired:
+                self.end(ConnectionError("the endpoint is no longer listed"))
+                return
             if self._ip and not self._endpoint.is_current(self._ip):
                 # The check would reach another member than the stream does.
                 self.end(ConnectionError(f"the endpoint has moved away from {self._ip}"))

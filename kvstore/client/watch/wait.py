@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover
+from kvstore.client.transport.base import Failover
+from kvstore.client.transport.order import PAUSE_SECONDS_MAX
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.client.watch.status import FollowStatus
@@ -61,7 +62,7 @@ async def wait_quorum(
     if not is_transient(error) or (deadline is not None and transport.clock() >= deadline):
         raise error
     status.report(error)
-    await transport.pause(PAUSE_SECONDS_MAX)
+    await transport.pause(transport.jitter(PAUSE_SECONDS_MAX))
     # Opening a watch requires a quorum, and is retried until a member has one.
     watcher = ResumingWatch(transport, WatchCreateRequest(key=key), status=status)
     try:

@@ -9,7 +9,7 @@ from typing import Any, Final, NoReturn
 import msgspec
 
 from kvstore.client.transport import json_codec
-from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Connection, Failover, headers
+from kvstore.client.transport.base import Connection, Failover, headers
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.liveness import (
     CHECK_INTERVAL_SECONDS,
@@ -18,6 +18,7 @@ from kvstore.client.transport.liveness import (
     UnhealthyMemberError,
     check_member,
 )
+from kvstore.client.transport.order import PAUSE_SECONDS_MAX
 from kvstore.client.transport.retry import (
     UnreachableError,
     error_for,
@@ -96,7 +97,8 @@ class ResumingWatch:
         self._clock = clock or transport.clock
         self._call_clock = clock or transport.call_clock
         self._caught_up = 0
-        self._position = transport.preferred
+        self._endpoint = transport.order.current[0]
+        """The endpoint of the stream, or the first one to try for the next stream."""
         self._checked_at = self._clock()
         self._has_opened = False
         self._cluster_changed: ClusterChangedError | None = None
@@ -126,7 +128,7 @@ class ResumingWatch:
         """Continue after a snapshot that was read at this revision of this cluster."""
         self._drop()
         self._cluster_changed = None
-        self._position = self._transport.preferred
+        self._endpoint = self._transport.order.current[0]
         self._checked_at = self._clock()
         self._seen_revision = revision
         self.next_revision = revision + 1
@@ -185,14 +187,14 @@ class ResumingWatch:
         self._drop()
         if self.closed or isinstance(loss, StreamSilent):
             return
-        endpoints = self._transport.endpoints
+        transport = self._transport
         if isinstance(loss, MemberUnhealthy):
-            self._report_stale({endpoints[self._position % len(endpoints)].url: str(loss)})
-        self._position += 1
+            self._report_stale({self._endpoint.url: str(loss)})
+        self._endpoint = transport.order.after(self._endpoint)
         self._losses += 1
-        if self._losses > len(endpoints):
+        if self._losses > len(transport.endpoints):
             # Avoid a busy loop if a proxy accepts each stream and closes it immediately.
-            await self._pause(PAUSE_SECONDS_MAX)
+            await self._pause(transport.jitter(PAUSE_SECONDS_MAX))
 
     def _report_stale(self, reasons: dict[str, str]) -> None:
         if not self.closed:
@@ -229,16 +231,17 @@ class ResumingWatch:
             if lacks_quorum or self._seen_revision > 0:
                 self._report_stale(reasons)
             if not self.closed:
-                await self._pause(max(min(PAUSE_SECONDS_MAX, deadline - self._call_clock()), 0))
+                pause = self._transport.jitter(PAUSE_SECONDS_MAX)
+                await self._pause(max(min(pause, deadline - self._call_clock()), 0))
             if lacks_quorum:
                 give_up_at = self._call_clock() + timeout
 
     async def _try_endpoints(self, deadline: float, reasons: dict[str, str]) -> bool:
         """Try each endpoint until a stream is open. Return whether one lacked a quorum."""
-        endpoints = self._transport.endpoints
+        self._transport.refresh(after_failure=bool(reasons))
+        endpoints = self._transport.order.starting_at(self._endpoint)
         lacks_quorum = False
-        for offset in range(len(endpoints)):
-            endpoint = endpoints[(self._position + offset) % len(endpoints)]
+        for offset, endpoint in enumerate(endpoints):
             # Split the time evenly: a frozen member accepts connections but never responds.
             seconds = (deadline - self._call_clock()) / (len(endpoints) - offset)
             if self.status.error is None:
@@ -260,7 +263,7 @@ class ResumingWatch:
                     raise
                 reasons[endpoint.url] = error.message
             else:
-                self._position += offset
+                self._endpoint = endpoint
                 break
         return lacks_quorum
 

@@ -28,6 +28,7 @@ CLIENT_VARIABLES: Final = frozenset(
     for name in (
         "CONFIG",
         "ENDPOINTS",
+        "ENDPOINT_ORDER",
         "TIMEOUT",
         "USER",
         "PASSWORD",

@@ -204,7 +204,7 @@ class Registrar:
             # The program may be serving, and a restart would not bring the store back.
             seconds = ATTEMPT_REQUESTS_MAX * (self._transport.timeout_seconds + RETRY_SECONDS)
             sd_notify.extend_start(seconds, "not registered yet: the store is unavailable")
-        period.ended.wait(RETRY_SECONDS)
+        period.ended.wait(self._transport.jitter(RETRY_SECONDS))
 
     def _describe(self, error: KvError) -> str:
         if error.code != Code.PERMISSION_DENIED:

@@ -22,7 +22,13 @@ class FakeTransport:
     def __init__(self, endpoints):
         self.endpoints = [Endpoint(url) for url in endpoints]
         self.timeout_seconds = 5.0
-        self.login = None
+        self.login = self.tls = self.tracker = None
+
+    def follow(self, tracker):
+        self.tracker = tracker
+
+    def refresh(self):
+        pass
 
 
 class FakeClient:

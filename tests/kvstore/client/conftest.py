@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import socket
 import threading
 from collections import defaultdict, deque
@@ -112,6 +113,8 @@ def script(monkeypatch):
     scripted = Script()
     before = threading.enumerate()
     monkeypatch.setattr(Endpoint, "reconnect", lambda *args: scripted.connect(*args))
+    # A script has no responses for background requests.
+    monkeypatch.setattr("kvstore.client.transport.tracker.FIRST_MEMBERS_SECONDS", math.inf)
     yield scripted
     for thread in threading.enumerate():
         if thread.daemon and thread not in before:

@@ -1,18 +1,21 @@
 """Long-running client commands notice files that their next start would reject."""
 
+import logging
 import os
 import sys
+import threading
 from contextlib import ExitStack
 from pathlib import Path
 
 import click
 import pytest
 
-from kvstore.cli.common.global_options import ClientCommand
-from kvstore.cli.common.startup_files import watch_files
-from kvstore.shared.runtime import file_checks
+from kvstore.cli.common.following import create_tracker
+from kvstore.cli.common.global_options import ClientCommand, client_command
+from kvstore.client import Client
+from kvstore.client.lowlevel import ClusterTracker
 from tests.e2e.cluster import free_ports
-from tests.e2e.processes import READY_SECONDS, Program, wait_for
+from tests.e2e.processes import Program
 from tests.support.certificates import Authority
 
 FAST_CHECKS = """
@@ -25,26 +28,23 @@ main()
 
 
 @pytest.fixture
-def start(monkeypatch: pytest.MonkeyPatch):
-    """Start watching the files of these flags, and return a function that checks them once."""
-    checks: list[file_checks.FileCheck] = []
-    errors_of = file_checks.errors_of
-
-    def record(given: list[file_checks.FileCheck]) -> tuple[str, ...]:
-        checks.extend(given)
-        return ()
-
-    monkeypatch.setattr(file_checks, "CHECK_SECONDS", 0.001)
-    monkeypatch.setattr(file_checks, "errors_of", record)
+def start(caplog: pytest.LogCaptureFixture):
+    """Follow the files of these flags, and return a function that checks them once."""
+    caplog.set_level(logging.INFO)
+    trackers: list[ClusterTracker] = []
 
     @click.command(cls=ClientCommand)
-    def command() -> None:
-        watch_files()
-        wait_for("the first check", lambda: checks, READY_SECONDS)
+    @client_command
+    def command(client: Client) -> None:
+        trackers.append(create_tracker(client))
+
+    def errors() -> tuple[str, ...]:
+        trackers[0].settings(after_failure=True)
+        return tuple(each.message for each in caplog.records[-1:] if each.levelname == "ERROR")
 
     def run(*flags: str):
         command.main(["--endpoints=https://127.0.0.1:1", *flags], standalone_mode=False)
-        return lambda: errors_of(checks[:1])
+        return errors
 
     return run
 
@@ -67,8 +67,9 @@ def test_damaged_file_is_an_error_until_it_is_restored(start, tmp_path: Path, fl
 
 
 def test_check_follows_a_path_in_the_configuration_file(start, tmp_path: Path) -> None:
-    (config := tmp_path / "config").write_text("cacert: old.pem")
+    (config := tmp_path / "config").write_text("timeout: 5s")
     errors = start(f"--config={config}")
+    config.write_text("cacert: old.pem")
     assert "old.pem" in errors()[0]
     config.write_text(f"cacert: {Authority(tmp_path).file}")
     assert errors() == ()
@@ -76,8 +77,12 @@ def test_check_follows_a_path_in_the_configuration_file(start, tmp_path: Path) -
 
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs named pipes")
 def test_pipe_is_not_read_again(start, tmp_path: Path) -> None:
-    os.mkfifo(tmp_path / "token")
-    assert start(f"--token-file={tmp_path}/token")() == ()
+    os.mkfifo(config := tmp_path / "config")
+    (token := tmp_path / "token").write_text("old")
+    threading.Thread(target=config.write_text, args=["token-file: token"]).start()
+    errors = start(f"--config={config}")
+    token.write_text("newer")
+    assert errors() == ()
 
 
 @pytest.mark.long

@@ -1,0 +1,103 @@
+"""Keeps a long-running client's endpoints, TLS context and credentials up to date."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from kvstore._lazy import ssl
+from kvstore.client.transport.order import jittered
+from kvstore.client.transport.replacements import ListMembers, Replacements
+from kvstore.client.transport.tls import TlsOption
+from kvstore.client.transport.token import Login
+
+FILES_SECONDS: Final = 1.0
+"""How often a client that is in use looks for changed files."""
+MEMBERS_SECONDS: Final = 6.0
+"""How often, on average, it requests the member list."""
+FIRST_MEMBERS_SECONDS: Final = 2.0
+"""A script that ends sooner never requests it."""
+
+
+class ConnectionSettings(NamedTuple):
+    """The settings that can change while a client runs.
+
+    Attributes:
+        urls: The endpoints, each with its scheme.
+        context: The loaded form of ``tls``, or None if no endpoint uses HTTPS.
+        is_random: Whether endpoints are chosen at random, instead of in the listed order.
+    """
+
+    urls: tuple[str, ...]
+    tls: TlsOption | None
+    context: ssl.SSLContext | None
+    login: Login | None
+    is_random: bool
+
+
+class SettingsSource(Protocol):
+    """The origin of a client's settings."""
+
+    settings: ConnectionSettings
+
+    def reload(self) -> None:
+        """Replace ``settings`` if the files have changed. Unchanged parts stay the same objects."""
+
+
+class ClusterTracker:
+    """The configured settings, plus the members that replaced configured ones.
+
+    It has no thread or connection of its own: the transports that share it call it as they send
+    requests. It needs no lock, because each attribute is replaced whole, and work that two threads
+    repeat has the same result.
+    """
+
+    def __init__(self, source: SettingsSource, clock: Callable[[], float] = time.monotonic) -> None:
+        self._source = source
+        self._clock = clock
+        self._replacements = Replacements()
+        self._configured = self._settings = source.settings
+        self._learned: tuple[str, ...] = ()
+        self._files_at = clock() + FILES_SECONDS
+        self._members_at = clock() + FIRST_MEMBERS_SECONDS
+
+    def settings(self, *, after_failure: bool = False) -> ConnectionSettings:
+        """Return the settings to use now. The result is the same object until they change."""
+        now = self._clock()
+        if after_failure or now >= self._files_at:
+            self._files_at = now + FILES_SECONDS
+            self._source.reload()
+            configured = self._source.settings
+            if set(configured.urls).isdisjoint(self._settings.urls):
+                # The new endpoints may belong to another cluster.
+                self._replacements = Replacements()
+            self._combine(configured)
+        return self._settings
+
+    def _combine(self, configured: ConnectionSettings) -> None:
+        learned = self._replacements.urls
+        if configured is not self._configured or learned != self._learned:
+            self._configured, self._learned = configured, learned
+            is_secure = any(url.startswith("https://") for url in configured.urls)
+            scheme = "https://" if is_secure else "http://"
+            # The configured scheme may have changed since these were learned.
+            added = [it for it in learned if it.startswith(scheme) and it not in configured.urls]
+            self._settings = configured._replace(urls=(*configured.urls, *added))
+
+    @property
+    def needs_members(self) -> bool:
+        """Whether a member check is due. A sole endpoint cannot report its own removal."""
+        return len(self._settings.urls) > 1 and self._clock() >= self._members_at
+
+    def claim_member_check(self) -> bool:
+        """Return whether the caller should now run ``check_members``. Other callers will not."""
+        if not self.needs_members:
+            return False
+        self._members_at = self._clock() + jittered(MEMBERS_SECONDS)
+        return True
+
+    async def check_members(self, order: Sequence[str], list_members: ListMembers) -> None:
+        """Look for replacements of removed members, asking the endpoints in this order."""
+        await self._replacements.check(self._configured.urls, order, list_members)
+        self._combine(self._configured)
