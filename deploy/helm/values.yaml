@@ -231,6 +231,8 @@ disasterRecovery:
     activeDeadlineSeconds: 3000
     historyLimit: 1
     snapshotHistoryLimit: 24
+    # Also keep the last backup of this many days, or 0. The volume must hold up to 38 backups with these defaults.
+    dailyHistoryLimit: 14
     resources:
       requests:
         cpu: 100m

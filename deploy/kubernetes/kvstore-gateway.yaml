@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 450fa73195396d81
+# Rendered by `make manifests` from deploy/helm, 61f6201ea741e120
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -692,7 +692,7 @@ spec:
                     secretKeyRef:
                       name: "kvstore-root"
                       key: "root-password"
-              command: [kvstore, backup, "--to=/backups", --keep=24]
+              command: [kvstore, backup, "--to=/backups", --keep=24, --keep-daily=14]
               resources:
                 requests:
                   cpu: 100m

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, c882cffc0eb5dd72
+# Rendered by `make manifests` from deploy/helm, be1f12ad3843b3a6
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -420,7 +420,7 @@ spec:
                     secretKeyRef:
                       name: "kvstore-root"
                       key: "root-password"
-              command: [kvstore, backup, "--to=/backups", --keep=24]
+              command: [kvstore, backup, "--to=/backups", --keep=24, --keep-daily=14]
               resources:
                 requests:
                   cpu: 100m

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 72fff6202e750e83
+# Rendered by `make manifests` from deploy/helm, ed5940653d67e52e
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -366,7 +366,7 @@ spec:
               env:
                 - name: KVSTORE_ENDPOINTS
                   value: "http://kvstore.kvstore.svc.cluster.local:2379"
-              command: [kvstore, backup, "--to=/backups", --keep=24]
+              command: [kvstore, backup, "--to=/backups", --keep=24, --keep-daily=14]
               resources:
                 requests:
                   cpu: 100m

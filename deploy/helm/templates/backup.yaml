@@ -48,7 +48,7 @@ spec:
           containers:
             - name: backup
               {{- include "kvstore.jobContainer" (dict "Values" $.Values "Release" $.Release "Chart" $.Chart "tokenSecret" .tokenSecret) | nindent 14 }}
-              command: [kvstore, backup, {{ printf "--to=%s" (default "/backups" .destination) | quote }}, --keep={{ .cronjob.snapshotHistoryLimit | int64 }}{{ range .encryptTo }}, {{ printf "--encrypt-to=%s" . | quote }}{{ end }}]
+              command: [kvstore, backup, {{ printf "--to=%s" (default "/backups" .destination) | quote }}, --keep={{ .cronjob.snapshotHistoryLimit | int64 }}{{ with .cronjob.dailyHistoryLimit }}, --keep-daily={{ . | int64 }}{{ end }}{{ range .encryptTo }}, {{ printf "--encrypt-to=%s" . | quote }}{{ end }}]
               {{- with .cronjob.resources }}
               resources:
                 {{- toYaml . | nindent 16 }}

@@ -24,7 +24,15 @@ from kvstore.cli.common.output import counted
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client
 from kvstore.errors import ConfigError, KvstoreError
-from kvstore.member.node.backup.create import BackupSource, name_prefix, newest, outdated, take
+from kvstore.member.node.backup.create import (
+    BackupInfo,
+    BackupSource,
+    Retention,
+    name_prefix,
+    newest,
+    outdated,
+    take,
+)
 from kvstore.member.node.backup.destinations import BackupDestination, open_destination
 from kvstore.member.node.backup.encryption import parse_recipients
 from kvstore.member.node.backup.metrics import BackupMetrics
@@ -39,7 +47,7 @@ log = logging.getLogger("kvstore.backup")
 RETRY_SECONDS: Final = 60.0
 """The delay after a failed backup, unless ``--every`` is shorter."""
 _pause = time.sleep
-_DISK_FULL_HINT: Final = "free some space, or keep fewer backups (--keep)"
+_DISK_FULL_HINT: Final = "free some space, or keep fewer backups (--keep, --keep-daily)"
 
 
 @click.command(cls=ClientCommand, forms=FORMS)
@@ -58,7 +66,12 @@ _DISK_FULL_HINT: Final = "free some space, or keep fewer backups (--keep)"
 @click.option(
     "--keep",
     type=click.IntRange(min=1),
-    help="Number of this cluster's backups to keep. [default: all]",
+    help="Number of this cluster's newest backups to keep. [default: all, unless --keep-daily]",
+)
+@click.option(
+    "--keep-daily",
+    type=click.IntRange(min=1),
+    help="Also keep the last backup of each of this many days (UTC), including today.",
 )
 @click.option(
     "--encrypt-to",
@@ -88,6 +101,7 @@ def backup(
     *,
     every: float | None,
     keep: int | None,
+    keep_daily: int | None,
     recipients: Sequence[Any],
     listen_metrics_urls: str,
     metrics_file: Path | None,
@@ -103,14 +117,15 @@ def backup(
     if listen_metrics_urls and every is None:
         raise click.UsageError("--listen-metrics-urls needs --every; without it use --metrics-file")
     place = open_destination(OsDisk(no_loop), where)
+    retention = Retention(keep or 0, keep_daily or 0)
     if dry_run:
         with disk_errors(where):
-            _preview(client, place, keep or 0)
+            _preview(client, place, retention)
         return
     metrics = BackupMetrics()
     if metrics_file is not None:
         metrics.resume(metrics_file)
-    job = Job(client, place, keep or 0, metrics, metrics_file, recipients)
+    job = Job(client, place, retention, metrics, metrics_file, recipients)
     logs.set_up("info", "text", sys.stderr)
     with terminable():
         if every is None:
@@ -131,12 +146,13 @@ def _parse_recipients(keys: Sequence[str]) -> list[Any]:
         raise click.BadParameter(str(error)) from error
 
 
-def _preview(client: Client, place: BackupDestination, keep: int) -> None:
+def _preview(client: Client, place: BackupDestination, keep: Retention) -> None:
     """Print which old backups the next backup would remove."""
     check_backup(client)
     header = _header(client)
-    name = name_prefix(header.cluster_id, datetime.now(UTC))
-    expired = outdated(place, name, header.cluster_id, keep)
+    now = datetime.now(UTC)
+    new = BackupInfo(name_prefix(header.cluster_id, now), now, header.cluster_id, header.revision)
+    expired = outdated(place, new, keep)
     print(
         f"would take a backup, and remove {counted(len(expired), 'older one')}", *expired, sep="\n"
     )
@@ -157,7 +173,7 @@ class Job(NamedTuple):
 
     client: Client
     place: BackupDestination
-    keep: int
+    keep: Retention
     metrics: BackupMetrics
     metrics_file: Path | None
     recipients: Sequence[Any] = ()

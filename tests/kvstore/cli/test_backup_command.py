@@ -83,6 +83,8 @@ def test_dry_run_lists_the_backups_to_remove(run, cluster, tmp_path: Path):
     command = ("backup", f"--to={tmp_path}", "--dry-run")
     message = "would take a backup, and remove 2 older ones"
     assert run(*command, "--keep=2") == (0, "\n".join([message, *names[:2], ""]).encode(), "")
+    _, out, _ = run(*command, "--keep=1", "--keep-daily=3")
+    assert out.decode().splitlines() == ["would take a backup, and remove 1 older one", names[0]]
     assert run(*command) == (0, b"would take a backup, and remove 0 older ones\n", "")
     assert sorted(path.name for path in tmp_path.iterdir()) == names
     cluster.responses["hash_kv"] = ErrorKind.PERMISSION_DENIED.error()
@@ -122,6 +124,7 @@ def test_scheduled_backup_retries_and_keeps_its_schedule(
     [
         (["--every=0"], "--every must be at least 1s"),
         (["--keep=0"], "--keep"),
+        (["--keep-daily=0"], "--keep-daily"),
         (["--listen-metrics-urls=http://127.0.0.1:1"], "needs --every"),
         (["--every=1h", "--listen-metrics-urls=127.0.0.1:1"], "is not of the form http://"),
         (["--every=1h", "--listen-metrics-urls=http://a:b"], "--listen-metrics-urls: http://a:b"),

@@ -57,14 +57,26 @@ class BackupInfo(NamedTuple):
     revision: int
 
 
+class Retention(NamedTuple):
+    """The backups to keep: those that either rule selects, or all if both are 0.
+
+    Attributes:
+        last: The number of newest backups.
+        daily: The number of days (UTC) whose last backup is kept. Days without one do not count.
+    """
+
+    last: int = 0
+    daily: int = 0
+
+
 def take(
     destination: BackupDestination,
     source: BackupSource,
     now: datetime,
-    keep: int,
+    keep: Retention,
     recipients: Sequence[Any] = (),
 ) -> BackupInfo:
-    """Take a backup, and delete all but the newest ``keep`` backups (0 keeps all).
+    """Take a backup, and delete those that ``keep`` does not select.
 
     With ``recipients`` (see ``parse_recipients``), only encrypted data is written.
 
@@ -89,9 +101,9 @@ def take(
         with suppress(OSError):
             destination.remove(part)
         raise
-    _remove_older(destination, name, source.cluster_id, keep)
     backup = _parse_name(name)
     assert backup is not None, "the name matches its pattern"
+    _remove_older(destination, backup, keep)
     return backup
 
 
@@ -188,18 +200,27 @@ def _remove_unfinished(destination: BackupDestination, cluster_id: int) -> None:
         log.warning("cannot remove temporary files: %s", disk_error(error))
 
 
-def outdated(destination: BackupDestination, name: str, cluster_id: int, keep: int) -> list[str]:
-    """Return the backups to delete once ``name`` exists, so that ``keep`` remain.
+def outdated(destination: BackupDestination, new: BackupInfo, keep: Retention) -> list[str]:
+    """Return the backups to delete once ``new`` exists, which counts as one of those kept.
 
     Backups with later timestamps are kept, in case the clock moved backward.
     """
-    older = [backup.name for backup in _backups(destination, cluster_id) if backup.name < name]
-    return older[: max(0, len(older) - (keep - 1))] if keep else []
+    older = [backup for backup in _backups(destination, new.cluster_id) if backup.name < new.name]
+    if not any(keep):
+        return []
+    today = new.time.date()
+    last_of_day = {backup.time.date(): backup for backup in older if backup.time.date() != today}
+    kept = {*_newest(older, keep.last - 1), *_newest(list(last_of_day.values()), keep.daily - 1)}
+    return [backup.name for backup in older if backup not in kept]
 
 
-def _remove_older(destination: BackupDestination, name: str, cluster_id: int, keep: int) -> None:
+def _newest(backups: list[BackupInfo], count: int) -> list[BackupInfo]:
+    return backups[-count:] if count > 0 else []
+
+
+def _remove_older(destination: BackupDestination, new: BackupInfo, keep: Retention) -> None:
     try:
-        for old in outdated(destination, name, cluster_id, keep):
+        for old in outdated(destination, new, keep):
             destination.remove(old)
             log.info("removed %s", old)
     except OSError as error:

@@ -10,7 +10,7 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from kvstore.errors import ConfigError, KvError
-from kvstore.member.node.backup.create import BackupSource, newest, take
+from kvstore.member.node.backup.create import BackupSource, Retention, newest, take
 from kvstore.member.node.backup.destinations import BackupDestination, open_destination
 from kvstore.member.node.backup.file import summarize
 from kvstore.member.node.backup.streams import Fetch
@@ -48,7 +48,7 @@ def hours(count: int) -> datetime:
 
 
 def test_backup_is_named_by_time_cluster_and_revision(destination: BackupDestination) -> None:
-    taken = take(destination, source(), NOW, keep=0)
+    taken = take(destination, source(), NOW, keep=Retention(0))
     assert (taken.name, taken.time, taken.revision) == (FIRST, NOW, 3)
     assert destination.names() == [FIRST]
     assert destination.size_bytes(FIRST) == len(SENT)
@@ -59,9 +59,11 @@ def test_backup_is_named_by_time_cluster_and_revision(destination: BackupDestina
 def test_retention_deletes_only_this_clusters_oldest_backups(
     destination: BackupDestination,
 ) -> None:
-    other = take(destination, source(cluster_id=1), NOW, keep=1).name
+    other = take(destination, source(cluster_id=1), NOW, keep=Retention(1)).name
     destination.write("notes", chunks_of(b"mine"))
-    names = [take(destination, source(), hours(count), keep=3).name for count in range(5)]
+    names = [
+        take(destination, source(), hours(count), keep=Retention(3)).name for count in range(5)
+    ]
     assert destination.names() == sorted([other, "notes", *names[2:]])
     latest = newest(destination, CLUSTER)
     assert latest is not None
@@ -69,18 +71,42 @@ def test_retention_deletes_only_this_clusters_oldest_backups(
     assert newest(destination, 2) is None
 
 
+@pytest.mark.parametrize(
+    ("keep", "expected"),
+    [
+        (Retention(2, 3), [24, 48, 51, 54]),
+        (Retention(6, 2), [39, 42, 45, 48, 51, 54]),
+        (Retention(0, 14), [0, 24, 48, 54]),
+        (Retention(0, 1), [54]),
+    ],
+)
+def test_last_backup_of_each_day_is_kept_too(
+    destination: BackupDestination, keep: Retention, expected: list[int]
+) -> None:
+    """Hours 0, 24 and 48 are at 23:00."""
+    names = {hour: take(destination, source(), hours(hour), keep).name for hour in range(-6, 55, 3)}
+    assert destination.names() == [names[hour] for hour in expected]
+
+
+def test_days_without_a_backup_do_not_count(destination: BackupDestination) -> None:
+    names = [
+        take(destination, source(), hours(24 * day), Retention(1, 3)).name for day in (0, 1, 2, 90)
+    ]
+    assert destination.names() == names[1:]
+
+
 def test_backup_taken_after_the_clock_moved_back_is_kept(destination: BackupDestination) -> None:
-    later = take(destination, source(), hours(9), keep=1).name
-    earlier = take(destination, source(), NOW, keep=1).name
+    later = take(destination, source(), hours(9), keep=Retention(1)).name
+    earlier = take(destination, source(), NOW, keep=Retention(1)).name
     assert destination.names() == [earlier, later]
 
 
 def test_corrupt_backup_deletes_nothing(destination: BackupDestination) -> None:
-    take(destination, source(), NOW, keep=1)
+    take(destination, source(), NOW, keep=Retention(1))
     broken = bytearray(SENT)
     broken[len(PLAIN) // 2] ^= 1
     with pytest.raises(CorruptError, match="damaged at byte"):
-        take(destination, source(bytes(broken)), hours(1), keep=1)
+        take(destination, source(bytes(broken)), hours(1), keep=Retention(1))
     assert destination.names() == [FIRST]
 
 
@@ -88,7 +114,7 @@ def test_backup_from_a_lagging_member_is_rejected(
     destination: BackupDestination,
 ) -> None:
     with pytest.raises(KvError, match="at revision 3, but the cluster is at 4") as raised:
-        take(destination, source(revision=4), NOW, keep=1)
+        take(destination, source(revision=4), NOW, keep=Retention(1))
     assert raised.value.retryable
     assert destination.names() == []
 
@@ -97,22 +123,24 @@ def test_leftovers_of_a_killed_process_are_deleted_first(destination: BackupDest
     mine, other = (f"kvstore-20261221T220000Z-{each:016x}.part" for each in (CLUSTER, 1))
     for name in (mine, other):
         destination.write(name, chunks_of(b"half"))
-    take(destination, source(), NOW, keep=1)
+    take(destination, source(), NOW, keep=Retention(1))
     assert destination.names() == [other, FIRST]
 
 
 def test_full_disk_leaves_only_the_older_backups() -> None:
     disk = MemoryDisk()
     destination = open_destination(disk, "/backups")
-    take(destination, source(), NOW, keep=1)
+    take(destination, source(), NOW, keep=Retention(1))
     disk.capacity_bytes = disk.used_bytes() + len(SENT) // 2
     with pytest.raises(OSError, match="space"):
-        take(destination, source(), hours(1), keep=1)
+        take(destination, source(), hours(1), keep=Retention(1))
     assert destination.names() == [FIRST]
     disk.capacity_bytes = None
     made = rig()
     made.run(PutRequest(b"m", b"v"))
-    later = take(destination, source(snapshot_file(captured(made.machine))), hours(1), keep=1)
+    later = take(
+        destination, source(snapshot_file(captured(made.machine))), hours(1), keep=Retention(1)
+    )
     assert destination.names() == [later.name]
     assert later.revision == 4
 
