@@ -156,7 +156,7 @@ class ConsoleSignIn:
         endpoints = await self._discover(provider)
         grant = await provider.redeem(endpoints, attempt, redirect_uri, code)
         token = await self._verifier.verify_id_token(grant.id_token, trusted, client_id)
-        check_id_token(token.claims, client_id, attempt)
+        check_id_token(token.claims, provider, attempt, self._service.authorizer.wall_clock())
         mapped = sorted({claim.name for mapping in trusted.mappings for claim in mapping.claims})
         needed = [*mapped, trusted.subject_claim or "sub"]
         user_info: dict[str, Any] = {}

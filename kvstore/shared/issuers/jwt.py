@@ -131,7 +131,7 @@ def _check_claims(issuer: Issuer, claims: Mapping[str, Any], now: float) -> floa
         raise InvalidTokenError(
             f"Invalid audience {_quote(audience)}; expected {' or '.join(sorted(issuer.audience))}."
         )
-    expires, not_before = _time(claims.get("exp")), _time(claims.get("nbf", 0))
+    expires, not_before = unix_time_of(claims.get("exp")), unix_time_of(claims.get("nbf", 0))
     if expires is None:
         raise InvalidTokenError("The token has no valid expiration time ('exp').")
     if not_before is None:
@@ -241,7 +241,8 @@ def _groups(issuer: Issuer, claims: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(groups)
 
 
-def _time(value: object) -> float | None:
+def unix_time_of(value: object) -> float | None:
+    """Return the time in a claim, or None if it is not a valid one."""
     if isinstance(value, int | float) and value is not True and 0 <= value < _SECONDS_MAX:
         return float(value)
     return None

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from kvstore.shared.issuers.jwks_cache import Fetch
-from kvstore.shared.issuers.jwt import InvalidTokenError, claim_at, is_unverified
+from kvstore.shared.issuers.jwt import InvalidTokenError, claim_at, is_unverified, unix_time_of
 from kvstore.shared.issuers.key_source import (
     DISCOVERY_PATH,
     context_trusting,
@@ -25,6 +25,8 @@ from kvstore.types import SignIn, TrustedIssuer
 DEFAULT_SCOPES: Final = ("email", "profile")
 SHOWN_CHARACTERS_MAX: Final = 300
 """The limit on a claim's value in an error."""
+ISSUE_SKEW_SECONDS_MAX: Final = 300
+"""How far an ID token's ``iat`` may be from now. It was issued when its code was redeemed."""
 
 T = TypeVar("T")
 
@@ -170,16 +172,34 @@ class Provider:
             raise ProviderError(f"the {name} request failed: {error}") from None
 
 
-def check_id_token(claims: Mapping[str, Any], client_id: str, attempt: Attempt) -> None:
+def check_id_token(
+    claims: Mapping[str, Any], provider: Provider, attempt: Attempt, now: float
+) -> None:
     """Check that a verified ID token belongs to a sign-in (OpenID Connect Core §3.1.3.7).
 
     Raises:
-        InvalidTokenError: It was issued for another sign-in or client.
+        InvalidTokenError: It was issued for another sign-in or client, or at another time.
     """
+    client_id = provider.client.client_id
     if claims.get("nonce") != attempt.nonce:
         raise InvalidTokenError("The ID token's nonce does not match this sign-in.")
     if claims.get("azp", client_id) != client_id:
         raise InvalidTokenError("The ID token was issued to another client ('azp').")
+    trusted, audiences = [client_id, *provider.trusted.audiences], claims["aud"]
+    for audience in audiences if isinstance(audiences, list) else [audiences]:
+        if audience not in trusted:
+            raise InvalidTokenError(
+                f"The ID token also has the audience {repr(audience)[:SHOWN_CHARACTERS_MAX]}. "
+                "Have the provider omit it, or add it to the issuer's --audience."
+            )
+    issued_at = unix_time_of(claims.get("iat"))
+    if issued_at is None:
+        raise InvalidTokenError("The ID token has no valid issue time ('iat').")
+    if abs(now - issued_at) > ISSUE_SKEW_SECONDS_MAX:
+        raise InvalidTokenError(
+            f"The ID token's issue time ('iat') is {abs(now - issued_at):.0f} s from this member's "
+            "time; check for clock skew."
+        )
 
 
 def merge_claims(

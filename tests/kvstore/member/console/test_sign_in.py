@@ -76,7 +76,8 @@ class Provider:
         assert form["redirect_uri"] == self.query["redirect_uri"]
         basic = b64decode(headers.get("Authorization", "").removeprefix("Basic ")).decode()
         self.secrets.append(basic or form.get("client_secret", ""))
-        claims: dict[str, Any] = {"aud": "console", "nonce": self.query["nonce"], **self.claims}
+        claims: dict[str, Any] = {"aud": "console", "nonce": self.query["nonce"]}
+        claims |= {"iat": self.host.node.wall_clock(), **self.claims}
         return json.dumps(
             {"id_token": jwt(self.host, **claims).token, "access_token": "a"}
         ).encode()
@@ -193,6 +194,15 @@ async def test_foreign_and_unmapped_sign_ins_get_no_session(cluster: Cluster) ->
         ({"nonce": None}, "nonce"),
         ({"aud": "shop"}, "Invalid audience"),
         ({"aud": ["console", "shop"], "azp": "shop"}, "another client"),
+        ({"aud": ["console", "other"]}, "also has the audience 'other'"),
+        ({"aud": ["console", "other"], "azp": "console"}, "also has the audience 'other'"),
+        ({"aud": ["console", {}]}, "also has the audience {}"),
+        ({"aud": ["console", "shop"], "sub": "eve"}, "No mapping"),
+        ({"iat": None}, "no valid issue time"),
+        ({"iat": "now"}, "no valid issue time"),
+        ({"iat": page.host.node.wall_clock() - 400}, "clock skew"),
+        ({"iat": page.host.node.wall_clock() + 400}, "clock skew"),
+        ({"iat": page.host.node.wall_clock() + 200, "sub": "eve"}, "No mapping"),
         ({"seconds": -60}, "expired"),
         ({"number": 1}, "signing key"),
         ({"sub": "eve"}, "No mapping of issuer ci matches eve"),
