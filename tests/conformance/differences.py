@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from kvstore.errors import ErrorKind
 from tests.conformance.calls import WATCH, Call
 from tests.conformance.responses import Response
 
@@ -214,5 +215,14 @@ def admin_calls_return_specific_codes(exchange: Exchange) -> None:
         and exchange.etcd.status == 500
         and message in (_DENIED, *_NO_USER)
         and exchange.kvstore.message == f"etcdserver: {message}"
+    ):
+        exchange.etcd = exchange.kvstore
+
+
+@_row
+def user_without_a_password_looks_unknown(exchange: Exchange) -> None:
+    """Accept the error for a wrong password where every version of etcd reveals the user."""
+    if exchange.etcd.message.endswith("password was given for no password user") and (
+        exchange.kvstore.message == ErrorKind.AUTH_FAILED.message
     ):
         exchange.etcd = exchange.kvstore

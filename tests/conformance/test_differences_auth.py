@@ -171,3 +171,12 @@ def test_long_passwords_are_rejected(ours: Server) -> None:
     added = send_call(ours, "/auth/user/add", {"name": "bob", "password": "p" * 73})
     assert (added.status, error_message(added)) == (500, "bcrypt: password length exceeds 72 bytes")
     assert send_call(ours, "/auth/user/add", {"name": "bob", "password": "p" * 72}).status == 200
+
+
+def test_user_without_a_password_looks_unknown(guarded: Server) -> None:
+    guarded.ask("/auth/user/add", {"name": "bob", "options": {"no_password": True}}, user="root")
+    bob, unknown = (
+        send_call(guarded, "/auth/authenticate", {"name": name, "password": "pw"})
+        for name in ("bob", "nobody")
+    )
+    assert (bob.status, bob.body) == (400, unknown.body)

@@ -37,11 +37,7 @@ COOKIE_BYTES_MAX: Final = 4000
 _HOST: Final = istr("Host")
 _ORIGIN: Final = istr("Origin")
 HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
-_LOGIN_HINTS: Final = {
-    ErrorKind.AUTH_FAILED.error(): "Enter the name and password of a kvstore user.",
-    ErrorKind.NO_PASSWORD_USER.error(): "This user has no password, so they cannot log in here.",
-}
-"""Hints for failed logins, by error."""
+_LOGIN_HINT: Final = "Enter the name and password of a kvstore user."
 
 
 class ConsoleSettings(msgspec.Struct, frozen=True):
@@ -144,11 +140,8 @@ class ConsoleSession:
                 self._service.authenticate, request, anonymous
             )
         except KvError as error:
-            if error in _LOGIN_HINTS:
-                rejection = HttpStatusError(
-                    401, error.code, error.message, hint=_LOGIN_HINTS[error]
-                )
-                raise rejection from None
+            if error == ErrorKind.AUTH_FAILED.error():
+                raise HttpStatusError(401, error.code, error.message, hint=_LOGIN_HINT) from None
             raise
         if response.token == request.password:
             # A service's login token is its credential, which must not be kept in a cookie.

@@ -131,6 +131,10 @@ class AuthHandlers:
         """Attempt a login. It is repeated if users change after the password check."""
         request, caller, reply = call.request, call.caller, call.reply
         if call.has_left or self._backend.loop.time() >= call.deadline:
+            if call.check is None and self._backend.machine.auth.enabled:
+                self._backend.authorizer.failed_logins.record_abandoned(
+                    request.name, caller.address
+                )
             reply(self._backend.error_for(caller, call.deadline, ErrorKind.TIMEOUT.error()))
             return
         auth = self._backend.machine.auth
@@ -153,9 +157,6 @@ class AuthHandlers:
             authorizer.when_verifiable(
                 request.password, lambda: respond(self._service_login(request))
             )
-            return
-        if user is not None and user.no_password:
-            respond(ErrorKind.NO_PASSWORD_USER.error())
             return
         identity = Identity(request.name, auth.revision)
 

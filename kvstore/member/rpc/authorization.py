@@ -45,6 +45,7 @@ UNCONFIRMED_HINT = (
     "leader to confirm that."
 )
 
+_UNCHECKED = ErrorKind.TOO_MANY_REQUESTS.error()
 _OUTDATED = ErrorKind.AUTH_OLD_REVISION.error()
 STALE = (_OUTDATED, ErrorKind.USER_EMPTY.error())
 """The errors that apply returns for an outdated or unknown identity."""
@@ -374,6 +375,8 @@ class Authorizer:
     ) -> Login:
         """Reply with whether a password is correct. A wrong one is logged, counted and slowed.
 
+        One that leaves the queue unchecked is counted too, since it may be a guess.
+
         Returns:
             The check, which ``AuthWorker.abandon`` cancels.
         """
@@ -381,11 +384,13 @@ class Authorizer:
         def checked(is_valid: bool | KvError) -> None:
             if is_valid is False:
                 self.failed_logins.reject(name, caller, lambda: reply(is_valid))
-            else:
-                reply(is_valid)
+                return
+            if is_valid == _UNCHECKED:
+                self.failed_logins.record_abandoned(name, caller.address)
+            reply(is_valid)
 
         user = self._view.machine.auth.user(name)
-        hashed = None if user is None else user.hashed_password
+        hashed = None if user is None or user.no_password else user.hashed_password
         seconds = self._view.timeout_seconds
         if caller.timeout_seconds is not None:
             seconds = min(seconds, caller.timeout_seconds * LOGIN_WAIT_SHARE_MAX)

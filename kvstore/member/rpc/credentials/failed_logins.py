@@ -38,7 +38,7 @@ class FailedLogins:
     """One member's record of recent failures.
 
     Attributes:
-        total: The number of failed logins.
+        total: The number of failed or abandoned logins.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -49,13 +49,17 @@ class FailedLogins:
         self._in_period = 0
         self.total = 0
 
-    def record(self, name: str, address: str) -> int:
+    def record(self, name: str, address: str, outcome: str = "failed") -> int:
         """Log and count a failure, and return the recent failures of its address or name."""
         self.total += 1
         name = "(a token)" if PREFIX in name else name[:NAME_CHARACTERS_MAX]
-        self._log(name, address)
+        self._log(outcome, name, address)
         # Counting both covers one client that tries many names, and many that try one name.
         return max(self._count(("address", address)), self._count(("name", name)))
+
+    def record_abandoned(self, name: str, address: str) -> None:
+        """Record a login that ended before its check, whether or not its password was correct."""
+        self.record(name, address, "abandoned")
 
     def reject(self, name: str, caller: CallContext, respond: Callable[[], None]) -> None:
         """Record a failure, and call ``respond`` after its delay."""
@@ -83,12 +87,12 @@ class FailedLogins:
             del self._failures[next(iter(self._failures))]
         return count
 
-    def _log(self, name: str, address: str) -> None:
+    def _log(self, outcome: str, name: str, address: str) -> None:
         if not self._in_period:
             self._loop.call_later(LINES_SECONDS, self._end_period)
         self._in_period += 1
         if self._in_period <= LINES_MAX:
-            log.warning("failed login as %r from %s", name, address or "a Unix socket")
+            log.warning("%s login as %r from %s", outcome, name, address or "a Unix socket")
 
     def _end_period(self) -> None:
         if self._in_period > LINES_MAX:

@@ -118,6 +118,7 @@ UNTRIGGERED = {
     "TIMEOUT_CONNECTION_LOST": "calls are asked again at the next leader until their time is up",
     "TIMEOUT_WAIT_APPLIED": "lease calls wait within the request's time",
     "NOT_PRIMARY_LESSOR": "renewals wait for a leader within the request's time",
+    "NO_PASSWORD_USER": "it would reveal that the user exists",
     "WATCH_CANCELED": "the client has disconnected and cannot receive it",
     "CANCELED": "the client has disconnected and cannot receive it",
 }

@@ -141,7 +141,8 @@ async def test_wrong_password_and_unknown_user_fail_alike(cluster: Cluster) -> N
         ("alice", "wrong", ErrorKind.AUTH_FAILED),
         ("alice", "", ErrorKind.AUTH_FAILED),
         ("unknown", password_of("alice"), ErrorKind.AUTH_FAILED),
-        ("cert", "any", ErrorKind.NO_PASSWORD_USER),
+        ("cert", "any", ErrorKind.AUTH_FAILED),
+        ("cert", "", ErrorKind.AUTH_FAILED),
     ):
         request = t.AuthenticateRequest(name, password)
         assert await error_of(host, "authenticate", request, CallContext()) == kind.error()
@@ -376,6 +377,7 @@ async def test_caller_that_left_gets_neither_a_check_nor_a_token(cluster: Cluste
     resume()
     await cluster.wait(lambda: len(results) == 3)
     assert all(isinstance(result, KvError) for result in results)
+    assert host.service.authorizer.failed_logins.total == 2, "all but the one that was checked"
 
 
 @scenario(1, size=1)

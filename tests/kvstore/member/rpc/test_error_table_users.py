@@ -50,10 +50,6 @@ OFF: dict[str, Way] = {
 ON: dict[str, Way] = {
     "AUTH_FAILED": [("/auth/authenticate", {"name": "root", "password": "wrong"})],
     "INVALID_AUTH_MANAGEMENT": [("/auth/user/delete", {"name": "root"})],
-    "NO_PASSWORD_USER": [
-        ("/auth/user/add", {"name": "ann", "options": {"no_password": True}}),
-        ("/auth/authenticate", ANN),
-    ],
 }
 """Cases as root, with authentication enabled."""
 
