@@ -176,7 +176,7 @@ chaos: $(DEV_STAMP) ## Inject node, network, disk and clock faults under load (M
 	@$(BIN)/python -m tests.chaos --minutes $${MINUTES:-5} --nodes $${NODES:-3} \
 		$${SEED:+--seed $$SEED} $${FAULTS:+--faults "$$FAULTS"} $(ARGS)
 
-aging: $(DEV_STAMP) ## Take a cluster, a gateway and an agent through three years on an accelerated clock
+aging: $(DEV_STAMP) ## Take a cluster, a gateway and an agent through three years without renewal, on an accelerated clock
 	@$(BIN)/pytest tests/e2e/aging -m "not search"
 
 client-chaos: $(DEV_STAMP) ## Kill, freeze and partition members under Python client workloads (MINUTES=n)

@@ -62,6 +62,7 @@ tests:
   - {series: 'kvstore_http_connections_rejected_total{job="etcd", instance="a"}', values: 7x80}
   - {series: 'kvstore_http_internal_errors_total{job="etcd", instance="a"}', values: 0x80}
   - {series: 'kvstore_audit_lines_lost_total{job="etcd", instance="a"}', values: 7x80}
+  - {series: 'kvstore_client_certificate_seconds_left{job="etcd", instance="a"}', values: 2000000-60x80}
   - {series: 'kvstore_token_seconds_left{job="etcd", instance="a"}', values: 2000000-60x80}
   - {series: 'up{job="kvstore-backup", instance="a"}', values: 1x20 0x10 1x50}
   - {series: 'kvstore_backup_last_success_timestamp_seconds{job="backup", instance="a"}', values: 0x60 3600x20}
@@ -123,6 +124,7 @@ tests:
   - {series: 'kvstore_http_connections_rejected_total{job="etcd", instance="a"}', values: 0+1x65}
   - {series: 'kvstore_http_internal_errors_total{job="etcd", instance="a"}', values: 0+1x65}
   - {series: 'kvstore_audit_lines_lost_total{job="etcd", instance="a"}', values: 0+1x65}
+  - {series: 'kvstore_client_certificate_seconds_left{job="etcd", instance="a"}', values: 1000000-60x65}
   - {series: 'kvstore_token_seconds_left{job="etcd", instance="a"}', values: 1000000-60x65}
   - {series: 'kvstore_token_seconds_left{job="etcd", instance="b"}', values: 1000000-60x65}
   - {series: 'up{job="kvstore-backup", instance="a"}', values: 0x65}
@@ -136,6 +138,7 @@ tests:
     - {labels: '{alertname="KvstoreAlarmRaised", severity="critical"}', value: 1}
     - {labels: '{alertname="KvstoreAuditLinesLost", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreTokenExpires", severity="warning"}', value: 1}
+    - {labels: '{alertname="KvstoreClientCertificateExpires", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreBackupFails", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreBackupOld", severity="critical"}', value: 1}
     - {labels: '{alertname="KvstoreBackupOld", severity="warning"}', value: 1}

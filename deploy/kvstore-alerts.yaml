@@ -368,6 +368,17 @@ groups:
         {{ $value | humanizeDuration }}. After that, new connections to its port will fail.
       runbook_url: docs/runbooks/certificates.md#kvstorecertificateexpires
 
+  - alert: KvstoreClientCertificateExpires
+    expr: min without (instance, pod) (kvstore_client_certificate_seconds_left) < 14 * 86400
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: A client certificate that is in use in {{ $labels.job }} expires soon.
+      description: >-
+        A certificate expires in {{ $value | humanizeDuration }}, and its client cannot connect after
+        that. Run kvstore doctor to see which one.
+      runbook_url: docs/runbooks/certificates.md#kvstoreclientcertificateexpires
+
 - name: kvstore-issuers
   rules:
   - alert: KvstoreIssuerKeysUnavailable

@@ -378,6 +378,7 @@ def _client_server(
     )
     node.storage.health_sampler.clients = server.figures
     node.storage.health_sampler.certificates = lambda: certificates.of_ports(tls)
+    node.storage.health_sampler.client_certificates = lambda: certificates.of_clients(tls)
     metrics.add(certificates.METRICS, lambda: tls)
     metrics.add(client_metrics.METRICS, server.counted)
     metrics.add(audit_metrics.METRICS, lambda: records.audit_log)

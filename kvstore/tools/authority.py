@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -22,6 +22,9 @@ CA_FILE: Final = "ca.pem"
 CA_KEY_FILE: Final = "ca-key.pem"
 NEXT_CA_FILE: Final = "ca-next.pem"
 """The certificate and key of the new CA, during the first step of a rotation."""
+PREVIOUS_KEY_FILE: Final = "ca-previous-key.pem"
+"""The old CA's key, which signs its revocation list until the rotation is finished."""
+CRL_FILE: Final = "crl.pem"
 CA_DAYS: Final = 3650
 PEER_NAME: Final = "kvstore-peer"
 """The only Common Name that the peer port accepts."""
@@ -73,6 +76,17 @@ class Authority:
         return authority
 
     @classmethod
+    def all_in(cls, directory: Path) -> list[Authority]:
+        """Return the CAs whose keys are in a cluster's directory. A rotation has two."""
+        current = cls.load(directory, allow_expired=True)
+        authorities = [current]
+        if (path := directory / NEXT_CA_FILE).exists():
+            authorities.append(current.succeeded_by(path))
+        if (path := directory / PREVIOUS_KEY_FILE).exists() and current.has_predecessor:
+            authorities.append(cls._read([], directory / CA_FILE, path))
+        return authorities
+
+    @classmethod
     def _read(cls, trusted: Sequence[x509.Certificate], path: Path, key_path: Path) -> Authority:
         try:
             certificates = x509.load_pem_x509_certificates(path.read_bytes())
@@ -120,16 +134,38 @@ class Authority:
             x509.IPAddress(ip_address(host)) if is_ip_address(host) else x509.DNSName(host)
             for host in dict.fromkeys(hosts)
         ]
-        issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         builder = (
             _builder(_subject(common_name), key, self.expiry(days), is_ca=False)
             .issuer_name(self._certificate.subject)
-            .add_extension(issuer, critical=False)
+            .add_extension(self._key_identifier(), critical=False)
             .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         )
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return _pem([builder.sign(self._key, hashes.SHA256())]) + _key_pem(key)
+
+    def revocation_list(self, revoked: Mapping[int, datetime]) -> x509.CertificateRevocationList:
+        """Sign a list of serial numbers, each with the time of its revocation.
+
+        Members reject every certificate while a list is not valid, so it is valid exactly as long
+        as the CA, whatever their clocks say. Lists only grow, so the length is the CRL number.
+        """
+        entries = [
+            x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(time).build()
+            for serial, time in sorted(revoked.items())
+        ]
+        return (
+            x509.CertificateRevocationListBuilder(revoked_certificates=entries)
+            .issuer_name(self._certificate.subject)
+            .last_update(self._certificate.not_valid_before_utc)
+            .next_update(self._certificate.not_valid_after_utc)
+            .add_extension(self._key_identifier(), critical=False)
+            .add_extension(x509.CRLNumber(len(entries)), critical=False)
+            .sign(self._key, hashes.SHA256())
+        )
+
+    def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
+        return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
 
     def has_issued(self, path: Path) -> bool:
         """Return whether a file has a certificate from a CA in the CA file, even an expired one."""
@@ -162,6 +198,20 @@ class Authority:
                 "delete its folder"
             )
         return x509.load_pem_x509_certificate(path.read_bytes())
+
+
+def certificates_in(path: Path) -> list[x509.Certificate]:
+    """Return the certificates in a file, or none if it is missing or invalid."""
+    try:
+        return x509.load_pem_x509_certificates(path.read_bytes())
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return []
+
+
+def lifetime_days(certificate: x509.Certificate) -> int:
+    """Return the number of days for which a certificate was issued."""
+    lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc - _CLOCK_SKEW
+    return max(1, round(lifetime / timedelta(1)))
 
 
 def _pem(certificates: Iterable[x509.Certificate]) -> bytes:

@@ -13,6 +13,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import cycle
 from pathlib import Path
@@ -23,6 +24,7 @@ import pytest
 import kvstore.types as t
 from kvstore.client import Client
 from kvstore.errors import KvError
+from kvstore.tools.doctor.diagnose import diagnose
 from kvstore.types import calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
@@ -430,6 +432,23 @@ def test_alerts_on_expiring_token(
     prometheus = new_prometheus(cluster)
     with Client(cluster.urls, 10, token=token) as web:
         prometheus.wait_firing({"KvstoreTokenExpires"}, SECONDS, lambda: web.put(b"a", b"1"))
+
+
+def test_alerts_on_expiring_client_certificate(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory, authority: Authority
+) -> None:
+    cert, key = authority.pair("node")
+    flags = [f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.file}"]
+    cluster = new_cluster(
+        size=1, flags=[*flags, "--client-cert-optional"], tls=authority.client("admin")
+    )
+    tls = authority.client("web", ends=datetime.now(UTC) + timedelta(days=2))
+    with Client(cluster.urls, 10, tls=tls) as web:
+        web.put(b"a", b"1")
+    new_prometheus(cluster).wait_firing({"KvstoreClientCertificateExpires"}, SECONDS)
+    with cluster.client() as admin:
+        titles = [each.title for each in diagnose(admin, cluster=False).problems]
+    assert any("client certificate of 'web'" in each for each in titles)
 
 
 def test_alerts_on_shrinking_and_failing_backups(

@@ -81,6 +81,7 @@ SETUP: Final = {
         kvstore serve --config-file prod/n1/kvstore.yaml &>n1.log &
         eventually 'kvstore --config prod/admin.yaml endpoint health'
         kvstore --config prod/admin.yaml role add shop""",
+    "init revoke": "kvstore init client ./prod apiserver --cert",
     "cluster": "mkdir another; cd another",
 }
 """The state that an example needs, beyond that which earlier examples leave."""

@@ -29,8 +29,11 @@ VALUE: Final = bytes(50_000)
 DASHBOARDS: Final = ("cluster", "member")
 NAME: Final = re.compile(r"\b(?:kvstore|etcd|grpc_server|process)_\w+")
 BACKUP_METRICS: Final = "kvstore_backup_"
-TOKEN_METRIC: Final = "kvstore_token_seconds_left"
-"""Absent here, because the cluster has no token that expires."""
+CREDENTIAL_METRICS: Final = {
+    "kvstore_token_seconds_left",
+    "kvstore_client_certificate_seconds_left",
+}
+"""Absent here, because no client has a credential that expires."""
 SAMPLE_SECONDS: Final = 10.0
 SOON: Final = {"KvstoreCertificateExpires"}
 FULL: Final = {
@@ -113,7 +116,7 @@ def test_alerts_fire_on_full_quota_and_quorum_loss(
     queries = _queries()
     read = set(NAME.findall("\n".join([*queries, *(rule["expr"] for rule in rules)])))
     missing = {name for name in read - prometheus.names() if not name.startswith(BACKUP_METRICS)}
-    assert missing == {TOKEN_METRIC}
+    assert missing == CREDENTIAL_METRICS
     for query in queries:
         if BACKUP_METRICS not in query:
             wait_for(query, partial(prometheus.query, query), SAMPLE_SECONDS)

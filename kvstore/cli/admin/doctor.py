@@ -38,7 +38,10 @@ def doctor(client: Client, *, cluster: bool) -> int:
     the cluster is healthy and 1 if there is a problem. Advice and setup warnings (backups,
     compaction, differing settings) do not affect the exit code.
     """
-    diagnosis = diagnose(client, cluster=cluster, cert_file=current_options().cert or "")
+    options = current_options()
+    diagnosis = diagnose(
+        client, cluster=cluster, cert_file=options.cert or "", ca_file=options.cacert or ""
+    )
     if current_options().write_out == "json":
         report = {
             "well": diagnosis.is_healthy,

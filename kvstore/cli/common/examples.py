@@ -117,6 +117,7 @@ EXAMPLES: Final = {
     "init client": "kvstore init client ./prod shop --role shop --expires 90d",
     "init renew": "kvstore init renew ./prod",
     "init rotate-ca": "kvstore init rotate-ca ./prod",
+    "init revoke": "kvstore init revoke ./prod apiserver",
     "init member": "kvstore init member ./prod n4=10.0.0.4",
     "init reset-password": "kvstore init reset-password prod/n1/data \\\n"
     "  --password-stdin < password.txt",

@@ -12,7 +12,7 @@ import click
 
 from kvstore.cli.admin.members import wait_option
 from kvstore.cli.common import global_options, passwords, pflag
-from kvstore.cli.init import client_folders, files, rotation
+from kvstore.cli.init import client_folders, files, member_folders, revocation, rotation
 from kvstore.cli.init.addresses import (
     SYNTAX,
     check_name,
@@ -21,23 +21,30 @@ from kvstore.cli.init.addresses import (
     parse_names,
 )
 from kvstore.cli.init.joining import JoiningMember
+from kvstore.cli.init.ledger import LEDGER_FILE, Ledger, client_holder, is_client
 from kvstore.client import Client
 from kvstore.client import config as client_config
 from kvstore.errors import ConfigError, UnknownOutcomeError
+from kvstore.member.config.urls import have_common_url
 from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
 from kvstore.store.auth.store import ROOT
 from kvstore.tools.authority import (
     CA_DAYS,
     CA_FILE,
     CA_KEY_FILE,
+    CRL_FILE,
     NEXT_CA_FILE,
     PEER_NAME,
+    PREVIOUS_KEY_FILE,
     SERVER_NAME,
     Authority,
+    certificates_in,
 )
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.membership.new_machine import Succession
+from kvstore.tools.membership.replace import current_members
 from kvstore.util.durations import whole_seconds
+from kvstore.util.quoting import counted
 
 BCRYPT_COST: Final = 10
 
@@ -63,9 +70,8 @@ _directory_argument = click.argument(
 _days_option = click.option(
     "--days",
     type=click.IntRange(1, CA_DAYS),
-    default=365,
-    show_default=True,
-    help="Validity of the certificates.",
+    help="Lifetime of the certificates, which is remembered for their renewal. [default: the "
+    "cluster's; in a new cluster, as long as the CA]",
 )
 _encrypt_option = click.option(
     "--encrypt", is_flag=True, help="Give each member its own key to encrypt its data directory."
@@ -129,7 +135,7 @@ def init() -> None:
 def cluster(
     directory: Path,
     addresses: tuple[str, ...],
-    days: int,
+    days: int | None,
     source: Path | None,
     names: tuple[str, ...],
     **switches: bool,
@@ -140,7 +146,9 @@ def cluster(
     overwrites a file. CLIENT_PORT defaults to 2379, and PEER_PORT to CLIENT_PORT + 1.
     """
     members = parse_members(addresses)
-    options = _member_options(source, days, names, **switches)
+    ledger = Ledger(directory) if source is None else Ledger.load(source).moved_to(directory)
+    ledger.remember_days(days)
+    options = _member_options(source, ledger.days(), names, **switches)
     settings = {
         "initial-cluster": ",".join(f"{each.name}={each.url(each.peer_port)}" for each in members),
         "initial-cluster-token": f"kvstore-{secrets.token_hex(8)}",
@@ -162,8 +170,12 @@ def cluster(
         directory / CA_FILE: authority.certificate_pem,
         directory / CA_KEY_FILE: authority.key_pem,
         directory / files.ADMIN_FILE: files.client_file(endpoints, credentials),
+        directory / LEDGER_FILE: ledger.encode(),
+        directory / CRL_FILE: b"",
     }
     if source is not None:
+        if (source / CRL_FILE).exists():
+            contents[directory / CRL_FILE] = (source / CRL_FILE).read_bytes()
         contents |= client_folders.copies(source, directory, endpoints)
     for member in members:
         folder = _member_folder(directory, member.name)
@@ -172,6 +184,8 @@ def cluster(
         contents |= files.member_files(folder, member, authority, options, settings)
     with files.creating(contents):
         pass
+    folders = [directory / member.name for member in members]
+    revocation.publish(ledger, folders, new=folders)
     print(f"Created {directory}. Keep {CA_KEY_FILE} and {files.ADMIN_FILE} private.")
     if options.encrypt:
         print(_KEY_ADVICE)
@@ -183,15 +197,13 @@ def cluster(
                 option += " --decryption-key-file OLD_KEY_FILE…"
             print(f"  kvstore recover OLD_DATA_DIR… --bump-revision 0 {option}")
         print("If only a backup is left, use 'kvstore snapshot restore' with each --config-file.")
-        for folder in rotation.client_folders(directory):
+        for folder in files.client_folders(directory):
             print(f"Copy {folder} to the client's machine.")
     print("Copy each member's folder to its machine, and start it there:")
     for member in members:
         print(f"  kvstore serve {_config_option(directory / member.name)}")
     print(f"Then check the cluster:\n  {_admin_command(directory, 'doctor')}")
-    print(
-        f"The certificates expire on {authority.expiry(days):%Y-%m-%d}; see 'kvstore init renew'."
-    )
+    print(f"The certificates expire on {_expiry(folders[0] / files.PEER_FILE)}.")
 
 
 @init.command()
@@ -212,7 +224,7 @@ def cluster(
 def member(
     directory: Path,
     address: str,
-    days: int,
+    days: int | None,
     names: tuple[str, ...],
     *,
     replica: bool,
@@ -225,12 +237,12 @@ def member(
     If the cluster is already waiting for a member at this address, only the folder is written.
     It also gets the --tls-san, --encrypt and --client-certs of the other folders in DIR.
 
-    With --replace, the name and address may stay the same. If the command is interrupted, run it
-    again.
+    With --replace, the old member's certificates are revoked, and the name and address may stay
+    the same. If the command is interrupted, run it again.
     """
     [parsed] = parse_members([address])
     authority, folder = Authority.load(directory), _member_folder(directory, parsed.name)
-    options = _member_options(directory, days, names, **switches)
+    options = _member_options(directory, days or Ledger.load(directory).days(), names, **switches)
     instructions = (
         f"Copy {folder} to its machine, and start it there:\n"
         f"  kvstore serve {_config_option(folder)}"
@@ -241,6 +253,7 @@ def member(
         joining = JoiningMember(admin, folder, parsed, authority, options, is_replica=replica)
         if old_name is None:
             added = joining.add()
+            _print_member_expiry(folder)
             print(f"Added member {added.ID:x}. {instructions}")
             if added.isLearner and not added.isReplica:
                 command = _admin_command(directory, f"member promote {added.ID:x}")
@@ -248,8 +261,18 @@ def member(
         else:
             endpoints = _admin_settings(directory)["endpoints"].split(",")
             new = joining.take_place_of(old_name, endpoints)
+            _print_member_expiry(folder)
             Succession(admin, new, wait_seconds, instructions, on_progress=click.echo).run()
     print(f"Add {parsed.url(parsed.client_port)} to the endpoints of clients that lack it.")
+
+
+def _print_member_expiry(folder: Path) -> None:
+    if (path := folder / files.PEER_FILE).exists():
+        click.echo(f"The certificates in {folder} expire on {_expiry(path)}.")
+
+
+def _expiry(path: Path) -> str:
+    return f"{certificates_in(path)[0].not_valid_after_utc:%Y-%m-%d}"
 
 
 @init.command()
@@ -272,7 +295,7 @@ def client(
     name: str,
     roles: tuple[str, ...],
     expires: str | None,
-    days: int,
+    days: int | None,
     *,
     cert: bool,
 ) -> None:
@@ -314,13 +337,16 @@ def client(
     print(f"  KVSTORE_CONFIG={shlex.quote(str(path))}")
 
 
-def _certificate_client(directory: Path, name: str, roles: tuple[str, ...], days: int) -> None:
+def _certificate_client(
+    directory: Path, name: str, roles: tuple[str, ...], days: int | None
+) -> None:
     if name in (PEER_NAME, SERVER_NAME):
         raise ConfigError(f"the name {name} is reserved for members; choose another")
-    authority = Authority.load(directory)
+    authority, ledger = Authority.load(directory), Ledger.load(directory)
+    ledger.remember_days(days, [client_holder(name)])
     path = directory / files.CLIENTS / name / files.CLIENT_FILE
     contents = {
-        path: authority.issue(name, (), days),
+        path: authority.issue(name, (), ledger.days(client_holder(name))),
         path.with_name(CA_FILE): authority.certificate_pem,
     }
     with files.creating(contents):
@@ -337,15 +363,17 @@ def _certificate_client(directory: Path, name: str, roles: tuple[str, ...], days
                     )
                 for role in roles:
                     admin.user_grant_role(name, role)
+    ledger.record_folder(path.parent)
+    ledger.save()
     print(f"Copy {path.parent} to the client's machine. Over gRPC, it acts as the user {name}:")
     print(f"  --etcd-cafile={CA_FILE} --etcd-certfile={path.name} --etcd-keyfile={path.name}")
-    print(
-        f"The certificate expires on {authority.expiry(days):%Y-%m-%d}; see 'kvstore init renew'."
-    )
+    print(f"The certificate expires on {_expiry(path)}.")
     if not files.has_setting(directory, "client-cert-auth"):
         print(f"Add these lines to each member's {files.MEMBER_FILE}, and restart one at a time:")
         for setting, value in files.CLIENT_CERT_SETTINGS.items():
             print(f"  {setting}: {str(value).lower()}")
+        if files.has_setting(directory, "peer-crl-file"):
+            print(f"  client-crl-file: {CRL_FILE}")
 
 
 @init.command()
@@ -353,19 +381,70 @@ def _certificate_client(directory: Path, name: str, roles: tuple[str, ...], days
 @click.argument("folders", metavar="[FOLDER…]", nargs=-1, type=_PATH)
 @_days_option
 @_names_option
-def renew(directory: Path, folders: tuple[Path, ...], days: int, names: tuple[str, ...]) -> None:
+def renew(
+    directory: Path, folders: tuple[Path, ...], days: int | None, names: tuple[str, ...]
+) -> None:
     """Replace the certificates and keys of members and clients.
 
-    By default, this renews all folders in DIR. Running members use the new files for their next
-    connection.
+    By default, this renews all folders in DIR, and --days then becomes the cluster's default.
+    Running members use the new files for their next connection.
     """
-    authority, members = Authority.load(directory), rotation.member_folders(directory)
+    authority, members = Authority.load(directory), files.member_folders(directory)
     if not folders and not members:
         raise ConfigError(f"{directory} contains no member folder; pass the folders after DIR")
-    chosen = folders or (*members, *rotation.client_folders(directory))
-    for path in rotation.reissue(authority, chosen, days, parse_names(names)):
-        print(f"Renewed {path} until {authority.expiry(days):%Y-%m-%d}")
+    chosen = folders or (*members, *files.client_folders(directory))
+    ledger = Ledger.load(directory)
+    ledger.remember_days(days, map(ledger.holder_of, folders) if folders else None)
+    for path in rotation.reissue(authority, ledger, chosen, parse_names(names)):
+        print(f"Renewed {path} until {_expiry(path)}")
+    members += [each for each in folders if (each / files.PEER_FILE).exists()]
+    for path in revocation.publish(ledger, members):
+        print(f"Wrote {path}")
     print("If a member or client runs from a copy of its folder, copy its files there.")
+
+
+@init.command()
+@_directory_argument
+@click.argument("name")
+@click.option("--force", is_flag=True, help="Do not check that the member has been removed.")
+def revoke(directory: Path, name: str, *, force: bool) -> None:
+    """Revoke all certificates of a removed member or a client.
+
+    This adds them to crl.pem, and moves the folder aside. Copy crl.pem to every member afterward.
+    If a member and a client have the same name, write clients/NAME for the client.
+    """
+    Authority.load(directory)
+    ledger = Ledger.load(directory)
+    holder = next((it for it in (name, client_holder(name)) if it and it in ledger.holders), None)
+    if holder is None:
+        raise ConfigError(
+            f"{directory} has no certificate for {name}; for a token, use 'kvstore token revoke'"
+        )
+    folder = directory / holder
+    if not force and not is_client(holder):
+        _check_removed(folder)
+    count = ledger.revoke(holder)
+    ledger.save()
+    print(f"Revoked {counted(count, 'certificate')} of {holder}.")
+    if folder.exists():
+        print(f"Moved {folder} to {member_folders.move_aside(folder)}.")
+    revocation.publish(ledger)
+    revocation.warn_until_copied(ledger, holder)
+    if is_client(holder):
+        command = _admin_command(directory, f"user delete {folder.name}")
+        print(f"To end its open connections' access too, run:\n  {command}")
+
+
+def _check_removed(folder: Path) -> None:
+    """Raise ``ConfigError`` if a folder's member is in the cluster, even if it has not started."""
+    config = member_folders.config_of(folder)
+    urls = config.own_peer_urls if config else ()
+    with _admin_client(folder.parent) as admin:
+        for row in current_members(admin):
+            if row.name == folder.name or (not row.name and have_common_url(urls, row.peerURLs)):
+                raise ConfigError(
+                    f"{folder.name} is still a member; run 'kvstore member remove {row.ID:x}' first"
+                )
 
 
 @init.command("rotate-ca")
@@ -373,11 +452,12 @@ def renew(directory: Path, folders: tuple[Path, ...], days: int, names: tuple[st
 @click.argument("step", type=click.Choice(rotation.STEPS), default=rotation.STEPS[0])
 @_days_option
 @click.option("--force", is_flag=True, help="Do not check the running members first.")
-def rotate_ca(directory: Path, step: str, days: int, *, force: bool) -> None:
+def rotate_ca(directory: Path, step: str, days: int | None, *, force: bool) -> None:
     """Replace the CA without downtime, in three steps.
 
-    'trust' adds a new CA to every ca.pem, 'issue' replaces all certificates, and 'finish' removes
-    the old CA. Copy the changed files after each step. The next one checks that members have them.
+    'trust' adds a new CA to every ca.pem and crl.pem, 'issue' replaces all certificates, and
+    'finish' removes the old CA. Copy the changed files after each step. The next one checks that
+    members have them.
     """
     members = None if force or step == "trust" else _members(directory)
     steps = rotation.Rotation(directory, members)
@@ -386,7 +466,8 @@ def rotate_ca(directory: Path, step: str, days: int, *, force: bool) -> None:
     else:
         paths = steps.trust() if step == "trust" else steps.finish()
     for path in paths:
-        print(f"Wrote {path}")
+        is_certificate = path.name not in (CA_FILE, CRL_FILE)
+        print(f"Wrote {path}, valid until {_expiry(path)}" if is_certificate else f"Wrote {path}")
     for folder in steps.skipped:
         print(f"Skipped {folder}: the cluster has no member of that name. Delete it.")
     print("Copy these files to the members and clients. Neither needs a restart.")
@@ -450,7 +531,8 @@ def _hash(password: str) -> str:
 
 
 def _member_folder(directory: Path, name: str) -> Path:
-    if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, CA_FILE, CA_KEY_FILE, NEXT_CA_FILE):
+    ca_files = (CA_FILE, CA_KEY_FILE, NEXT_CA_FILE, PREVIOUS_KEY_FILE, CRL_FILE, LEDGER_FILE)
+    if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, *ca_files):
         raise ConfigError(f"the member name {name} is reserved; choose another")
     return directory / name
 

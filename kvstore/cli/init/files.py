@@ -101,6 +101,16 @@ def member_files(
     }
 
 
+def member_folders(directory: Path) -> list[Path]:
+    """Return the member folders in a cluster's directory."""
+    return sorted(path.parent for path in directory.glob(f"*/{PEER_FILE}"))
+
+
+def client_folders(directory: Path) -> list[Path]:
+    """Return the client folders in a cluster's directory."""
+    return sorted(path.parent for path in directory.glob(f"{CLIENTS}/*/{CA_FILE}"))
+
+
 def has_setting(directory: Path, name: str) -> bool:
     """Return whether a member folder in this directory has a top-level setting."""
     members = directory.glob(f"*/{MEMBER_FILE}")

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvstore.cli.init import client_folders, files, member_folders, rotation
+from kvstore.cli.init import client_folders, files, member_folders, revocation
 from kvstore.cli.init.addresses import MemberAddress, check_name
+from kvstore.cli.init.ledger import Ledger
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.config.urls import have_common_url
 from kvstore.tools.authority import Authority
-from kvstore.tools.common.consequences.cluster import CERTIFICATE_STAYS_VALID
 from kvstore.tools.membership.new_machine import NewMachine, check_unclaimed, find_lost
 from kvstore.tools.membership.replace import current_members
 from kvstore.types import Member
@@ -52,10 +51,12 @@ class JoiningMember:
         check_unclaimed(new, members)
         if folder.exists():
             member_folders.obsolete_config(folder, members)
+            self._revoke([folder.name])
             _move_aside(folder)
-            _warn_of_certificate()
         with files.creating(self._contents(members, new)):
-            return new.listed or self._add(new)
+            added = new.listed or self._add(new)
+        self._publish()
+        return added
 
     def take_place_of(self, old_name: str, endpoints: Sequence[str]) -> NewMachine:
         """Remove a lost member, and prepare the directory for its replacement.
@@ -68,7 +69,7 @@ class JoiningMember:
         """
         check_name(old_name)
         directory = self._folder.parent
-        folders = {folder.name: folder for folder in rotation.member_folders(directory)}
+        folders = {folder.name: folder for folder in files.member_folders(directory)}
         members, new = self._look_up()
         old = find_lost(
             self._admin,
@@ -103,7 +104,9 @@ class JoiningMember:
             # The name may be that of a member that was replaced long ago.
             names = ", ".join(row.name or f"{row.ID:x}" for row in members)
             print(f"Member {old_name} is already removed, so {new.name} joins {names}.")
-        _warn_of_certificate()
+        # A folder that an earlier run wrote has the new member's certificates.
+        kept = set() if contents else {new.name}
+        self._revoke(sorted({old.name if old else old_name, new.name} - kept))
         if admin_text != admin_file.read_bytes():
             files.replace(admin_file, admin_text)
             print(f"Updated the endpoints in {admin_file}.")
@@ -112,7 +115,24 @@ class JoiningMember:
         for folder in moved:
             _move_aside(folder)
         with files.creating(contents):
-            return new
+            self._publish()
+        return new
+
+    def _revoke(self, names: Sequence[str]) -> None:
+        """Revoke the certificates of the former members with these names."""
+        ledger = Ledger.load(self._folder.parent)
+        for name in names:
+            if name in ledger.holders:
+                ledger.revoke(name)
+                revocation.warn_until_copied(ledger, name)
+        ledger.save()
+
+    def _publish(self) -> None:
+        """Record the new certificates, and write the revocation lists."""
+        ledger = Ledger.load(self._folder.parent)
+        if self._options.days != ledger.days():
+            ledger.remember_days(self._options.days, [self._address.name])
+        revocation.publish(ledger, new=[self._folder])
 
     def _look_up(self) -> tuple[list[Member], NewMachine]:
         address = self._address
@@ -168,7 +188,3 @@ def _updated(endpoints: Sequence[str], old_urls: set[str], new: NewMachine) -> l
 
 def _move_aside(folder: Path) -> None:
     print(f"Moved {folder} to {member_folders.move_aside(folder)}.")
-
-
-def _warn_of_certificate() -> None:
-    print(f"warning: {CERTIFICATE_STAYS_VALID}", file=sys.stderr)

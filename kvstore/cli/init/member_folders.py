@@ -30,7 +30,12 @@ def config_of(folder: Path) -> ServerConfig | None:
     path = folder / files.MEMBER_FILE
     if not path.is_file():
         return None
-    return load({"config-file": str(path)}, {}, lambda _: path.read_bytes()).config
+    return parse_config(path, path.read_bytes())
+
+
+def parse_config(path: Path, text: bytes) -> ServerConfig:
+    """Return the settings that a member's file would have with this text."""
+    return load({"config-file": str(path)}, {}, lambda _: text).config
 
 
 def is_for_joining(folder: Path, peer_url: str, members: Iterable[Member]) -> bool:

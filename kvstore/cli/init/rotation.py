@@ -9,13 +9,18 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from kvstore.cli.init import files
+from cryptography import x509
+
+from kvstore.cli.init import files, revocation
+from kvstore.cli.init.ledger import Ledger
 from kvstore.errors import ConfigError
 from kvstore.tools.authority import (
     CA_FILE,
     CA_KEY_FILE,
+    CRL_FILE,
     NEXT_CA_FILE,
     PEER_NAME,
+    PREVIOUS_KEY_FILE,
     SERVER_NAME,
     Authority,
 )
@@ -25,20 +30,10 @@ from kvstore.tools.doctor.models import MemberHealth
 STEPS: Final = ("trust", "issue", "finish")
 
 
-def member_folders(directory: Path) -> list[Path]:
-    """Return the member folders in a cluster's directory."""
-    return sorted(path.parent for path in directory.glob(f"*/{files.PEER_FILE}"))
-
-
-def client_folders(directory: Path) -> list[Path]:
-    """Return the client folders in a cluster's directory."""
-    return sorted(path.parent for path in directory.glob(f"{files.CLIENTS}/*/{CA_FILE}"))
-
-
 def additional_names(directory: Path, authority: Authority) -> list[str]:
     """Return the names that ``--tls-san`` added to the members' server certificates."""
     names: list[str] = []
-    for folder in member_folders(directory):
+    for folder in files.member_folders(directory):
         # A folder that a rotation skipped belongs to a removed member.
         if authority.has_issued(folder / files.PEER_FILE):
             own = (*authority.hosts_of(folder / files.PEER_FILE), *files.LOOPBACK_NAMES)
@@ -48,11 +43,15 @@ def additional_names(directory: Path, authority: Authority) -> list[str]:
 
 
 def reissue(
-    authority: Authority, folders: Iterable[Path], days: int, names: Sequence[str] = ()
+    authority: Authority, ledger: Ledger, folders: Iterable[Path], names: Sequence[str] = ()
 ) -> list[Path]:
     """Replace the certificates in member and client folders, and return their paths."""
     issued = {}
     for folder in folders:
+        if ledger.is_revoked(folder):
+            raise ConfigError(f"the certificate in {folder} is revoked; delete the folder")
+        ledger.record_folder(folder)
+        days = ledger.days(ledger.holder_of(folder))
         if (path := folder / files.CLIENT_FILE).exists():
             issued[path] = authority.issue(authority.name_of(path), (), days)
         elif not (folder / files.CLIENT_CONFIG_FILE).exists():
@@ -60,6 +59,10 @@ def reissue(
             hosts = [*authority.hosts_of(server), *names]
             issued[server] = authority.issue(SERVER_NAME, hosts, days)
             issued[peer] = authority.issue(PEER_NAME, authority.hosts_of(peer), days)
+    for path, data in issued.items():
+        ledger.record(ledger.holder_of(path.parent), x509.load_pem_x509_certificate(data))
+    # No certificate may exist that could not be revoked.
+    ledger.save()
     for path, data in issued.items():
         files.replace(path, data)
     return list(issued)
@@ -76,15 +79,16 @@ class Rotation:
         self._directory = directory
         self._members = members
         self._authority = Authority.load(directory, allow_expired=True)
+        self._ledger = Ledger.load(directory)
         self._next_file = directory / NEXT_CA_FILE
         names = {member.name for member in members or ()}
-        folders = member_folders(directory)
+        folders = files.member_folders(directory)
         # A member that has not started yet has no name.
         is_known = members is not None and "" not in names
         self.skipped = [each for each in folders if is_known and each.name not in names]
         """The folders of removed members, which must not get new certificates."""
-        self._folders = [each for each in folders if each not in self.skipped]
-        self._folders += client_folders(directory)
+        self._member_folders = [each for each in folders if each not in self.skipped]
+        self._folders = [*self._member_folders, *files.client_folders(directory)]
 
     def trust(self) -> list[Path]:
         """Create the new CA, and add it to every CA file."""
@@ -96,7 +100,7 @@ class Rotation:
                 pass
         return self._write_bundle(self._next().certificate_pem)
 
-    def issue(self, days: int) -> list[Path]:
+    def issue(self, days: int | None) -> list[Path]:
         """Replace every certificate with one from the new CA, which then also signs later ones."""
         is_started = self._next_file.exists()
         if not is_started and not self._authority.has_predecessor:
@@ -105,10 +109,14 @@ class Rotation:
         if new.certificate_pem != self._authority.certificate_pem:
             raise ConfigError("the step 'trust' was interrupted; run it again")
         self._check(new, is_ca_file=True, problem=f"the old {CA_FILE}; copy the new one there")
-        paths = reissue(new, self._folders, days)
+        self._check_revocation_lists(new)
+        self._ledger.remember_days(days)
+        paths = reissue(new, self._ledger, self._folders)
+        if new.name != self._authority.name:
+            files.replace(self._directory / PREVIOUS_KEY_FILE, self._authority.key_pem)
         files.replace(self._directory / CA_KEY_FILE, new.key_pem)
         self._next_file.unlink(missing_ok=True)
-        return paths
+        return paths + revocation.publish(self._ledger, self._member_folders)
 
     def finish(self) -> list[Path]:
         """Remove the old CA from every CA file."""
@@ -116,7 +124,9 @@ class Rotation:
             raise ConfigError("the certificates are from the old CA; run the step 'issue' first")
         problem = "a certificate from the old CA; copy the new ones there"
         self._check(self._authority, is_ca_file=False, problem=problem)
-        return self._write_bundle(self._authority.without_predecessors())
+        paths = self._write_bundle(self._authority.without_predecessors())
+        (self._directory / PREVIOUS_KEY_FILE).unlink(missing_ok=True)
+        return paths
 
     def _next(self) -> Authority:
         return self._authority.succeeded_by(self._next_file)
@@ -125,7 +135,25 @@ class Rotation:
         paths = [folder / CA_FILE for folder in (*self._folders, self._directory)]
         for path in paths:
             files.replace(path, bundle)
-        return paths
+        return paths + revocation.publish(self._ledger, self._member_folders)
+
+    def _check_revocation_lists(self, new: Authority) -> None:
+        """Reject new certificates while a member would, because it lacks their CA's list."""
+        behind = [
+            member.display_name
+            for member in self._members or ()
+            if any(
+                each.revocation_lists
+                and new.name in each.authorities
+                and all(it.issuer != new.name for it in each.revocation_lists)
+                for each in member.certificates
+            )
+        ]
+        if behind:
+            raise ConfigError(
+                f"the {CRL_FILE} of {listed(behind)} has no list from the new CA; copy the new one "
+                "there. Nothing was changed"
+            )
 
     def _check(self, new: Authority, *, is_ca_file: bool, problem: str) -> None:
         """Reject a step that would cut off a member that has not completed the previous one."""

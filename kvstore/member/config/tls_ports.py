@@ -7,6 +7,7 @@ import msgspec
 
 from kvstore.member.config.server import ServerConfig
 from kvstore.shared.http.addresses import host_and_port, is_https, socket_path
+from kvstore.shared.http.tls.client_certificates import ClientCertificates
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.self_signed import self_signed
 from kvstore.shared.http.tls.settings import TlsSettings
@@ -65,4 +66,4 @@ def _port(
         now = datetime.datetime.now(datetime.UTC)
         cert, key = self_signed(config.data_dir, settings.port, hosts, years, now)
         settings = msgspec.structs.replace(settings, cert_file=cert, key_file=key)
-    return Port(settings, listening)
+    return Port(settings, listening, ClientCertificates() if settings.port == "client" else None)

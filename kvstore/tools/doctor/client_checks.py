@@ -1,11 +1,11 @@
-"""Checks from the client's point of view: unreachable endpoints, certificates and clock skew."""
+"""Checks from the client's point of view: unreachable endpoints, certificates and versions."""
 
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from kvstore.tools.doctor.formatting import HOUR, RENEWAL_NOTE, SYSTEMD_NOTE, listed, took
-from kvstore.tools.doctor.member_checks import CLOCK_SECONDS, check_certificate_expiry
+from kvstore.tools.doctor.formatting import HOUR, RENEWAL_NOTE, SYSTEMD_NOTE, listed
+from kvstore.tools.doctor.member_checks import check_certificate_expiry
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, EndpointStatus, Problem, warning
 
 _PROTOCOL_HINT: Final = (
@@ -44,7 +44,6 @@ def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem
             )
     if (seconds := client.certificate_seconds_left) is not None:
         yield from check_certificate_expiry(seconds, "of this client", "", "--cert")
-    yield from _clock(client)
     yield from _version(cluster, client)
 
 
@@ -127,23 +126,6 @@ def _is_reported(cluster: ClusterHealth, endpoint: EndpointStatus) -> bool:
         for member in cluster.members
         if member.display_name == endpoint.member
         for each in member.certificates
-    )
-
-
-def _clock(client: ClientView) -> Iterator[Problem]:
-    known = [each.clock_seconds for each in client.endpoints if each.clock_seconds is not None]
-    if not known or min(map(abs, known)) <= CLOCK_SECONDS:
-        # If any member agrees with our clock, the skew is between members, which report it.
-        return
-    seconds = min(known, key=abs)
-    side = "behind" if seconds > 0 else "ahead of"
-    yield warning(
-        id="own-clock-differs",
-        title=f"This machine's clock is {took(abs(seconds))} {side} the members' clocks",
-        advice="Synchronize it with the same NTP servers as the members. Reads by time, "
-        "certificates and signed tokens depend on it.",
-        command="timedatectl",
-        runbook="docs/operations/machines.md#clocks",
     )
 
 

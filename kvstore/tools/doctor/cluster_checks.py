@@ -7,7 +7,12 @@ waits for minutes before it fires, a problem is reported as soon as it is seen.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from kvstore.tools.doctor.certificate_checks import (
+    check_client_certificates,
+    check_revocation_lists,
+)
 from kvstore.tools.doctor.client_checks import check_client
+from kvstore.tools.doctor.clock_checks import check_clocks
 from kvstore.tools.doctor.connection_problems import is_rejected, loss_advice, renewal_advice
 from kvstore.tools.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.tools.doctor.member_checks import check_member
@@ -57,11 +62,15 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         cluster: The health report. It has no members if none responded.
         client: The client's own observations, if any.
     """
-    result = [*_unfinished_recovery(cluster, client), *_of_cluster(cluster)]
+    # A wrong clock comes early, because it can cause the connection problems.
+    result = [*_unfinished_recovery(cluster, client), *check_clocks(cluster, client)]
+    result += _of_cluster(cluster)
     for member in cluster.members:
         result += check_member(cluster, member)
     if client is not None:
         result += check_client(cluster, client)
+    result += check_client_certificates(cluster, client)
+    result += check_revocation_lists(cluster, client)
     if split := find_split(cluster, client):
         result = [split, *map(deferred, result)]
     return tuple(sorted(result, key=lambda problem: SEVERITIES.index(problem.severity)))

@@ -29,6 +29,12 @@ _EXPIRED: Final = re.compile("certificate[ _](has )?expired", re.IGNORECASE)
 _LOST_DATA: Final = re.compile("lost its data")
 _FIXES: Final = (
     (_EXPIRED, f"Replace the expired --peer-cert-file or --peer-trusted-ca-file. {RENEWAL_NOTE}"),
+    (re.compile("not yet valid"), "A clock is wrong; 'kvstore doctor --cluster' names it."),
+    (
+        re.compile(r"revoked|\bCRL\b"),
+        "Give every member the current --peer-crl-file, with a list from each CA, and the "
+        "certificate that was issued for it last.",
+    ),
     (
         re.compile("wrong process"),
         "Correct --listen-peer-urls, or the registered URL with 'kvstore member update'.",

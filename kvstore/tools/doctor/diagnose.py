@@ -23,7 +23,12 @@ from kvstore.tools.doctor.models import (
     MemberHealth,
     Problem,
 )
-from kvstore.tools.doctor.probe import EndpointHealth, ask, file_seconds_left
+from kvstore.tools.doctor.probe import (
+    EndpointHealth,
+    ask,
+    file_seconds_left,
+    revocation_lists_beside,
+)
 from kvstore.tools.doctor.rollout_checks import check_rollouts
 from kvstore.tools.doctor.service_checks import check_services
 from kvstore.tools.doctor.setup_warnings import setup_warnings
@@ -99,7 +104,7 @@ def survey(client: Client, *, cluster: bool) -> Survey:
     return Survey(results, with_rejections(clusters, [each.seen for each in results]), health)
 
 
-def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis:
+def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str = "") -> Diagnosis:
     """Run every check on a survey of the cluster."""
     results, clusters, health = survey(client, cluster=cluster)
     endpoints = tuple(each.seen for each in results)
@@ -108,6 +113,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
         endpoints=endpoints,
         clusters=clusters,
         certificate_seconds_left=file_seconds_left(cert_file),
+        revocation_lists=revocation_lists_beside(ca_file),
     )
     findings = list(problems(health, view))
     unreadable = ("quorum-lost", "no-leader", "separate-clusters")

@@ -41,7 +41,6 @@ DISK_HEADROOM_BYTES: Final = 64 * 1024 * 1024
 _EARLY_COMPACTION: Final = SettingValue(flag="--auto-compaction-near-quota", value="true")
 QUOTA_WARNING: Final = 0.80
 QUOTA_CRITICAL: Final = 0.95
-CLOCK_SECONDS: Final = 1.0
 CERTIFICATE_WARNING_SECONDS: Final = 14 * DAY
 CA_WARNING_SECONDS: Final = 28 * DAY
 """Replacing a CA takes longer, because every client needs the new one."""
@@ -105,7 +104,6 @@ def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]
     yield from _disk_speed(member)
     yield from _disk_space(member)
     yield from _corruption(member)
-    yield from _clock(cluster, member)
     yield from _certificates(member)
     yield from _startup_files(member)
     yield from _issuers(member)
@@ -379,21 +377,6 @@ def _corruption(member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _clock(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
-    seconds = member.clock_seconds or 0.0
-    if abs(seconds) > CLOCK_SECONDS:
-        side = "ahead of" if seconds > 0 else "behind"
-        yield warning(
-            id="clocks-differ",
-            title=f"The clock of {member.display_name} is {took(abs(seconds))} {side} that of "
-            f"{cluster.reporter}",
-            advice="Synchronize all machines with the same NTP servers. Revision times, signed "
-            "tokens and certificates depend on the clock; leases do not.",
-            command="timedatectl",
-            runbook="docs/operations/machines.md#clocks",
-        )
-
-
 def _certificates(member: MemberHealth) -> Iterator[Problem]:
     for each in member.certificates:
         which = f"for the {each.port} port of {member.display_name}"
@@ -419,7 +402,7 @@ def check_certificate_expiry(
     advice = f"Replace the file named by {flag}, and its key. {RENEWAL_NOTE} No restart is needed."
     if flag == "--cert":
         advice = (
-            "Replace the files named by --cert and --key, and restart their clients. For a "
+            "Replace the files named by --cert and --key. For a "
             "certificate from 'kvstore init', run 'kvstore init renew DIR', and copy client.pem."
         )
     if is_ca:

@@ -73,7 +73,9 @@ def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
         for member in report.members:
             known = members.get(member.id)
             if known is None or _detail(member) > _detail(known):
-                members[member.id] = member
+                # Clock offsets are relative to the reporter, so only the first one's count.
+                offset = known.clock_seconds if known and known.reachable else None
+                members[member.id] = msgspec.structs.replace(member, clock_seconds=offset)
     newest = max(reports, key=_recency)
     for member in newest.members:
         members[member.id] = msgspec.structs.replace(members[member.id], alarms=member.alarms)
@@ -100,4 +102,5 @@ def _detail(member: MemberHealth) -> tuple[bool, ...]:
         bool(member.settings),
         member.failed_checks is not None,
         bool(member.failed_checks),
+        any(each.revocation_lists is not None for each in member.certificates),
     )

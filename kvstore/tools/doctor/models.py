@@ -11,6 +11,20 @@ from typing import Final
 import msgspec
 
 
+class RevocationList(msgspec.Struct, frozen=True, kw_only=True):
+    """The issuer of a revocation list, and its CRL number, which is higher for a newer list."""
+
+    issuer: str = ""
+    number: int = 0
+
+
+class ClientCertificate(msgspec.Struct, frozen=True, kw_only=True):
+    """The Common Name of a client certificate that is in use, and the time until it expires."""
+
+    name: str = ""
+    seconds_left: float = 0.0
+
+
 class Certificate(msgspec.Struct, frozen=True, kw_only=True):
     """The expiry of a certificate that a member serves.
 
@@ -19,12 +33,14 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
         flag: The flag that names the file.
         seconds_left: Time until expiry; negative if it has expired.
         authorities: The name of its issuer or, for a CA file, of the CAs in it.
+        revocation_lists: For a CA file, the lists that its port checks; None before version 0.7.0.
     """
 
     port: str = ""
     flag: str = ""
     seconds_left: float = 0.0
     authorities: tuple[str, ...] = ()
+    revocation_lists: tuple[RevocationList, ...] | None = None
 
 
 class TokenExpiry(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,6 +124,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         disk_waits_seconds: How long the current disk operation has been pending; 0 if idle.
         alarms: Its active alarms: ``NOSPACE`` or ``CORRUPT``.
         certificates: The certificates that it serves.
+        client_certificates: The first few client certificates in use, soonest expiry first.
         backup_age_seconds: Time since a client last downloaded a complete backup from it; None if
             none has since it started.
         tokens: The first few tokens in use that expire, soonest first.
@@ -170,6 +187,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     disk_waits_seconds: float = 0.0
     alarms: tuple[str, ...] = ()
     certificates: tuple[Certificate, ...] = ()
+    client_certificates: tuple[ClientCertificate, ...] = ()
     backup_age_seconds: float | None = None
     clock_seconds: float | None = None
     up_seconds: float | None = None
@@ -315,9 +333,11 @@ class ClientView(msgspec.Struct, frozen=True, kw_only=True):
         version: The client's kvstore version.
         clusters: The URLs of the endpoints that responded, grouped by cluster.
         certificate_seconds_left: Time until the client's own certificate expires, if it has one.
+        revocation_lists: The lists beside its CA file, where ``kvstore init`` keeps them.
     """
 
     version: str = ""
     endpoints: tuple[EndpointStatus, ...] = ()
     clusters: tuple[tuple[str, ...], ...] = ()
+    revocation_lists: tuple[RevocationList, ...] = ()
     certificate_seconds_left: float | None = None

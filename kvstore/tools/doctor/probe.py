@@ -19,7 +19,7 @@ from kvstore.client.lowlevel import (
     is_unknown_call,
 )
 from kvstore.errors import KvError
-from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth
+from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth, RevocationList
 from kvstore.types import StatusResponse, calls
 
 PATH: Final = "/v1/cluster/health"
@@ -243,6 +243,17 @@ def file_seconds_left(path: str) -> float | None:
     except (OSError, ValueError):
         return None
     return min(each.not_valid_after_utc for each in chain).timestamp() - _now()
+
+
+def revocation_lists_beside(ca_file: str) -> tuple[RevocationList, ...]:
+    """Return the revocation lists that ``kvstore init`` keeps beside a CA file, if any."""
+    path = Path(ca_file).parent / "crl.pem"
+    if not ca_file or not path.is_file():
+        return ()
+    from kvstore.shared.http.tls.expiry import revocation_numbers
+
+    numbers = revocation_numbers(str(path)).items()
+    return tuple(RevocationList(issuer=issuer, number=number) for issuer, number in numbers)
 
 
 def _seconds_left(connected: ssl.SSLSocket) -> float | None:

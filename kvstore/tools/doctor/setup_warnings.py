@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
+from kvstore.tools.doctor.certificate_checks import GENERATED_CA
 from kvstore.tools.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown_backups
 from kvstore.tools.doctor.encryption import encryption_warnings
 from kvstore.tools.doctor.exposure import exposure_warnings
@@ -13,8 +14,6 @@ QUOTA_FLAG: Final = "--quota-backend-bytes"
 RETENTION_FLAG: Final = "--auto-compaction-retention"
 COMPACTION_SECONDS: Final = DAY
 """A more recent compaction shows that a client, such as kube-apiserver, compacts the history."""
-_GENERATED_CA: Final = "CN=kvstore CA "
-"""The start of the name of each CA from ``kvstore init``. Other CAs may be bundled permanently."""
 
 
 def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
@@ -37,7 +36,7 @@ def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:
         member.display_name
         for member in members
         if any(
-            sum(name.startswith(_GENERATED_CA) for name in each.authorities) > 1
+            sum(name.startswith(GENERATED_CA) for name in each.authorities) > 1
             for each in member.certificates
         )
     ]
@@ -45,7 +44,7 @@ def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:
         yield warning(
             id="ca-rotation-unfinished",
             title=f"A CA rotation is not finished on {listed(names)}",
-            advice="Certificates from the old CA stay valid, including those of removed members. "
+            advice="Certificates from the old CA stay valid unless they are revoked. "
             "Run the remaining steps, 'issue' and 'finish', and copy the files after each.",
             command="kvstore init rotate-ca --help",
             runbook="docs/operations/tls.md#replace-the-ca",

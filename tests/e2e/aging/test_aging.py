@@ -1,4 +1,4 @@
-"""Nothing grows during three years on an accelerated clock, and the runbooks work afterward."""
+"""Nothing grows or expires during years on an accelerated clock, and the runbooks still work."""
 
 import platform
 import re
@@ -19,9 +19,9 @@ from tests.support.length import only_long, only_search
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(3600)]
 
 
-@pytest.mark.parametrize("periods_per_quarter", [*only_long([1]), *only_search([3])])
-def test_three_years(periods_per_quarter: int, tmp_path: Path) -> None:
-    done = age(tmp_path, ROOT, periods_per_quarter)
+@pytest.mark.parametrize("year_count", [*only_long([3]), *only_search([9])])
+def test_years_without_renewal(year_count: int, tmp_path: Path) -> None:
+    done = age(tmp_path, ROOT, year_count)
     assert done.returncode == 0, done.stderr
 
 
@@ -52,12 +52,12 @@ def test_planted_bug_is_found(
     text = path.read_text("utf-8")
     assert text.count(correct) == 1
     path.write_text(text.replace(correct, faulty), "utf-8")
-    errors = age(tmp_path, source, 1).stderr
+    errors = age(tmp_path, source, 3).stderr
     sys.stdout.write(errors)
     assert re.search(finding, errors)
 
 
-def age(directory: Path, source: Path, periods_per_quarter: int) -> CompletedProcess[str]:
+def age(directory: Path, source: Path, year_count: int) -> CompletedProcess[str]:
     """Run ``years.py``, whose members come from a source tree."""
     has_tools = all(map(shutil.which, ("cc", "ip", "rsync", "setpriv", "unshare")))
     has_tools &= platform.libc_ver()[0] == "glibc"
@@ -65,5 +65,5 @@ def age(directory: Path, source: Path, periods_per_quarter: int) -> CompletedPro
         pytest.skip("needs user namespaces, glibc, and the packages gcc, iproute2 and rsync")
     variables = [f"{name}={value}" for name, value in clock.build(directory).items()]
     scenario = [sys.executable, "-u", "-m", years.__name__, str(directory), str(source)]
-    command = [*NAMESPACES, "env", *variables, *scenario, str(periods_per_quarter)]
+    command = [*NAMESPACES, "env", *variables, *scenario, str(year_count)]
     return subprocess.run(command, cwd=ROOT, env=environment(), stderr=PIPE, text=True, check=False)

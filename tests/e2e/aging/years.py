@@ -1,4 +1,4 @@
-"""Three years in the life of a cluster. ``test_aging.py`` runs this in namespaces of its own."""
+"""Years in the life of a cluster. ``test_aging.py`` runs this in namespaces of its own."""
 
 from __future__ import annotations
 
@@ -25,8 +25,10 @@ from tests.e2e.drills.scenarios import MEMBERSHIP, RECOVERY, REPLACING, for_memb
 from tests.e2e.drills.site import KNOWN_KEY, Site
 from tests.e2e.processes import Program
 
-YEARS: Final = 3
-QUARTERS: Final = 4 * YEARS
+REPLACEMENT_QUARTERS: Final = (2, 5, 8)
+OFF_FROM_QUARTER: Final = 9
+OFF_UNTIL_QUARTER: Final = OFF_FROM_QUARTER + 12
+"""A member is off for three years, or until the end of a shorter run."""
 LEASE: Final = 7
 GATEWAY_PORT: Final = 8080
 METRICS_PORT: Final = 9100
@@ -84,7 +86,7 @@ class AgingSite:
 
     def live(self, period: int, seconds: int) -> None:
         """Serve users, take a backup, let the period pass, and measure what remains."""
-        member = self._target(self.members[period % 3])
+        member = self._target(self.members[period % len(self.members)])
         gateway = Target("127.0.0.1", GATEWAY_PORT, "store", self._token)
         Tenants(period, member, gateway, AGENT_PORT).come_and_go()
         request(
@@ -158,11 +160,19 @@ class AgingSite:
         self._wait_compacted(old)
         assert self._oldest_revision() < recent, "history was compacted within its retention"
 
-    def renew_certificates(self) -> None:
-        """Follow the guide."""
-        self.site.operator.run(
-            self._for_members(*blocks("operations/tls.md", "Renew certificates"))
-        )
+    def switch_off_newest_machine(self) -> Machine:
+        """Cut its power, and continue without it."""
+        machine = self.members.pop()
+        machine.cut_power()
+        return machine
+
+    def switch_on(self, machine: Machine) -> None:
+        """Start a member with the files that it had, and check that it catches up."""
+        self._put("while it was off")
+        machine.systemctl("start")
+        self.members.append(machine)
+        self._check_healthy()
+        request(self._target(machine), "GET", f"/v1/kv/{quote('while it was off')}")
 
     def replace_oldest_machine(self) -> None:
         """Follow the guide for a lost machine."""
@@ -198,8 +208,7 @@ class AgingSite:
         """Adapt commands for n1 to n3 to the current members."""
         numbers = [machine.name[1] for machine in self.members]
         pattern = re.compile(r"(?:(?<=\bn)|(?<=10\.0\.0\.))[123]\b")
-        lines = [pattern.sub(lambda match: numbers[int(match[0]) - 1], each) for each in lines]
-        return [each.replace("in 1 2 3", f"in {' '.join(numbers)}") for each in lines]
+        return [pattern.sub(lambda match: numbers[int(match[0]) - 1], each) for each in lines]
 
     def _check_healthy(self) -> None:
         for machine in self.members:
@@ -257,18 +266,23 @@ def _disk_use(directory: Path) -> dict[str, int]:
     return {"files": len(sizes), "disk bytes": sum(sizes)}
 
 
-def age(aging: AgingSite, periods_per_quarter: int) -> None:
-    """Live through the calendar, check the measurements, and run the drills."""
+def age(aging: AgingSite, years: int) -> None:
+    """Live through the calendar with no renewal, check the measurements, and run the drills."""
     aging.restart_members()
-    for quarter in range(QUARTERS):
-        for number in range(periods_per_quarter):
-            period = quarter * periods_per_quarter + number
-            sys.stdout.write(f"quarter {quarter + 1}, period {period + 1}\n")
-            aging.live(period, 365 * DAY // 4 // periods_per_quarter)
-        if quarter % 2:
-            aging.renew_certificates()
-        if quarter in (2, 5, 8):
-            aging.replace_oldest_machine()
+    quarters = range(4 * years)
+
+    def live(span: range) -> None:
+        for quarter in span:
+            sys.stdout.write(f"quarter {quarter + 1}\n")
+            aging.live(quarter, 365 * DAY // 4)
+            if quarter in REPLACEMENT_QUARTERS:
+                aging.replace_oldest_machine()
+
+    live(quarters[:OFF_FROM_QUARTER])
+    absent = aging.switch_off_newest_machine()
+    live(quarters[OFF_FROM_QUARTER:OFF_UNTIL_QUARTER])
+    aging.switch_on(absent)
+    live(quarters[OFF_UNTIL_QUARTER:])
     assert not {*aging.members} & {*aging.site.founders}
     judged = {name.split()[0] for name in aging.growth.judged()}
     assert judged >= {"n3", "n4", "gateway", "agent", "store", "backups"}
@@ -279,14 +293,14 @@ def age(aging: AgingSite, periods_per_quarter: int) -> None:
     aging.restore()
 
 
-def main(directory: str, source: str, periods_per_quarter: str) -> None:
+def main(directory: str, source: str, years: str) -> None:
     """Run the test. Its processes and volumes end with the namespaces."""
     assert os.getpid() == 1, "this needs namespaces of its own: run test_aging.py"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     aging = AgingSite(Path(directory))
     try:
         aging.deploy(Path(source))
-        age(aging, int(periods_per_quarter))
+        age(aging, int(years))
     except BaseException:
         logs = {machine.name: machine.journal() for machine in aging.members}
         for name, log in (logs | {each.name: each.log() for each in aging.programs}).items():

@@ -106,7 +106,9 @@ class Operator:
                     output += terminal.finish()
         return output + "".join(terminal.finish() for terminal in waiting)
 
-    @staticmethod
-    def _local(command: str) -> str:
+    def _local(self, command: str) -> str:
+        """Adapt a command on the operator's machine. A loop covers the current members."""
         assert " /" not in command, f"the docs do not say where to run: {command}"
+        numbers = sorted(path.name[1:] for path in self._directory.glob("prod/n?"))
+        command = command.replace("for n in 1 2 3;", f"for n in {' '.join(numbers)};")
         return _REMOTE_PATH.sub(r"./\1", command)

@@ -5,16 +5,23 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Final, cast
 
 from kvstore import connect
-from kvstore.cli.init import rotation
 from kvstore.errors import KvError
-from kvstore.tools.authority import Authority
+from kvstore.tools.authority import (
+    PEER_NAME,
+    SERVER_NAME,
+    Authority,
+    certificates_in,
+    lifetime_days,
+)
 from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.drills.operator import blocks
 from tests.e2e.drills.site import KNOWN_KEY, Site
@@ -23,6 +30,7 @@ from tests.e2e.processes import READY_SECONDS, wait_for
 MEMBERSHIP: Final = "operations/membership.md"
 REPLACING: Final = "Replacing a member that lost its disk or machine"
 RECOVERY: Final = "operations/recovery.md"
+TLS: Final = "operations/tls.md"
 UPGRADES: Final = "operations/upgrades.md"
 
 
@@ -47,14 +55,44 @@ def on_spare_machine(name: str, old_name: str, lines: list[str]) -> list[str]:
     return [each.replace(f"--replace {name}", f"--replace {old_name}") for each in commands]
 
 
+def _accepting(site: Site, certificate: Path) -> list[str]:
+    """Return the members whose peer ports accept a certificate."""
+    context = ssl.create_default_context(cafile=site.directory / "prod/ca.pem")
+    context.load_cert_chain(certificate)
+    names = []
+    for machine in site.founders:
+        connection = HTTPSConnection(machine.host, 2380, timeout=READY_SECONDS, context=context)
+        with closing(connection), suppress(ssl.SSLError, ConnectionResetError, BrokenPipeError):
+            connection.request("GET", "/kvstore/cluster")
+            connection.getresponse().read()
+            names.append(machine.name)
+    return names
+
+
 def lost_disk(site: Site) -> None:
+    """Both certificates that n2 has had are rejected afterward, also through a change of CA."""
+    everyone, current = ["n1", "n2", "n3"], site.directory / "prod/n2/peer.pem"
     with site.in_production():
+        first = Path(shutil.copy(current, site.directory / "first.pem"))
+        site.operator.follow(TLS, "Renew certificates")
+        second = Path(shutil.copy(current, site.directory / "second.pem"))
+        assert _accepting(site, first) == _accepting(site, second) == everyone
         n2 = site.machines["n2"]
         n2.lose_disk()
         n2.boot()
         wait_failure(n2, "is known to its cluster")
         assert "init member DIR NAME=HOST --replace n2" in site.first_advice("quorum-at-risk")
-        site.operator.follow(MEMBERSHIP, REPLACING)
+        stop, (*replace, copy_list) = blocks(MEMBERSHIP, REPLACING)
+        site.operator.run(stop + replace)
+        assert _accepting(site, first) == ["n1", "n3"]
+        assert "crl.pem" in site.first_advice("revocation-list-old")
+        site.operator.run([copy_list])
+    assert _accepting(site, first) == _accepting(site, second) == []
+    [rotate] = blocks(TLS, "Replace the CA")
+    for step in ("trust", "issue", "finish"):
+        site.operator.run(line.replace("trust", step) for line in rotate)
+        assert _accepting(site, first) == _accepting(site, second) == []
+        assert _accepting(site, current) == everyone
 
 
 def lost_disk_after_replacements(site: Site) -> None:
@@ -167,12 +205,17 @@ def restore_at_new_addresses(site: Site) -> None:
 
 
 def expired_certificates(site: Site) -> None:
-    """Open connections outlive a certificate, so two members also restart."""
+    """A cluster with ``--days``. Open connections outlive a certificate, so two members restart."""
     with site.in_production():
         prod = site.directory / "prod"
         five_seconds = cast("int", 5 / 86_400)
-        rotation.reissue(Authority.load(prod), rotation.member_folders(prod), five_seconds)
-        [commands] = blocks("operations/tls.md", "Renew certificates")
+        site.operator.run(["kvstore init renew ./prod --days 90"])
+        authority = Authority.load(prod)
+        for machine in site.founders:
+            for file, name in (("server.pem", SERVER_NAME), ("peer.pem", PEER_NAME)):
+                data = authority.issue(name, [machine.host], five_seconds)
+                (prod / machine.name / file).write_bytes(data)
+        [commands] = blocks(TLS, "Renew certificates")
         site.operator.run(commands[1:])
 
         def has_expired() -> bool:
@@ -187,6 +230,7 @@ def expired_certificates(site: Site) -> None:
         wait_output(site.founders[1], "certificate has expired")
         assert has_expired()
         site.operator.run(commands)
+        assert lifetime_days(*certificates_in(prod / "n1/peer.pem")) == 90
 
 
 def full_disk(site: Site) -> None:

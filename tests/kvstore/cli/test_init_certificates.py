@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import re
+import shutil
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from kvstore.cli.init import commands, files
+from kvstore.member.config.tls_ports import Ports, client_port, peer_port
+from kvstore.member.metrics.certificates import of_ports
 from kvstore.shared.http.tls.contexts import dial_context, server_context
-from kvstore.shared.http.tls.expiry import authorities_by_flag
+from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.tools.authority import certificates_in, lifetime_days
+from kvstore.tools.doctor.certificate_checks import check_revocation_lists
 from kvstore.tools.doctor.member_checks import check_certificate_expiry
-from kvstore.tools.doctor.models import Certificate, ClusterHealth, MemberHealth
+from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth
+from kvstore.tools.doctor.probe import revocation_lists_beside
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.types import (
     AuthUserGetResponse,
@@ -51,9 +59,8 @@ def connects(folder: Path, host: str) -> bool:
 def report(folder: Path) -> MemberHealth:
     """Return what a member that runs from a folder reports about its certificates."""
     config = config_of(folder)
-    flags = authorities_by_flag(config.client_tls) | authorities_by_flag(config.peer_tls)
-    certificates = [Certificate(flag=flag, authorities=names) for flag, names in flags.items()]
-    return MemberHealth(name=folder.name, certificates=tuple(certificates))
+    ports = Ports(client_port(config), peer_port(config))
+    return MemberHealth(name=folder.name, certificates=of_ports(ports))
 
 
 def test_new_member_inherits_names_encryption_and_client_certificates(run, fake, prod):
@@ -152,7 +159,7 @@ def test_each_step_waits_for_the_members_and_can_be_repeated(run, prod, monkeypa
 def test_removed_member_is_locked_out_by_a_rotation(run, prod, monkeypatch):
     monkeypatch.setattr(commands, "_members", lambda _: [report(prod / "n1")])
     removed = msgspec.structs.replace(
-        config_of(prod / "n2").peer_tls, trusted_ca_file=str(prod / "ca.pem")
+        config_of(prod / "n2").peer_tls, trusted_ca_file=str(prod / "ca.pem"), crl_file=""
     )
     for step in ("trust", "issue", "finish"):
         assert run("init", "rotate-ca", str(prod), step)[0] == 0
@@ -179,6 +186,165 @@ def test_interrupted_step_is_completed_by_running_it_again(run, prod, monkeypatc
         assert run("init", "rotate-ca", str(prod), each, "--force")[0] == 0
     assert connects(prod / "n2", "10.0.0.2")
     assert (prod / "n2/ca.pem").read_bytes().count(b"BEGIN") == 1
+
+
+def days_of(prod: Path) -> dict[str, int]:
+    paths = [*prod.glob("*/peer.pem"), *prod.glob("clients/*/client.pem")]
+    return {path.parent.name: lifetime_days(*certificates_in(path)) for path in paths}
+
+
+def as_version_0_6(prod: Path) -> None:
+    """Remove what that version did not write."""
+    for path in (prod / "issued.json", *prod.rglob("crl.pem")):
+        path.unlink()
+    for path in prod.glob("*/kvstore.yaml"):
+        path.write_text(re.sub(r".*-crl-file: .*\n", "", path.read_text()))
+
+
+def keep_copy(path: Path) -> Path:
+    [top] = [each.parent for each in path.parents if each.name == "prod"]
+    return Path(shutil.copy(path, top / f"{certificates_in(path)[0].serial_number:x}.pem"))
+
+
+def accepts(prod: Path, certificate: Path) -> bool:
+    """Return whether a port of n1 accepts a certificate."""
+    config, pem = config_of(prod / "n1"), str(certificate)
+    holder = msgspec.structs.replace(client_of(prod), trusted_ca_file=str(prod / "ca.pem"))
+    holder = msgspec.structs.replace(holder, dial_cert_file=pem, dial_key_file=pem)
+    return any(
+        not check_handshake(server_context(port), dial_context(holder), "10.0.0.1")
+        for port in (config.peer_tls, config.client_tls)
+    )
+
+
+def test_certificates_and_the_list_last_as_long_as_the_ca(prod):
+    [crl] = revocation_lists_in((prod / "n1/crl.pem").read_bytes())
+    ends = {each.not_valid_after_utc for it in prod.rglob("*.pem") for each in certificates_in(it)}
+    assert ends == {crl.next_update_utc}
+
+
+def test_days_are_remembered_by_every_command(run, fake, prod, tmp_path):
+    fake.responses["member_list"] = MemberListResponse()
+    fake.responses["member_add"] = MemberAddResponse(member=Member(ID=3))
+    for days, command in (
+        (90, "renew {} --days=90"),
+        (90, "member {} n3=10.0.0.3"),
+        (90, "client {} web --cert"),
+        (7, "client {} job --cert --days=7"),
+        (90, "renew {}"),
+        (0, "rotate-ca {} trust"),
+        (90, "rotate-ca {} issue --force"),
+        (0, "rotate-ca {} finish --force"),
+        (90, f"{tmp_path}/moved n4=10.0.0.4 --from={{}}"),
+    ):
+        code, output, _ = run("init", *command.format(prod).split())
+        assert code == 0
+        if days:
+            printed = map(date.fromisoformat, re.findall(r"\d{4}-\d\d-\d\d", output.decode()))
+            assert (max(printed) - datetime.now(UTC).date()).days in (days - 1, days)
+    assert days_of(prod) == {"n1": 90, "n2": 90, "n3": 90, "api": 90, "web": 90, "job": 7}
+    assert days_of(tmp_path / "moved") == {"n4": 90, "api": 90, "web": 90, "job": 7}
+
+
+@pytest.mark.parametrize("steps_before", range(4))
+@pytest.mark.parametrize("file", ["n2/peer.pem", "clients/api/client.pem"])
+def test_revocation_covers_all_certificates_at_any_step_of_a_rotation(
+    run, prod, file, steps_before
+):
+    commands = [("rotate-ca", step, "--force") for step in ("trust", "issue", "finish")]
+    copies = [keep_copy(prod / file)]
+    for command, *arguments in [("renew",), *commands[:steps_before]]:
+        assert run("init", command, str(prod), *arguments)[0] == 0
+        copies.append(keep_copy(prod / file))
+    assert accepts(prod, copies[-1])
+    revoke = ("revoke", (prod / file).parent.name, "--force")
+    for command, *arguments in [revoke, *commands[steps_before:], ("renew",)]:
+        assert run("init", command, str(prod), *arguments)[0] == 0
+        assert not any(accepts(prod, each) for each in copies)
+        assert accepts(prod, prod / "n1/peer.pem")
+    assert not (prod / "ca-previous-key.pem").exists()
+
+
+def test_current_member_and_unknown_name_are_not_revoked(run, fake, prod):
+    fake.responses["member_list"] = MemberListResponse(members=[Member(2, "n2")])
+    before = contents(prod)
+    assert "member remove 2" in run("init", "revoke", str(prod), "n2")[2]
+    assert "no certificate for ../prod" in run("init", "revoke", str(prod), "../prod")[2]
+    assert contents(prod) == before
+
+
+def test_revocation_survives_renewal_of_a_copy_and_loss_of_the_record(run, prod, tmp_path):
+    copy = shutil.copytree(prod / "clients/api", tmp_path / "copy")
+    assert run("init", "renew", str(prod), str(copy))[0] == 0
+    assert run("init", "revoke", str(prod), "api")[0] == 0
+    assert "is revoked" in run("init", "renew", str(prod), str(copy))[2]
+    (prod / "issued.json").unlink()
+    assert run("init", "renew", str(prod))[0] == 0
+    assert run("init", "client", str(prod), "api", "--cert")[0] == 0
+    assert accepts(prod, prod / "clients/api/client.pem")
+    assert not accepts(prod, copy / "client.pem")
+
+
+def test_old_members_are_revoked_at_new_addresses(run, prod, tmp_path):
+    assert run("init", str(moved := tmp_path / "moved"), "n1=10.0.0.1", f"--from={prod}")[0] == 0
+    files = ("n1/peer.pem", "n2/peer.pem", "clients/api/client.pem")
+    assert [accepts(moved, prod / each) for each in files] == [False, False, True]
+    assert accepts(moved, moved / "n1/peer.pem")
+
+
+@pytest.mark.parametrize("days", [30, 3650])
+def test_existing_cluster_gets_the_list_and_keeps_its_lifetimes(run, prod, days):
+    run("init", "renew", str(prod), f"--days={days}")
+    run("init", "renew", str(prod), str(prod / "clients/api"), "--days=365")
+    as_version_0_6(prod)
+    before = keep_copy(prod / "n2/peer.pem")
+    code, output, _ = run("init", "renew", str(prod))
+    assert (code, b"Added peer-crl-file and client-crl-file" in output) == (0, True)
+    assert days_of(prod) == {"n1": days, "n2": days, "api": 365}
+    assert "not on record" in run("init", "revoke", str(prod), "n2", "--force")[2]
+    assert not accepts(prod, before)
+
+
+def test_list_is_enabled_only_once_every_ca_has_one(run, prod, tmp_path):
+    as_version_0_6(prod)
+    other = tmp_path / "other"
+    run("init", str(other), "n9=10.0.0.9")
+    for path in prod.rglob("ca.pem"):
+        path.write_bytes(path.read_bytes() + (other / "ca.pem").read_bytes())
+    assert "has no revocation list" in run("init", "renew", str(prod))[2]
+    assert not config_of(prod / "n1").peer_crl_file
+    (prod / "crl.pem").write_bytes(
+        (prod / "crl.pem").read_bytes() + (other / "crl.pem").read_bytes()
+    )
+    assert run("init", "renew", str(prod))[2] == ""
+    assert config_of(prod / "n1").peer_crl_file
+    assert accepts(prod, other / "n9/peer.pem")
+
+
+def test_new_certificates_wait_for_the_new_list(run, prod, monkeypatch):
+    old_list = (prod / "crl.pem").read_bytes()
+    run("init", "rotate-ca", str(prod), "trust")
+    (prod / "n2/crl.pem").write_bytes(old_list)
+    members = [report(prod / "n1"), report(prod / "n2")]
+    monkeypatch.setattr(commands, "_members", lambda _: members)
+    assert "crl.pem of n2 has no list" in run("init", "rotate-ca", str(prod), "issue")[2]
+    [problem] = check_revocation_lists(ClusterHealth(members=tuple(members)), None)
+    assert problem.member == "n2"
+
+
+def test_doctor_compares_the_lists_with_the_directory(run, prod):
+    def outdated(member: MemberHealth) -> bool:
+        view = ClientView(revocation_lists=revocation_lists_beside(str(prod / "ca.pem")))
+        return any(check_revocation_lists(ClusterHealth(members=(member,)), view))
+
+    with_old_list = report(prod / "n1")
+    as_version_0_6(prod)
+    without_list = report(prod / "n1")
+    run("init", "renew", str(prod))
+    assert not outdated(without_list)
+    run("init", "revoke", str(prod), "api")
+    members = with_old_list, without_list, report(prod / "n1")
+    assert list(map(outdated, members)) == [True, True, False]
 
 
 def test_expiry_of_a_ca_is_reported_earlier_and_names_the_command():

@@ -181,7 +181,7 @@ def test_renewal_replaces_only_certificates_and_keeps_hosts_and_modes(run, prod)
     before = contents(prod)
     assert run("init", "renew", str(prod))[0] == 0
     changed = [path.name for path, data in contents(prod).items() if before.get(path) != data]
-    assert sorted(changed) == ["peer.pem"] * 4 + ["server.pem"] * 4
+    assert sorted(changed) == ["issued.json"] + ["peer.pem"] * 4 + ["server.pem"] * 4
     assert (prod / "n1/peer.pem").stat().st_mode & 0o777 == 0o640
     peer = config_of(prod / "nö3").peer_tls
     assert not check_handshake(server_context(peer), dial_context(peer), "n3.example.com")

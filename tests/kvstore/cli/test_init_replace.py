@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from kvstore.cli.init import commands, member_folders
 from kvstore.client.config import from_file
 from kvstore.errors import ErrorKind
+from kvstore.shared.http.tls.expiry import revocation_lists_in
+from kvstore.tools.authority import certificates_in
 from kvstore.types import Member
 from tests.kvstore.cli.test_init_command import config_of, contents
 from tests.kvstore.tools.membership.test_replace import FakeCluster
@@ -76,6 +78,13 @@ def test_same_command_continues_after_every_step(run, cluster, tmp_path, name, h
     assert contents(tmp_path) == written
     assert (tmp_path / ".replaced/n3/1/peer.pem").read_bytes() == old_key
     assert set(config_of(tmp_path / name).initial_cluster) == {"n1", "n2", name}
+    [revoked] = revocation_lists_in((tmp_path / name / "crl.pem").read_bytes())
+    old = [
+        each for path in tmp_path.glob(".replaced/n3/1/[ps]*.pem") for each in certificates_in(path)
+    ]
+    assert {each.serial_number for each in old} <= {each.serial_number for each in revoked}
+    [new] = certificates_in(tmp_path / name / "peer.pem")
+    assert revoked.get_revoked_certificate_by_serial_number(new.serial_number) is None
     endpoints = admin["endpoints"].replace("10.0.0.3", host)
     assert from_file(tmp_path / "admin.yaml") == admin | {"endpoints": endpoints}
     assert b".replaced" not in run("init", "renew", str(tmp_path))[1]

@@ -17,8 +17,10 @@ from kvstore.member.node.storage.reencryption import Reencryption
 from kvstore.member.node.storage.scrub import Scrub
 from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.watch.hub import WatchHub
+from kvstore.tools.doctor.certificate_checks import CLIENT_CERTIFICATES_REPORTED_MAX
 from kvstore.tools.doctor.models import (
     Certificate,
+    ClientCertificate,
     IssuerFailure,
     MemberHealth,
     Series,
@@ -83,6 +85,7 @@ class MemberHealthSampler:
     Attributes:
         clients: Returns client statistics; None if no clients are served.
         certificates: Returns the listeners' certificates.
+        client_certificates: Returns the client certificates in use, soonest expiry first.
         issuer_failures: Returns the trusted issuers whose keys cannot be loaded.
         tokens: Returns the service tokens in use that expire, soonest first.
         startup_errors: Why the next start would reject the member's files.
@@ -120,6 +123,7 @@ class MemberHealthSampler:
         self._reencryption = reencryption
         self.clients: Callable[[], ClientStats] | None = None
         self.certificates: Callable[[], tuple[Certificate, ...]] = tuple
+        self.client_certificates: Callable[[], Sequence[ClientCertificate]] = tuple
         self.issuer_failures: Callable[[], tuple[IssuerFailure, ...]] = tuple
         self.tokens: Callable[[], Sequence[TokenExpiry]] = tuple
         self.startup_errors: tuple[str, ...] = ()
@@ -213,6 +217,9 @@ class MemberHealthSampler:
             syncs=sum(syncs),
             disk_waits_seconds=self._wal.waiting_seconds(),
             certificates=self.certificates(),
+            client_certificates=tuple(
+                self.client_certificates()[:CLIENT_CERTIFICATES_REPORTED_MAX]
+            ),
             startup_errors=self.startup_errors,
             issuer_failures=self.issuer_failures(),
             backup_age_seconds=_age(self._backup_at, now),

@@ -1,4 +1,4 @@
-"""Expiry times and issuers of a port's certificates."""
+"""Expiry times and issuers of a port's certificates, and the numbers of its revocation lists."""
 
 from __future__ import annotations
 
@@ -46,6 +46,28 @@ def authorities_by_flag(settings: TlsSettings) -> dict[str, tuple[str, ...]]:
                 names = [certificates[0].issuer]
             authorities[settings.flag(name)] = tuple(each.rfc4514_string() for each in names)
     return authorities
+
+
+def revocation_numbers(path: str) -> dict[str, int]:
+    """Return the CRL number of each issuer's list in a file. A list without one has number 0."""
+    from cryptography import x509
+
+    numbers = {}
+    with suppress(OSError, ValueError, TypeError), warnings.catch_warnings(action="ignore"):
+        for each in revocation_lists_in(Path(path).read_bytes())[-AUTHORITIES_MAX:]:
+            values = [extension.value for extension in each.extensions]
+            numbers[each.issuer.rfc4514_string()] = max(
+                (it.crl_number for it in values if isinstance(it, x509.CRLNumber)), default=0
+            )
+    return numbers
+
+
+def revocation_lists_in(data: bytes) -> list[x509.CertificateRevocationList]:
+    """Parse all lists in a PEM file, or raise ``ValueError``."""
+    from cryptography import x509
+
+    begin = b"-----BEGIN X509 CRL-----"
+    return [x509.load_pem_x509_crl(begin + part) for part in data.split(begin)[1:]]
 
 
 def _files(settings: TlsSettings) -> list[tuple[str, str]]:

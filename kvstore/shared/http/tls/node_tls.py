@@ -11,13 +11,20 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.shared.http.addresses import is_https
+from kvstore.shared.http.tls.client_certificates import ClientCertificates
 from kvstore.shared.http.tls.contexts import (
     DialContext,
     Watched,
     dial_context,
     server_context,
 )
-from kvstore.shared.http.tls.expiry import authorities_by_flag, expiries_by_file, expiries_by_flag
+from kvstore.shared.http.tls.expiry import (
+    authorities_by_flag,
+    expiries_by_file,
+    expiries_by_flag,
+    revocation_lists_in,
+    revocation_numbers,
+)
 from kvstore.shared.http.tls.last_valid import LastValidFiles
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.shared.http.tls.server import IncomingTls
@@ -37,12 +44,15 @@ class Port:
     Args:
         settings: The port's settings.
         urls: Its listen and advertise URLs.
+        clients: Records the certificates that clients present.
 
     Raises:
         ConfigError: A file needed for listening is missing or invalid.
     """
 
-    def __init__(self, settings: TlsSettings, urls: Sequence[str]) -> None:
+    def __init__(
+        self, settings: TlsSettings, urls: Sequence[str], clients: ClientCertificates | None = None
+    ) -> None:
         self._settings = settings
         self._dial: Watched[DialContext] | None = None
         self._listen: Watched[ssl.SSLContext] | None = None
@@ -51,6 +61,9 @@ class Port:
         self._ends_by_file: dict[str, float] = {}
         self.authorities: dict[str, tuple[str, ...]] = {}
         """The CAs in, or the issuer of, each flag's file, as of ``certificate_expiries``."""
+        self.revocation_numbers: dict[str, int] = {}
+        """The number of each CA's revocation list, as of ``certificate_expiries``."""
+        self.client_certificates = clients
         if any(is_https(url) for url in urls):
             self._listen = Watched(self._build, settings.files)
 
@@ -59,6 +72,7 @@ class Port:
             context = server_context(usable, allows_unused=self._listen is not None)
             self._ends = expiries_by_flag(usable)
             self.authorities = authorities_by_flag(usable)
+            self.revocation_numbers = revocation_numbers(usable.crl_file) if usable.crl_file else {}
             self._ends_by_file = expiries_by_file(self._settings, usable)
         _log_certificates(self._settings)
         return context
@@ -83,7 +97,8 @@ class Port:
     def incoming(self) -> IncomingTls:
         """Return the TLS settings for a listener."""
         assert self._listen is not None, "the port was created without an https URL"
-        return IncomingTls(self._listen, self._settings, lambda: self._ends_by_file)
+        clients = self.client_certificates
+        return IncomingTls(self._listen, self._settings, lambda: self._ends_by_file, clients)
 
     def self_check(self, hosts: Sequence[str]) -> None:
         """Log the TLS errors that other members will hit when they connect to this one."""
@@ -183,10 +198,7 @@ def _log_crls(
     *,
     soon: bool,  # noqa: ARG001
 ) -> None:
-    from cryptography import x509
-
-    begin = b"-----BEGIN X509 CRL-----"
-    lists = [x509.load_pem_x509_crl(begin + part) for part in data.split(begin)[1:]]
+    lists = revocation_lists_in(data)
     # CRLs last only days or weeks, so an upcoming expiry is normal.
     expired = [each for each in lists if each.next_update_utc and each.next_update_utc < now]
     for each in expired[:EXPIRIES_LOGGED_MAX]:

@@ -8,6 +8,7 @@ import ssl
 from collections.abc import Callable
 
 from kvstore.shared.http.tls import hostnames
+from kvstore.shared.http.tls.client_certificates import ClientCertificates
 from kvstore.shared.http.tls.contexts import Watched
 from kvstore.shared.http.tls.settings import TlsSettings
 
@@ -24,6 +25,7 @@ class IncomingTls:
         contexts: The reloading context.
         settings: The allowed client certificates.
         expiries: Returns the expiry times of the files in the current context.
+        clients: Records the certificates of allowed clients.
     """
 
     def __init__(
@@ -31,7 +33,9 @@ class IncomingTls:
         contexts: Watched[ssl.SSLContext],
         settings: TlsSettings,
         expiries: Callable[[], dict[str, float]] = dict,
+        clients: ClientCertificates | None = None,
     ) -> None:
+        self._clients = clients
         self._expiries = expiries
         self._contexts = contexts
         self._settings = settings
@@ -46,11 +50,17 @@ class IncomingTls:
         return self._expiries()
 
     def rejection_reason(self, transport: asyncio.BaseTransport) -> str:
-        """Return why the client is not allowed, or "" if it is."""
+        """Return why the client is not allowed, or record its certificate and return ""."""
         settings = self._settings
         certificate = transport.get_extra_info("peercert")
-        if certificate and ssl.cert_time_to_seconds(certificate["notAfter"]) < wall_clock():
+        problem = hostnames.mismatch(certificate, settings.allowed_names, settings.allowed_hosts)
+        if not certificate:
+            return problem
+        expiry, now = ssl.cert_time_to_seconds(certificate["notAfter"]), wall_clock()
+        if expiry < now:
             # OpenSSL does not reverify a client that resumes a TLS 1.2 session, for up to two
             # hours.
             return f"its certificate was valid until {certificate['notAfter']}"
-        return hostnames.mismatch(certificate, settings.allowed_names, settings.allowed_hosts)
+        if self._clients is not None and not problem:
+            self._clients.record(hostnames.common_name(certificate) or "", expiry, transport, now)
+        return problem

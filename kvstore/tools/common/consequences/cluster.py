@@ -11,7 +11,7 @@ from kvstore.util.quoting import counted
 
 CERTIFICATE_STAYS_VALID: Final = (
     "the member's peer certificate stays valid, and lets its holder read and change all data, "
-    "until you replace the CA ('kvstore init rotate-ca') or revoke it; do that unless its key is "
+    "until you revoke it ('kvstore init revoke') or replace the CA; do that unless its key is "
     "destroyed or still yours"
 )
 

@@ -18,6 +18,7 @@ from kvstore.tools.doctor.formatting import format_duration, size
 from kvstore.tools.doctor.merge import group_by_cluster, merge_reports
 from kvstore.tools.doctor.models import (
     Certificate,
+    ClientCertificate,
     ClientView,
     ClusterHealth,
     ConnectionFailure,
@@ -201,6 +202,14 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
     "an unreachable issuer": (
         a_cluster(a_member(2, issuer_failures=(IssuerFailure(issuer="ci", error="timeout"),))),
         [("issuer-keys", "warning", "n2")],
+    ),
+    "client certificates": (
+        a_cluster(
+            a_member(1, client_certificates=(ClientCertificate(name="a", seconds_left=DAY),)),
+            a_member(2, client_certificates=(ClientCertificate(name="a", seconds_left=DAY),)),
+            a_member(3, client_certificates=(ClientCertificate(name="b", seconds_left=15 * DAY),)),
+        ),
+        [("client-certificate-expires", "warning", "")],
     ),
     "an upgrade": (
         a_cluster(a_member(2, version="0.2.0", up_seconds=60.0)),
@@ -455,6 +464,23 @@ def test_client_that_reaches_all_endpoints_adds_no_problem() -> None:
 def test_client_side_problem_is_reported(endpoints: list[EndpointStatus], expected: Any) -> None:
     (result,) = reported(a_cluster(), ClientView(version="0.1.0", endpoints=tuple(endpoints)))
     assert result[: len(expected)] == expected
+
+
+def test_clock_of_a_disconnected_member_is_measured_by_the_client() -> None:
+    by_3 = a_cluster(down(1), down(2), a_member(3, leader=""), reporter_id="3", leader="")
+    cluster = merge_reports([by_3, a_cluster(down(3))])
+    view = ClientView(endpoints=(seen(3, clock_seconds=-400.5 * DAY), seen(1)))
+    assert [each.title for each in problems(cluster, view) if "clock" in each.id] == [
+        "The clock of n3 is 400 days behind that of n1"
+    ]
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_reporter_with_a_wrong_clock_does_not_blame_the_others(count: int) -> None:
+    others = [a_member(number, clock_seconds=600.0) for number in range(2, count + 1)]
+    view = ClientView(endpoints=(seen(1, clock_seconds=-600.0),))
+    findings = reported(a_cluster(*others, count=count), view)
+    assert [each for each in findings if "clock" in each[0]] == [("clocks-differ", "warning", "n1")]
 
 
 def test_certificate_seen_by_member_and_client_is_reported_once() -> None:
