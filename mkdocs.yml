@@ -52,6 +52,7 @@ nav:
   - Operations:
       - docs/operations/installation.md
       - docs/operations/machines.md
+      - docs/operations/placement.md
       - docs/operations/deployment.md
       - docs/operations/compose.md
       - Helm chart: deploy/helm/README.md

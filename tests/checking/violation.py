@@ -43,6 +43,8 @@ CHECKERS = {
     "time": "one wrong clock among three or more voters dates no command in the future; "
     "no retained version expires early by the true time",
     "replica": "a replica never votes or raises an alarm, and its reads have bounded staleness",
+    "priority": "leadership reaches the highest priority, without flapping or undoing a move "
+    "or a stop",
     "fairness": "a light client does not wait for another's burst, which stays in order",
     "equality": "members that applied the same entries have the same state",
     "recovery": "corruption is reported, and repaired or rejected, but never served",

@@ -57,6 +57,9 @@ class Observer:
         self._watch(host, node.applier, "enqueue", "on_committed")
         self._watch(host, node.applier, "_on_outcome", "on_outcome")
         self._watch(host, node.proposals, "submit", "on_submit")
+        # A graceful shutdown begins; a transfer to a higher priority begins.
+        self._watch(host, node.coordination.transfer, "hand_over", "on_stop")
+        self._watch(host, node.coordination.priority, "_transfer_to", "on_priority_transfer")
         # A Raft message is sent or received.
         self._watch(host, node.peers, "send", "on_send")
         self._watch(host, node.peers, "_on_message", "on_receive")

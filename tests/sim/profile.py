@@ -15,6 +15,7 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
         sizes: The cluster sizes to choose from.
         replicas: The numbers of read replicas to choose from. Their staleness bound assumes
             accurate clocks, so do not combine them with clock faults.
+        priorities: The leader priorities that each initial member chooses from.
         seconds: The duration of the workload and faults, in virtual seconds.
         faults: The relative weight of each fault kind (a key of ``FAULTS``).
         fault_every_seconds: The mean time between faults.
@@ -34,6 +35,7 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     sizes: tuple[int, ...] = (3,)
     replicas: tuple[int, ...] = (0,)
+    priorities: tuple[int, ...] = (0,)
     seconds: float = 15.0
     faults: dict[str, float]
     fault_every_seconds: float = 1.5
@@ -191,6 +193,21 @@ PROFILES = {
             workloads=_table("register 3, watches 1, leases 1, locks 1, leadership 1"),
             replace_share=0.5,
             settings={"snapshot_count": 60, "snapshot_catchup_entries": 10},
+        ),
+        Profile(
+            name="priorities",
+            sizes=(3, 3, 5),
+            priorities=(0, 1, 2, 3),
+            seconds=25.0,
+            faults=_table("""
+                crash 2, pause 1, slow restart 4, partition 1, leader isolated 1, bridge 0.5,
+                unreliable links 1, disk stalls 1, clock drift 0.5
+            """),
+            fault_every_seconds=5.0,
+            waiting_for=_table("leader elected 1, transfer to a higher priority 2"),
+            heartbeats_ms=(30,),
+            workloads=_table("register 1, leadership 1"),
+            workload_share=0.4,
         ),
         Profile(
             name="snapshots",

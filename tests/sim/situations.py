@@ -32,6 +32,7 @@ SITUATIONS = {
     "configuration appended": "a membership change was appended to a log",
     "joint consensus": "two configurations were active together",
     "transfer begun": "a leader asked another member to campaign immediately",
+    "transfer to a higher priority": "a leader began a transfer because of --leader-priority",
     "lease expiry proposed": "a leader proposed a lease expiry",
     "compaction applied": "history was compacted",
     "huge command": "a command was applied in slices, interleaved with other work",

@@ -20,6 +20,7 @@ from tests.checking.violation import ViolationError
 from tests.sim.checkers.consensus import Consensus
 from tests.sim.checkers.disk_truth import DiskTruth
 from tests.sim.checkers.policies import Policies
+from tests.sim.checkers.priorities import Priorities
 from tests.sim.checkers.replicas import Replicas
 from tests.sim.checkers.rollouts import Rollouts
 from tests.sim.checkers.states import States
@@ -129,6 +130,13 @@ class World(Site):
         self.replicas = Replicas(self)
         if any(profile.replicas):
             self.observer.checkers.insert(0, self.replicas)
+        self.priorities = Priorities(self)
+        if any(profile.priorities):
+            self.observer.checkers.append(self.priorities)
+            rng = random.Random(f"priorities {seed}")
+            for host in self.cluster.hosts:
+                priority = rng.choice(profile.priorities)
+                host.config = msgspec.structs.replace(host.config, leader_priority=priority)
         self.machines = Machines(self, replace_themselves=alone)
         self.cluster.on_node.append(self.observer.on_node)
         self._key_rng = random.Random(f"keys {seed}")
@@ -360,6 +368,8 @@ class World(Site):
 
     async def _check(self) -> None:
         calm_since = self.loop.now
+        if any(self.profile.priorities):
+            await self.priorities.wait_settled()
         await self._outlive_leases()
         try:
             await self.cluster.wait_equal()

@@ -120,6 +120,14 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
             maximum=ELECTION_TIMEOUT_MS_MAX,
         ),
     ] = 1000
+    leader_priority: Annotated[
+        int,
+        Setting(
+            "Leadership moves to the ready member with the highest priority.",
+            minimum=0,
+            maximum=MILLION,
+        ),
+    ] = 0
     snapshot_count: Annotated[
         int,
         Setting("Number of writes between snapshots; 0 decides by the size of the log.", minimum=0),

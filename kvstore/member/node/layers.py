@@ -27,6 +27,7 @@ from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.node.membership.data_loss import LostMembers
 from kvstore.member.node.membership.departure import Departure
 from kvstore.member.node.membership.freshness import Freshness
+from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.node.membership.peer_handler import PeerHandler
 from kvstore.member.node.membership.peer_set import PeerSet
@@ -270,7 +271,11 @@ class Coordination:
             election_seconds,
         )
         self.freshness = Freshness(view, core.reads, election_seconds)
-        self.transfer = LeadershipTransfer(view, core.driver)
+        self.cluster_health = ClusterHealthCollector(
+            view, peers, storage.health_sampler, wall_clock, is_restored=bootstrap_info.is_restored
+        )
+        self.priority = LeaderPriority(config, view, core.driver, peers, self.cluster_health)
+        self.transfer = LeadershipTransfer(view, core.driver, peers, self.priority)
         self.departure = Departure(view, peers)
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)
         self.reconfig_check = ReconfigCheck(config, view, self.lost_members, wall_clock)
@@ -284,9 +289,6 @@ class Coordination:
         self.replacements = Replacements(view, peers, self.lost_members, self.membership_changes)
         self.version_negotiator = VersionNegotiator(
             view, peers, core.internal_proposals, core.reads
-        )
-        self.cluster_health = ClusterHealthCollector(
-            view, peers, storage.health_sampler, wall_clock, is_restored=bootstrap_info.is_restored
         )
         self.reachability = Reachability(config, view, core.network, peers)
         self.peer_handler = PeerHandler(
@@ -306,6 +308,8 @@ class Coordination:
                 self.revocations.on_link,
                 self.cluster_health.on_link,
                 self.reachability.on_link,
+                self.priority.on_link,
+                self.transfer.on_link,
             ),
         )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -11,6 +12,7 @@ import msgspec
 from kvstore.types import DowngradeAction, DowngradeRequest
 from tests.sim.client import Client
 from tests.sim.faults.common import Rest, Steps, cut_again, immediate, pause_process
+from tests.support.virtual_loop import ProcessKilledError
 
 if TYPE_CHECKING:
     from tests.sim.schedule import Fault
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 DOWN_SECONDS_MAX = 4.0
 PAUSE_SECONDS_MAX = 6.0
 BETWEEN_SECONDS_MAX = 2.0
+DRAIN_SECONDS_MAX = 8.0
 LOWER = "3.6.0"
 DRIFT_MAX = 0.05
 DRIFT_SECONDS_MAX = 8.0
@@ -83,6 +86,21 @@ async def restart(world: World, fault: Fault, _rng: random.Random) -> None:
     host = world.victim(fault)
     await world.stop(host)
     await world.machines.start(host)
+
+
+async def slow_restart(world: World, fault: Fault, _rng: random.Random) -> None:
+    """Restart one process that keeps serving for a while, as it does to send many clients away."""
+    host = world.victim(fault)
+    if not host.up:
+        return
+    process = host.running
+    world.note("stop", host.number, "draining")
+    with suppress(ProcessKilledError):
+        await process.finish(host.node.coordination.transfer.hand_over())
+    await asyncio.sleep(fault.amount * DRAIN_SECONDS_MAX)
+    if host.process is process:
+        await world.stop(host)
+        await world.machines.start(host)
 
 
 async def rolling_restart(world: World, fault: Fault, rng: random.Random) -> None:

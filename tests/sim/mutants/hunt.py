@@ -10,6 +10,7 @@ import msgspec
 from tests.sim.mutants import (
     fairness,
     policies,
+    priorities,
     raft,
     replicas,
     rollouts,
@@ -22,7 +23,7 @@ from tests.sim.mutants.planting import Mutant
 from tests.sim.profile import PROFILES
 from tests.sim.run import run
 
-ROOMS = (raft, wal, server, state, service, policies, rollouts, replicas, fairness)
+ROOMS = (raft, wal, server, state, service, policies, rollouts, replicas, fairness, priorities)
 MUTANTS = {
     mutant.name: mutant
     for room in ROOMS

@@ -4,10 +4,14 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from kvstore.errors import ErrorKind, KvError
+import msgspec
+
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.sliced_task import deliver
 from kvstore.member.node.status import NodeStatus
+from kvstore.member.node.transport.peers import CallReply, Peers
 from raft.events import TransferLeader
 from raft.types import NO_NODE, NodeId
 
@@ -18,33 +22,55 @@ RETRY_SECONDS = 10.0
 """Limits leader changes while several members lack file descriptors."""
 POLL_SECONDS = 0.01
 
+_STOPPING = "leader.stopping"
+_HOLD = "leader.hold"
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(int).decode
+
 
 class LeadershipTransfer:
     """Transfers this member's leadership to another voter."""
 
-    def __init__(self, view: NodeStatus, driver: Driver) -> None:
+    def __init__(
+        self, view: NodeStatus, driver: Driver, peers: Peers, priority: LeaderPriority
+    ) -> None:
         self._view = view
         self._driver = driver
+        self._peers = peers
+        self._priority = priority
         self._retry_at = 0.0
+        self._target = NO_NODE
+        """The member that ``begin`` chose last."""
+        self._stopping: set[int] = set()
+        """The connected members that have announced their shutdown."""
+        peers.serve(_STOPPING, self._on_stopping)
+        peers.serve(_HOLD, self._on_hold)
 
     @property
     def _leads(self) -> bool:
         return not self._view.failed.done() and self._view.leads
 
     def begin(self) -> bool:
-        """Start a transfer to the most up-to-date linked voter; return False if there is none.
+        """Start a transfer to a linked voter that is not stopping; return False if there is none.
 
-        A voter that is being removed is chosen only as a last resort.
+        The highest priority wins, and then the most up-to-date log. A voter that is being removed
+        is chosen only as a last resort.
         """
         raft = self._view.raft
         staying = {int(member_id) for member_id in self._view.roster.members}
         others = [voter for voter in raft.configuration.voters if voter != self._view.member_id]
-        linked = [voter for voter in others if self._view.is_linked(voter)]
+        linked = [v for v in others if self._view.is_linked(v) and v not in self._stopping]
         if not linked:
             return False
         progress = raft.progress()
-        best = max(linked, key=lambda v: (v in staying, int(progress[v]["match"]), v))
-        self._driver.step(TransferLeader(best))
+
+        def rank(voter: NodeId) -> tuple[int, ...]:
+            priority = self._priority.priority_of(voter)
+            return voter in staying, priority, int(progress[voter]["match"]), voter
+
+        self._target = max(linked, key=rank)
+        self._driver.step(TransferLeader(self._target))
         return True
 
     def on_no_descriptors(self) -> None:
@@ -57,14 +83,46 @@ class LeadershipTransfer:
             self._retry_at = view.now() + RETRY_SECONDS
             log.warning("too many open files to connect to all voters: transferring leadership")
 
+    # --- shutdown ---------------------------------------------------------------------------------
+
     async def hand_over(self) -> None:
-        """Transfer leadership if this member has it, and wait a bounded time for the new leader."""
+        """Give up leadership for a shutdown, and wait a bounded time for the new leader.
+
+        No transfer chooses this member from now on.
+        """
+        self._view.is_stopping = True
+        self._driver.decline_transfers()
+        for member in filter(self._view.is_linked, self._view.others):
+            self._announce_stop(member)
         if not self._leads or not self.begin():
             return
         deadline = self._view.now() + TRANSFER_SECONDS_MAX
         no_other = (self._view.member_id, NO_NODE)
-        while self._view.leader in no_other and self._view.now() < deadline:  # noqa: ASYNC110
+        while self._view.leader in no_other and self._view.now() < deadline:
+            # The target may have begun to stop at the same time.
+            has_declined = self._target in self._stopping or not self._view.is_linked(self._target)
+            if has_declined and self._leads and not self.begin():
+                return
             await asyncio.sleep(POLL_SECONDS)
+
+    def on_link(self, member: int, *, up: bool) -> None:
+        """Repeat the announcement of a shutdown, which lasts only as long as its link."""
+        self._stopping.discard(member)
+        if up and self._view.is_stopping:
+            self._announce_stop(member)
+
+    def _announce_stop(self, member: int) -> None:
+        own_id = _encode(self._view.member_id)
+        self._peers.call(member, _STOPPING, own_id, TRANSFER_SECONDS_MAX, lambda _: None)
+
+    def _on_stopping(self, body: bytes, reply: CallReply) -> None:
+        member = _decode(body)
+        reply(b"")
+        if self._view.is_linked(member):
+            self._stopping.add(member)
+            self._priority.forget(member)
+
+    # --- on request -------------------------------------------------------------------------------
 
     def move(
         self,
@@ -72,12 +130,12 @@ class LeadershipTransfer:
         reply: Callable[[KvError | None], None],
         timeout_seconds: float | None = None,
     ) -> None:
-        """Transfer leadership to ``target``, and reply once it is the leader.
+        """Transfer leadership to ``target``, and reply once it is the leader and will stay so.
 
         Args:
             target: A voter's member ID.
-            reply: Receives None, NOT_LEADER, BAD_LEADER_TRANSFEREE (the target is not a voter) or
-                TIMEOUT_LEADER_TRANSFER.
+            reply: Receives None, NOT_LEADER, BAD_LEADER_TRANSFEREE (the target is stopping, or
+                is not a voter) or TIMEOUT_LEADER_TRANSFER.
             timeout_seconds: The caller's timeout, if it is shorter than the server's.
         """
         view = self._view
@@ -85,24 +143,40 @@ class LeadershipTransfer:
             reply(ErrorKind.NOT_LEADER.error())
             return
         if target == view.member_id:
+            self._priority.hold(view.raft.term)
             reply(None)
             return
-        if target not in view.raft.configuration.voters:
+        if target not in view.raft.configuration.voters or target in self._stopping:
             reply(ErrorKind.BAD_LEADER_TRANSFEREE.error())
             return
         self._driver.step(TransferLeader(NodeId(target)))
         limit = view.timeout_seconds
         seconds = limit if timeout_seconds is None else min(limit, timeout_seconds)
-        deadline = view.now() + seconds
+        view.loop.call_later(POLL_SECONDS, self._await_move, target, view.now() + seconds, reply)
 
-        def poll() -> None:
-            # Raft aborts a transfer if the target does not take over in time.
-            is_aborted = view.leads and view.raft.transfer_target == NO_NODE
-            if view.leader == target:
-                deliver(reply, None)
-            elif is_aborted or view.failed.done() or view.now() >= deadline:
-                deliver(reply, ErrorKind.TIMEOUT_LEADER_TRANSFER.error())
+    def _await_move(
+        self, target: int, deadline: float, reply: Callable[[KvError | None], None]
+    ) -> None:
+        """Wait until the target leads, and tell it that priorities must not undo the move."""
+        view = self._view
+
+        def on_response(response: bytes | KvError) -> None:
+            # A member from before 0.7.0 does not know the call, and ignores priorities.
+            if isinstance(response, KvError) and response.code != Code.UNIMPLEMENTED:
+                view.loop.call_later(POLL_SECONDS, self._await_move, target, deadline, reply)
             else:
-                view.loop.call_later(POLL_SECONDS, poll)
+                deliver(reply, None)
 
-        view.loop.call_later(POLL_SECONDS, poll)
+        # Raft aborts a transfer if the target does not take over in time.
+        is_aborted = view.leads and view.raft.transfer_target == NO_NODE
+        if is_aborted or view.failed.done() or view.now() >= deadline:
+            deliver(reply, ErrorKind.TIMEOUT_LEADER_TRANSFER.error())
+        elif view.leader == target:
+            seconds = min(TRANSFER_SECONDS_MAX, deadline - view.now())
+            self._peers.call(target, _HOLD, _encode(view.raft.term), seconds, on_response)
+        else:
+            view.loop.call_later(POLL_SECONDS, self._await_move, target, deadline, reply)
+
+    def _on_hold(self, body: bytes, reply: CallReply) -> None:
+        self._priority.hold(_decode(body))
+        reply(b"")

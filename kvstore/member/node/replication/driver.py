@@ -34,7 +34,14 @@ from raft.events import (
     Tick,
 )
 from raft.events import SnapshotInstalled as SnapshotInstalledEvent
-from raft.messages import ForwardProposals, Heartbeat, HeartbeatReply, InstallSnapshot, Message
+from raft.messages import (
+    ForwardProposals,
+    Heartbeat,
+    HeartbeatReply,
+    InstallSnapshot,
+    Message,
+    TimeoutNow,
+)
 from raft.types import NO_NODE, EntryKind, Index, NodeId, Proposal, Role, Seq, SnapshotMeta, Term
 
 if TYPE_CHECKING:
@@ -87,6 +94,8 @@ class Driver:
         self._tick_seconds = tick_seconds
         self._on_fatal = on_fatal
         self._events: list[Event] = []
+        self._ignored: set[type[Message]] = {InstallSnapshot}
+        """Message types to drop. A snapshot may come only from the local snapshot receiver."""
         self._scheduled = False
         self._stopped = False
         self._timer: asyncio.TimerHandle | None = None
@@ -149,6 +158,10 @@ class Driver:
         self._timer = self._loop.call_later(self._tick_seconds, self._tick, self._loop.time())
         self.wake()
 
+    def decline_transfers(self) -> None:
+        """Ignore leadership transfers from now on. The member still votes and campaigns."""
+        self._ignored.add(TimeoutNow)
+
     def stop(self) -> None:
         """Stop processing events."""
         self._stopped = True
@@ -189,8 +202,7 @@ class Driver:
             self.round_trips.end(message)
         if type(message) is ForwardProposals:
             self._batches.receive(message)
-        # InstallSnapshot may come only from the local snapshot receiver, never from a peer.
-        elif type(message) is not InstallSnapshot:
+        elif type(message) not in self._ignored:
             self.step(Receive(message))
 
     def unreachable(self, member: int) -> None:

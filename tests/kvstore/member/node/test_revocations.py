@@ -220,7 +220,7 @@ async def test_watch_waits_until_permissions_are_current(cluster: Cluster) -> No
     await cluster.wait(lambda: cluster.loop.now > deadline)
     assert stream.take() == []
     cluster.wire.heal()
-    await cluster[0].put(KEY, b"w", caller=root)
+    await cluster[0].put(b"not watched", b"w", caller=root)
     assert not (await stream.wait_responses(1))[0].canceled
 
 

@@ -154,10 +154,11 @@ async def test_follower_write_does_not_wait_for_a_lost_one(
     await asyncio.sleep(1)  # Virtual time for the startup traffic to end.
     first = follower.begin("put", t.PutRequest(b"k", b"v"))
     await asyncio.sleep(0)
-    follower.begin("put", t.PutRequest(b"l", b"v"))
+    second = follower.begin("put", t.PutRequest(b"l", b"v"))
     await asyncio.sleep(10 * WAIT_SECONDS_MAX)
     assert await version_of(leader, b"l") == 1
     assert not first.done()
+    await asyncio.gather(first, second)
 
 
 @scenario(1)
