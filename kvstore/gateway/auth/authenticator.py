@@ -289,20 +289,34 @@ class Authenticator:
             _reject("The API key has expired", "Request a new key.")
         return known
 
-    def _from_password(self, credential: bytes) -> _Authenticated:
+    def password_check(self, head: RequestHead) -> PasswordCheck | None:
+        """Return the check that a request's password needs on a route with access rules, if any."""
+        if not self._password_hashes:
+            return None
+        scheme, _, credential = (head.first(AUTHORIZATION) or b"").partition(b" ")
+        return self._check_of(credential.strip()) if scheme.lower() == b"basic" else None
+
+    def _check_of(self, credential: bytes) -> PasswordCheck | None:
+        """Return the check of Basic credentials, or None if they are malformed."""
         try:
             name, colon, password = b64decode(credential, validate=True).partition(b":")
         except binascii.Error:
-            colon = name = password = b""
+            return None
         if not colon:
-            _reject("Malformed Basic credentials", "Encode them as specified in RFC 7617.")
+            return None
         known, hashed = self._password_hashes.get(name, (None, ""))
         if known is None:
             # Check an unknown name against another consumer's hash, always the same one, so that
             # timing does not reveal which names exist.
             hashed = self._hashes[crc32(name) % len(self._hashes)]
-        check = PasswordCheck(name, password, hashed)
-        is_valid = len(password) <= PASSWORD_BYTES_MAX and self._passwords.get(check)
+        return PasswordCheck(name, password, hashed)
+
+    def _from_password(self, credential: bytes) -> _Authenticated:
+        check = self._check_of(credential)
+        if check is None:
+            _reject("Malformed Basic credentials", "Encode them as specified in RFC 7617.")
+        known, _ = self._password_hashes.get(check.name, (None, ""))
+        is_valid = len(check.password) <= PASSWORD_BYTES_MAX and self._passwords.get(check)
         if is_valid is None:
             raise _EarlyResult(check)
         if not is_valid or known is None:

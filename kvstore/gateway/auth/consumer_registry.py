@@ -1,6 +1,6 @@
 """The current consumers and issuers, and the slow parts of authentication.
 
-``Authenticator.identify`` is synchronous. When it returns pending work,
+``ConsumerRegistry.identify`` is synchronous. When it returns pending work,
 ``ConsumerRegistry.complete`` checks the password in a thread or fetches the issuer's keys.
 """
 
@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
+import msgspec
+
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth
 from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument, read_consumer
@@ -21,6 +23,7 @@ from kvstore.gateway.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks_cache import Fetch, IssuerKeys
+from kvstore.util.password_gate import WINDOW_SECONDS, PasswordGate
 
 CHECKS_MAX: Final = 64
 """The limit on queued password checks. One thread needs several seconds for this many."""
@@ -29,7 +32,7 @@ CHECKS_PER_NAME_MAX: Final = 8
 """The limit per username, so that a flood for one name leaves room for others."""
 
 _ROUNDS_MAX: Final = 3
-"""The maximum number of rechecks. A check is repeated if a document changes while it runs."""
+"""The maximum number of waits and checks. A check is repeated if a document changes meanwhile."""
 
 _T = TypeVar("_T")
 
@@ -40,6 +43,12 @@ _BUSY: Final = GatewayError(
 )
 
 log = logging.getLogger("kvstore.gateway")
+
+
+class PasswordWait(msgspec.Struct, frozen=True, gc=False):
+    """A password that must wait, because its address just sent another one for the same name."""
+
+    address: bytes
 
 
 class ConsumerRegistry:
@@ -53,12 +62,14 @@ class ConsumerRegistry:
     def __init__(
         self, fetch: Fetch, clock: Callable[[], float], wall_clock: Callable[[], float]
     ) -> None:
+        self._clock = clock
         self._wall_clock = wall_clock
         self._documents: dict[bytes, ConsumerDocument] = {}
         self._issuers: dict[bytes, Issuer] = {}
         self._invalid: dict[bytes, bytes] = {}
         """Invalid documents that have no valid version."""
         self._passwords = PasswordCache()
+        self._gate = PasswordGate()
         self._checks: dict[PasswordCheck, asyncio.Task[None]] = {}
         self._thread = ThreadPoolExecutor(1, "passwords")
         self.keys = IssuerKeys(fetch, clock, self._rebuild)
@@ -108,25 +119,49 @@ class ConsumerRegistry:
                 self._invalid[key] = value
             log.warning("%s", error)
 
+    def identify(
+        self,
+        head: RequestHead,
+        certificate_names: tuple[str, ...],
+        address: bytes,
+        now: float,
+        *,
+        is_open: bool = False,
+    ) -> Consumer | GatewayError | PendingAuth | PasswordWait | None:
+        """Call ``Authenticator.identify``, unless its caches could help to guess a password."""
+        check = None if is_open else self.consumers.password_check(head)
+        # A client with an outdated password must not close the gate for those at its address.
+        if (
+            check is not None
+            and self._passwords.get(check) is not False
+            and not self._gate.admits((address, check.name), check.password, self._clock())
+        ):
+            return PasswordWait(address)
+        return self.consumers.identify(head, certificate_names, now, is_open=is_open)
+
     async def complete(
         self,
         head: RequestHead,
         certificate_names: tuple[str, ...],
-        pending: PendingAuth,
+        pending: PendingAuth | PasswordWait,
         *,
         is_open: bool = False,
     ) -> Consumer | GatewayError | None:
-        """Complete the work that ``Authenticator.identify`` returned, and authenticate again."""
+        """Complete the work that ``identify`` returned, and authenticate again."""
         for _ in range(_ROUNDS_MAX):
-            if isinstance(pending, KeyRefresh):
-                await self.keys.refresh(pending.issuer.name)
-            elif not await self._check(pending):
-                return _BUSY
-            now = self._wall_clock()
-            result = self.consumers.identify(head, certificate_names, now, is_open=is_open)
+            if isinstance(pending, PasswordWait):
+                await asyncio.sleep(WINDOW_SECONDS)
+                result = self.identify(head, certificate_names, pending.address, self._wall_clock())
+            else:
+                if isinstance(pending, KeyRefresh):
+                    await self.keys.refresh(pending.issuer.name)
+                elif not await self._check(pending):
+                    return _BUSY
+                now = self._wall_clock()
+                result = self.consumers.identify(head, certificate_names, now, is_open=is_open)
             if isinstance(result, KeyRefresh):
                 return result.otherwise
-            if not isinstance(result, PasswordCheck):
+            if not isinstance(result, PasswordCheck | PasswordWait):
                 return result
             pending = result
         return _BUSY

@@ -10,7 +10,7 @@ import msgspec
 from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth, access_error
 from kvstore.gateway.auth.certificates import names_of_certificate
 from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
+from kvstore.gateway.auth.consumer_registry import ConsumerRegistry, PasswordWait
 from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.auth.passwords import PasswordCheck
 from kvstore.gateway.errors import GatewayError
@@ -117,8 +117,9 @@ class Proxy:
         is_open = routed.policy.rules is None
         now = relay.began_ns / 1e9
         names = _certificate_names(exchange.peer)
-        consumer = self._registry.consumers.identify(head, names, now, is_open=is_open)
-        if isinstance(consumer, PasswordCheck | KeyRefresh):
+        address = (relay.origin or exchange.peer).address
+        consumer = self._registry.identify(head, names, address, now, is_open=is_open)
+        if isinstance(consumer, (PasswordCheck, PasswordWait, KeyRefresh)):
             relay.task = self._dispatcher.new_task(
                 self._complete_auth(relay, consumer, is_open=is_open, is_public=is_public)
             )
@@ -138,7 +139,7 @@ class Proxy:
         return closing_error_response(GatewayError(error.status, "Malformed request", f"{error}."))
 
     async def _complete_auth(
-        self, relay: Relay, pending: PendingAuth, *, is_open: bool, is_public: bool
+        self, relay: Relay, pending: PendingAuth | PasswordWait, *, is_open: bool, is_public: bool
     ) -> None:
         names = _certificate_names(relay.client.peer)
         head = relay.request.head
@@ -230,8 +231,12 @@ class Proxy:
             return
         number = 0 if self._table.has_drawn(decision) else self._table_number
         consumers = self._registry.consumers
+        # A certificate belongs to the connection, and a password must pass the registry's gate.
         is_cacheable = (
-            limit is None and not relay.client.peer.certificate and consumers.is_cacheable
+            limit is None
+            and not relay.client.peer.certificate
+            and not (consumer is not None and consumer.is_ambient)
+            and consumers.is_cacheable
         )
         cached = _CachedHead(
             decision, number, consumer, lines, consumers if is_cacheable else None, relay.edits

@@ -5,9 +5,13 @@ from __future__ import annotations
 import json
 from base64 import b64encode
 
+import pytest
+
+from kvstore.gateway.auth import consumer_registry
 from kvstore.gateway.auth.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from kvstore.gateway.auth.passwords import hash_of_password
 from kvstore.gateway.config.route_parser import read_route
+from kvstore.util.password_gate import PasswordGate
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
 
 KEY = new_key(b"k" * RANDOM_BYTES).encode()
@@ -60,3 +64,17 @@ async def test_protected_route_accepts_only_gateway_credentials() -> None:
         assert await ask(front, OURS) == 200
     assert b"x-consumer: ada" in fake.heads[-1]
     assert b"authorization" not in fake.heads[-1].lower()
+
+
+async def test_repeated_head_with_a_password_passes_the_gate_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    fake = await FakeInstance(echo_request).start()
+    async with gateway(fake) as front:
+        add_consumer(front)
+        route = read_route("web", b"path: /web/*\nservice: web\nallow: {consumers: [ada]}")
+        front.proxy.table = front.proxy.table.with_routes({"web": route})
+        assert [await ask(front, OURS) for _ in range(2)] == [200, 200]
+        monkeypatch.setattr(PasswordGate, "admits", lambda *_: False)
+        monkeypatch.setattr(consumer_registry, "WINDOW_SECONDS", 0.0)
+        assert await ask(front, OURS) == 503

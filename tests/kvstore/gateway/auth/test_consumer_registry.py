@@ -9,14 +9,21 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from kvstore.gateway.auth import consumer_registry
 from kvstore.gateway.auth.authenticator import KeyRefresh
 from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.consumer_registry import CHECKS_MAX, CHECKS_PER_NAME_MAX, ConsumerRegistry
+from kvstore.gateway.auth.consumer_registry import (
+    CHECKS_MAX,
+    CHECKS_PER_NAME_MAX,
+    ConsumerRegistry,
+    PasswordWait,
+)
 from kvstore.gateway.auth.passwords import PasswordCheck, hash_of_password
 from kvstore.gateway.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.jwks import KEYS_MAX
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS, REFRESH_SECONDS, RETRY_SECONDS
+from kvstore.util.password_gate import WINDOW_SECONDS
 from tests.kvstore.gateway.auth.support import NOW, public_jwk, token
 
 URL = "https://id.test/jwks"
@@ -226,6 +233,30 @@ async def test_password_check_queue_is_bounded(world: World, names: list[str], s
         if isinstance(response, GatewayError)
     ]
     assert sorted(statuses) == [401] * served + [503] * (80 - served)
+
+
+async def test_remembered_password_is_not_confirmed_among_guesses(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    registry = world.registry
+    registry.apply(consumer("ada", password=hash_of_password("right", 4)))
+    for password in ("right", "outdated"):
+        await world.authenticate(basic("ada", password))
+
+    def head(password: str) -> RequestHead:
+        return RequestHead(b"GET", b"/", ((b"authorization", basic("ada", password)),))
+
+    def results(address: bytes, *passwords: str) -> list[type]:
+        return [type(registry.identify(head(each), (), address, NOW)) for each in passwords]
+
+    assert results(b"proxy", "right", "guess", "right") == [Consumer, PasswordWait, PasswordWait]
+    assert results(b"other", "right", "outdated", "right") == [Consumer, GatewayError, Consumer]
+    monkeypatch.setattr(consumer_registry, "WINDOW_SECONDS", 0.0)
+    busy = await registry.complete(head("right"), (), PasswordWait(b"proxy"))
+    assert isinstance(busy, GatewayError)
+    assert busy.status == 503
+    world.now += WINDOW_SECONDS
+    assert isinstance(await registry.complete(head("right"), (), PasswordWait(b"proxy")), Consumer)
 
 
 async def test_binary_password_is_rejected(world: World) -> None:
