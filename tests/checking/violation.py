@@ -28,7 +28,7 @@ CHECKERS = {
     "at most once": "one client call writes at most once, however its library retries",
     "linearizability": "one order of the calls explains every response",
     "watch": "events arrive in order, once, in whole revisions and without gaps, also after a"
-    " resume",
+    " resume; no header passes an unsent event",
     "lease": "a lease and its keys last as long as promised, and not much longer",
     "mutual exclusion": "a lock has one holder at a time, ordered by fencing token",
     "auth": "a revoked permission allows no further reads or writes",
