@@ -47,6 +47,7 @@ SECTIONS: Final = {
         "policy": Entry(
             "policy:policy", "Validate, attribute, retain and mask the keys under a prefix."
         ),
+        "readers": Entry("readers:readers", "Show who reads the configuration under PREFIX."),
         "run": Entry(
             "programs.run:run",
             "Run a command with keys as environment variables, and restart it when they change.",

@@ -88,7 +88,7 @@ def revert(client: Client, revision: int | None, **options: Any) -> int:
         )
     plan.check_direct(_ROLLOUT_ADVICE)
     plan.check_message(options["message"])
-    warn_about(client.transport, KeyChanges.of((each.key, each.value) for each in plan.changes))
+    warn_about(client.transport, KeyChanges.of_plan(plan.changes))
     written = None if options["dry_run"] else write_revert(client, inverse)
     _show_result(plan, written, options)
     return 0

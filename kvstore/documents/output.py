@@ -12,6 +12,10 @@ from kvstore.documents.variable_names import is_protected, is_variable_name
 from kvstore.documents.yaml_output import yaml_lines
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
+COMMON_FORMATS: Final = ("json", "yaml", "properties")
+"""Every file should be readable in these. Many have a name such as ``path``, which breaks the
+others, so that is worth a warning only if someone reads them.
+"""
 
 _Tick: TypeAlias = Callable[[], None]
 

@@ -194,6 +194,13 @@ CONFIG_APPLY: Final = Rpc(
     access=Access.READ_PREFIX, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
+CONFIG_READERS: Final = Rpc(
+    "config_readers", t.ConfigReadersRequest, t.ConfigReadersResponse, Shape.UNARY,
+    rpc="/kvstorepb.Documents/Readers", path="/config/readers",
+    rest=(Rest("GET", "/v1/readers/{prefix}"),),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 
 # --- etcdserverpb.Watch ---------------------------------------------------------------------------
 

@@ -1,6 +1,7 @@
 """Messages for prefix policies, and the namespace that kvstore reserves for its own keys."""
 
 import enum
+import os.path
 from typing import Annotated, Final
 
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, since
@@ -221,8 +222,9 @@ class PolicyValidateRequest(Record):
         whole: Also check the rules that span keys, on the state that the writes would produce.
         hints: The hints that the puts set, which say where a name contains a slash.
         types_only: Instead of validating the puts, warn if they do not have their keys' types,
-            or make a stored file unreadable. A put with ``ignore_value`` names a folder, and asks
-            whether it holds such a file.
+            make a stored file unreadable, or break a known reader of ``/v1/config``. A put with
+            ``ignore_value`` names a folder, and asks whether it holds such a file.
+        readers_only: Instead of validating the writes, warn about the readers that they break.
     """
 
     puts: list[PutRequest] = []
@@ -230,6 +232,14 @@ class PolicyValidateRequest(Record):
     whole: bool = False
     hints: list[KeyHint] = []
     types_only: bool = False
+    readers_only: bool = False
+
+    @property
+    def common_prefix(self) -> bytes:
+        """A prefix of all the keys that the writes may change."""
+        keys = [each.key for each in self.puts]
+        keys += (key for each in self.deletes for key in (each.key, each.range_end or each.key))
+        return os.path.commonprefix(keys) or b""  # noqa: RUF071 # keys, not paths
 
 
 class PolicyValidateResponse(Record):

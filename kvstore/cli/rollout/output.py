@@ -46,6 +46,11 @@ def write_status(status: t.RolloutStatusResponse) -> None:
         return
     for rollout in sorted(status.rollouts, key=lambda each: (not each.in_progress, -each.revision)):
         print(*_lines_of(rollout), "", sep="\n")
+    write_instances(status)
+
+
+def write_instances(status: t.RolloutStatusResponse) -> None:
+    """Print a table of the instances that report."""
     if not status.instances:
         print("no instance reports")
         return

@@ -8,6 +8,7 @@ from typing import Final
 
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.layers import Layer
+from kvstore.documents.output import COMMON_FORMATS
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import KeyPolicies, Listing
 from kvstore.documents.readability import (
@@ -76,7 +77,9 @@ def check_outcome(
             f"a property would be set twice: {repeat}, and /v1/config could not serve the "
             f"document in {formats}; remove one"
         )
-    warnings = list(map(_warning, broken))
+    warnings = [
+        _warning(each) for each in broken if any(name in COMMON_FORMATS for name in each.formats)
+    ]
     for kind, keys in converted.items():
         warnings.append(f"{some_of(keys)}: the schema reads this string as {kind}")
     if similar:

@@ -25,6 +25,8 @@ from kvstore.member.rpc.lock import LockHandlers
 from kvstore.member.rpc.lock_waiters import LockWaiters
 from kvstore.member.rpc.maintenance import MaintenanceHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
+from kvstore.member.rpc.readers.handlers import ReaderHandlers
+from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.handlers import RolloutHandlers
@@ -52,6 +54,7 @@ class ServiceHandlers(NamedTuple):
     rollouts: RolloutHandlers
     documents: Documents
     document_edits: DocumentHandlers
+    readers: ReaderHandlers
     watch: WatchHandlers
     lease: LeaseHandlers
     cluster: ClusterHandlers
@@ -94,7 +97,10 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     )
     tasks, checker = Tasks(), Checker(Workers(node.new_lane, node.clock), formats)
     node.before_stop.append(tasks.stop)
-    policies = PolicyHandlers(backend, checker, tasks)
+    access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
+    documents = Documents(access, checker, tasks)
+    readers = ReaderRegistry(access, node.view, node.peers, node.credential_time)
+    policies = PolicyHandlers(access, checker, tasks, documents, readers)
     kv = KvHandlers(
         backend,
         node.maintenance.alarms,
@@ -105,14 +111,12 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     watch = WatchHandlers(backend, watches)
     waiters = LockWaiters(backend, kv, lease, watch, node.replication.internal_proposals)
     node.before_stop.append(waiters.stop)
-    access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
     statuses = Statuses(backend)
     rollouts = RolloutHandlers(access, node.hub, watch, kv, policies, statuses.states)
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
     auth = AuthHandlers(backend, node.auth_worker)
-    documents = Documents(access, checker, tasks)
     health = HealthHandlers(backend, node.coordination.reachability)
     node.coordination.cluster_health.check_readiness = health.failed_checks
     return ServiceHandlers(
@@ -126,6 +130,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         documents,
         # Its own thread, so that a large file does not delay the validation of other writes.
         DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks),
+        ReaderHandlers(access, readers, tasks),
         watch,
         lease,
         ClusterHandlers(

@@ -39,6 +39,7 @@ class RpcMethods:
         self.rollout_update = handlers.rollouts.rollout_update
 
         self.config_apply = partial(handlers.document_edits.config_apply, self)
+        self.config_readers = handlers.readers.config_readers
 
         self.open_watch = handlers.watch.open_watch
 

@@ -10,11 +10,15 @@ from kvstore import types as t
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
-from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy_proposer import PolicyProposer
 from kvstore.member.rpc.put_check import PutCheck
+from kvstore.member.rpc.readers.check import ReaderCheck
+from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollout_records import overlaps
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.documents import Documents
+from kvstore.member.rpc.rollouts.snapshot import Changes
 from kvstore.member.rpc.spanning_rules import (
     SpanningCheck,
     chunks,
@@ -53,8 +57,18 @@ _LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
 class PolicyHandlers:
     """Handlers for the Policies service, which is an extension to etcd's API."""
 
-    def __init__(self, backend: Backend, checker: Checker, tasks: Tasks) -> None:
-        self._backend = backend
+    def __init__(
+        self,
+        access: SystemAccess,
+        checker: Checker,
+        tasks: Tasks,
+        documents: Documents,
+        readers: ReaderRegistry,
+    ) -> None:
+        self._backend = backend = access.backend
+        self._system = access
+        self._documents = documents
+        self._readers = readers
         self._checker = checker
         self.types = TypeCheck(backend, checker, tasks)
         self._puts = PutCheck(backend, checker)
@@ -142,6 +156,23 @@ class PolicyHandlers:
         )
         return await check.of_layers(tuple(prefixes))
 
+    async def view_violations(
+        self, prefixes: Sequence[bytes], changes: Changes, hints: Mapping[bytes, str], revision: int
+    ) -> list[t.Violation]:
+        """Return the violations that the readers of some layers see, with some changes."""
+        puts = [t.PutRequest(key, value) for key, value in changes.items() if value is not None]
+        deletes = [t.DeleteRangeRequest(key) for key, value in changes.items() if value is None]
+        violations = await self.spanning_violations(
+            prefixes, puts, deletes, tuple(prefixes), revision, hints
+        )
+        # A policy may cover more than the instance may read.
+        subject_of, own = self.subject_of, tuple(prefixes)
+        return [
+            each
+            for each in violations
+            if (each.key if changes.get(each.key) else subject_of(each, revision)).startswith(own)
+        ]
+
     def subject_of(self, violation: t.Violation, revision: int = 0) -> bytes:
         """Return the key whose readers may see a violation of the rules that span keys.
 
@@ -156,13 +187,8 @@ class PolicyHandlers:
     ) -> t.PolicyValidateResponse:
         header, policies = self._backend.header(), self._backend.machine.policies
         access, client = self._access(identity), (identity.user, caller.address)
-        if request.types_only:
-            warnings = await self.types.warnings(request.puts, caller)
-            warnings += await self._puts.warnings(
-                request.puts,
-                caller.address,
-                lambda key: access is None or access.read.covers_key(key),
-            )
+        if request.types_only or request.readers_only:
+            warnings = await self._warnings(request, caller, identity)
             return t.PolicyValidateResponse(header, warnings=warnings)
         store = self._backend.machine.store
         hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
@@ -187,6 +213,26 @@ class PolicyHandlers:
             violations += [each for each in spanning if self._may_see(access, each)]
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more)
+
+    async def _warnings(
+        self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
+    ) -> list[str]:
+        readers = (await self._readers.under(request.common_prefix)).readers
+        access, warnings = self._access(identity), []
+        if request.types_only:
+            warnings += await self.types.warnings(request.puts, caller)
+            warnings += await self._puts.warnings(
+                request.puts,
+                caller.address,
+                lambda key: access is None or access.read.covers_key(key),
+                readers,
+            )
+        if readers:
+            check = ReaderCheck(
+                self._system, self._documents, self.view_violations, request, caller, identity
+            )
+            warnings += await check.warnings(readers)
+        return warnings
 
     async def _delete(
         self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity

@@ -6,7 +6,7 @@ put, the check builds a small document from its key and the stored keys that can
 """
 
 import os.path
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -21,7 +21,7 @@ from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.history import version_at
 
 _REQUIRED_FORMATS: Final = ("properties",)
-"""Every file should be readable in these. Many have a name such as ``path``, which breaks env."""
+"""A failure of these counts even if the file itself is the cause."""
 
 
 class _Comparison(NamedTuple):
@@ -49,9 +49,17 @@ class PutCheck:
         self._checker = checker
 
     async def warnings(
-        self, puts: Sequence[t.PutRequest], client: str, may_read: Callable[[bytes], bool]
+        self,
+        puts: Sequence[t.PutRequest],
+        client: str,
+        may_read: Callable[[bytes], bool],
+        readers: Sequence[t.ConfigReader],
     ) -> list[str]:
-        """Check the first ``CHECKED_PUTS_MAX`` puts. One with ``ignore_value`` names a folder."""
+        """Check the first ``CHECKED_PUTS_MAX`` puts. One with ``ignore_value`` names a folder.
+
+        A folder is also checked in the formats of its ``readers``. For a put, ``ReaderCheck`` does
+        that.
+        """
         store = self._applier.machine.store
         files, warnings = StoredFiles(store, may_read), []
         for put in puts[:CHECKED_PUTS_MAX]:
@@ -61,7 +69,10 @@ class PutCheck:
             if (comparison := compare(files, put)) is None:
                 continue
             policies = dict.fromkeys(filter(None, map(store.policies.match, comparison.after)))
-            check = partial(self._check, comparison, list(policies))
+            read = {
+                each.format for each in readers if put.ignore_value and put.key in each.prefixes
+            }
+            check = partial(self._check, comparison, list(policies), read)
             try:
                 warnings += await self._checker.run(client, check, PREFIX_SECONDS)
             except TimeLimitExceeded:
@@ -115,9 +126,14 @@ class PutCheck:
         return {key: hint for key, record in records.items() if (hint := hints.of(record))}
 
     def _check(
-        self, comparison: _Comparison, policies: Sequence[t.Policy], limit: TimeLimit
+        self,
+        comparison: _Comparison,
+        policies: Sequence[t.Policy],
+        read_formats: Collection[str],
+        limit: TimeLimit,
     ) -> list[str]:
         # Imported lazily for startup time.
+        from kvstore.documents.output import COMMON_FORMATS, FORMATS
         from kvstore.documents.readability import breakages
         from kvstore.shared.policy.document import document_shape
 
@@ -139,7 +155,8 @@ class PutCheck:
         if is_complete:
             broken = breakages(layer({}), document, shape, limit.tick, _REQUIRED_FORMATS)
         if not broken and before != after:
-            broken = breakages(layer(before), document, shape, limit.tick)
+            formats = [name for name in FORMATS if name in COMMON_FORMATS or name in read_formats]
+            broken = breakages(layer(before), document, shape, limit.tick, formats)
         if not broken:
             return []
         problem = broken[0].describe(key_text(prefix) or "the document")

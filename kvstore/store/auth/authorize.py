@@ -32,6 +32,7 @@ from kvstore.types import (
     AuthUserGetRequest,
     CampaignRequest,
     ChildrenRequest,
+    ConfigReadersRequest,
     ConfigReportRequest,
     ConfigViewRequest,
     DeleteRangeRequest,
@@ -262,7 +263,11 @@ def _whole_prefix(
 def _below(
     auth: AuthStore,
     identity: Identity,
-    request: ChildrenRequest | SearchRequest | RolloutStatusRequest | RolloutServicesRequest,
+    request: ChildrenRequest
+    | SearchRequest
+    | RolloutStatusRequest
+    | RolloutServicesRequest
+    | ConfigReadersRequest,
     _: LeaseKeys,
 ) -> None:
     # Access to some of the keys is enough, because the response is filtered.

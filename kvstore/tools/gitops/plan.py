@@ -115,7 +115,7 @@ def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
 
 def consequences_of(store: Store, changes: Sequence[PlannedChange]) -> list[str]:
     """Return the notices about what some changes break or expose."""
-    action = KeyChanges.of((change.key, change.value) for change in changes)
+    action = KeyChanges.of_plan(changes)
     return [f"warning: {each}" for each in warnings_for(Reader.of(store.transport), action)]
 
 

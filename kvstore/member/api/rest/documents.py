@@ -4,7 +4,7 @@ import math
 from collections.abc import AsyncGenerator, Hashable, Iterator, Sequence
 from functools import partial
 from itertools import chain
-from typing import Final
+from typing import Final, TypeAlias
 from urllib.parse import quote
 
 import msgspec
@@ -26,6 +26,7 @@ from kvstore.member.api.rest.request import bad_request
 from kvstore.member.api.rest.serialize import as_of
 from kvstore.member.api.rest.watch import EVENTS_HEAD, Streaming, end_event, event
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.documents import Document
 from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.service import Service
@@ -42,6 +43,9 @@ _MEDIA_TYPES: Final = {
 }
 _PROBLEM_BYTES: Final = 64 * 1024
 """An estimate of the memory of an error with the most violations."""
+
+_Name: TypeAlias = tuple[str, bool, str, tuple[bytes, ...]]
+"""A cached document's format, whether it is a JSON value, its rollouts and its layers."""
 
 
 def _format(value: bytes, what: str) -> str:
@@ -75,6 +79,7 @@ class RestDocuments:
 
     def __init__(self, service: Service) -> None:
         self._service = service
+        self._record = service.handlers.readers.record
         self._cache: BodyCache[object] = BodyCache(lambda _: (0, 0), CACHE_BYTES_MAX)
         self._building: dict[Hashable, SharedResult[Document]] = {}
 
@@ -187,17 +192,39 @@ class RestDocuments:
         is_required: bool,
         as_json: bool = False,
     ) -> tuple[t.ConfigViewResponse, Document]:
-        """Read the caller's view, and get its document."""
+        """Read the caller's view, get its document, and remember the reader."""
+        assert read.reporter is not None, "the route names the prefixes"
         read.hints = True
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
+        prefixes = tuple(read.reporter.prefixes)
+        name = (format_name, as_json, view.rollout, prefixes)
+        source: list[object] = [view.digest, self._service.machine.policies.revision]
+        document: Document | None
         if is_required and (empty := _empty_prefixes(view)):
             problem = KvError(Code.FAILED_PRECONDITION, describe_empty_layers(empty))
-            return view, Document(problem=problem)
-        name = (format_name, as_json, view.rollout, *(layer.prefix for layer in view.layers))
-        source: list[object] = [view.digest, self._service.machine.policies.revision]
-        document: Document | None = self._cache.get(name, source)
-        if document is not None:
-            return view, document
+            document = Document(problem=problem)
+        elif (document := self._cache.get(name, source)) is None:
+            document = await self._build(read, view, name, source, caller)
+        revision = view.revision if document.problem is None else None
+        self.remember(caller, (prefixes, format_name, is_required), revision)
+        return view, document
+
+    def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:
+        """Add an authorized read to the list of readers. Its revision is None if it failed."""
+        service = self._service
+        user = service.user_of(caller) if service.machine.auth.enabled else ""
+        self._record((user, caller.address), selection, revision)
+
+    async def _build(
+        self,
+        read: t.ConfigViewRequest,
+        view: t.ConfigViewResponse,
+        name: _Name,
+        source: list[object],
+        caller: CallContext,
+    ) -> Document:
+        """Build a view's document, or wait for the build that is in progress."""
+        format_name, as_json, _, _ = name
         key, handlers = (name, *source), self._service.handlers
         building = self._building.get(key)
         if building is None:
@@ -205,14 +232,15 @@ class RestDocuments:
                 view, format_name, caller.address, as_json=as_json
             )
             building.then(partial(self._keep, name, source))
-        document = await response_to(lambda _, __, reply: building.then(reply), read, caller)
+        document: Document = await response_to(
+            lambda _, __, reply: building.then(reply), read, caller
+        )
         # Permissions may have been revoked in the meantime.
         waiter = Waiter()
         handlers.backend.admit(read, caller, waiter, waiter)
         if isinstance(outcome := await waiter.wait(), KvError):
             raise copy_of(outcome)
-        assert document is not None, "a build has a result or an error"
-        return view, document
+        return document
 
     def _keep(self, name: Hashable, source: list[object], result: Document | KvError) -> None:
         del self._building[name, *source]

@@ -290,6 +290,7 @@ class RestRollouts(Handlers):
             reporter, query.revision, query.digest, math.ceil(query.wait * 1000), hints=True
         )
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
+        self._documents.remember(caller, (tuple(query.prefix), "", False), view.revision)
         is_known = view.revision == read.revision and (view.unchanged or not read.digest)
         if read.wait_ms and is_known:
             return unchanged(view.revision)

@@ -15,6 +15,7 @@ from kvstore.member.api.rest.key_routes import RestKeys
 from kvstore.member.api.rest.leases import RestLeases
 from kvstore.member.api.rest.policies import RestPolicies
 from kvstore.member.api.rest.prefix_history import RestPrefixHistory
+from kvstore.member.api.rest.readers import RestReaders
 from kvstore.member.api.rest.request import PATH, RestRequest
 from kvstore.member.api.rest.revisions import RestRevisions
 from kvstore.member.api.rest.rollouts import RestRollouts
@@ -41,6 +42,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestPolicies,
     RestRollouts,
     RestDocumentWrites,
+    RestReaders,
     RestRevisions,
     RestPrefixHistory,
     RestCluster,

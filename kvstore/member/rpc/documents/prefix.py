@@ -101,8 +101,8 @@ class PrefixReader:
             return response
 
         def check() -> list[str]:
-            values = ((each.key, each.value) for each in changes if each.changes_value)
-            return warnings_for(Reader(send), KeyChanges.of(values))
+            values = [each for each in changes if each.changes_value]
+            return warnings_for(Reader(send), KeyChanges.of_plan(values))
 
         while True:
             try:

@@ -1,6 +1,6 @@
 """The handlers of the Rollouts service, which is an extension to etcd's API."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 
 from kvstore import types as t
 from kvstore.errors import KvError
@@ -14,7 +14,6 @@ from kvstore.member.rpc.rollouts.poll import ViewPoll
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.rollouts.services import RolloutServices
-from kvstore.member.rpc.rollouts.snapshot import Changes
 from kvstore.member.rpc.rollouts.status import States
 from kvstore.member.rpc.rollouts.views import ConfigViews
 from kvstore.member.rpc.waiter import Tasks
@@ -36,9 +35,8 @@ class RolloutHandlers:
     ) -> None:
         self.access = access
         self._tasks = Tasks()
-        self._policies = policies
         self._views = ConfigViews(
-            access, hub, watch, self._tasks, self._find_violations, self._on_conflict
+            access, hub, watch, self._tasks, policies.view_violations, self._on_conflict
         )
         self._reports = Reports(access, self._views)
         self._index = ReportIndex(access, hub)
@@ -115,19 +113,3 @@ class RolloutHandlers:
     def _on_conflict(self, stored: StoredRollout) -> None:
         # If this fails, views still omit the candidates, and the next call tries again.
         self._tasks.start(self.control.end_conflicted(stored), lambda _: None)
-
-    async def _find_violations(
-        self, prefixes: Sequence[bytes], changes: Changes, hints: Mapping[bytes, str], revision: int
-    ) -> list[t.Violation]:
-        puts = [t.PutRequest(key, value) for key, value in changes.items() if value is not None]
-        deletes = [t.DeleteRangeRequest(key) for key, value in changes.items() if value is None]
-        violations = await self._policies.spanning_violations(
-            prefixes, puts, deletes, tuple(prefixes), revision, hints
-        )
-        # A policy may cover more than the instance may read.
-        subject_of, own = self._policies.subject_of, tuple(prefixes)
-        return [
-            each
-            for each in violations
-            if (each.key if changes.get(each.key) else subject_of(each, revision)).startswith(own)
-        ]

@@ -1,7 +1,7 @@
 """The values of a list of prefixes at one revision, shared by the instances that read them."""
 
 import hashlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
@@ -123,7 +123,13 @@ class Snapshot:
         self.conflicted: list[StoredRollout] = []
 
     async def load(self, tripwire: Tripwire) -> None:
-        """Read the keys and rollouts.
+        """Read the keys and rollouts. Raises ``KvError`` as ``load_keys`` does."""
+        await self.load_keys()
+        for stored in await self._access.rollouts(ROLLOUTS, self._prefixes, self.revision):
+            self._add(stored, tripwire)
+
+    async def load_keys(self) -> None:
+        """Read only the stable values.
 
         Raises:
             KvError: They are too large, or their revision was compacted in the meantime.
@@ -143,8 +149,10 @@ class Snapshot:
             await access.sliced(self._read_hints)
         # A compaction in the meantime would have dropped hints.
         access.store.readable(self.revision)
-        for stored in await access.rollouts(ROLLOUTS, self._prefixes, self.revision):
-            self._add(stored, tripwire)
+
+    def stored_keys(self) -> Iterator[bytes]:
+        """Yield the keys of each layer."""
+        return (record.key for records in self._records for record in records)
 
     def _read_hints(self, budget: Budget) -> Sliced[None]:
         for records in self._records:

@@ -22,15 +22,15 @@ from kvstore.member.rpc.rollout_records import (
 from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
-from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.types.health_rule import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
-HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
 _STEP: Final = 32
 _MAPPING: Final = re.compile(rb"\A\s*\{|:(\s|\Z)")
 """Matches the start of anything that may be a JSON or YAML mapping."""
@@ -55,6 +55,7 @@ class StatusReader:
         self._states = states
         self._gateways = gateways
         self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
+        self._visibility = Visibility(self._readable)
 
     async def status(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the instances and rollouts under a prefix, at one revision."""
@@ -118,7 +119,9 @@ class StatusReader:
                 continue
             rollout = self.describe(stored, revision)
             is_near = any(change.key.startswith(request.prefix) for change in rollout.changes)
-            if not is_near and not (rollout.omitted_changes and self._may_read([rollout.prefix])):
+            if not is_near and not (
+                rollout.omitted_changes and self._visibility.may_read([rollout.prefix])
+            ):
                 continue
             if rollout.in_progress:
                 # Excerpts are no basis for an approval.
@@ -148,12 +151,13 @@ class StatusReader:
             rollout.digest = stored.digest()
         if rollout.in_progress and (check := store.get(CHECKS + rollout.prefix, revision)):
             rollout.check_run = check.mod_revision
-        may_have_more = rollout.omitted_changes and not self._may_read([rollout.prefix])
+        may_have_more = rollout.omitted_changes and not self._visibility.may_read([rollout.prefix])
         if may_have_more or len(rollout.changes) < len(stored.rollout.changes):
             rollout.reason, rollout.unjudged = rollout.reason and HIDDEN, ""
             rollout.waiting, rollout.exposed = "", []
-        if rollout.rejection is not None and not self._may_read(rollout.rejection.prefixes):
-            rollout.rejection = replace(rollout.rejection, error=HIDDEN)
+        if (rejection := rollout.rejection) and not self._visibility.may_read(rejection.prefixes):
+            layers = self._visibility.instance_layers(rejection.prefixes)
+            rollout.rejection = replace(rejection, error=HIDDEN, prefixes=layers)
         return rollout
 
     def _with_value(self, change: t.RolloutChange, revision: int, reveal: bool) -> t.RolloutChange:
@@ -198,13 +202,15 @@ class StatusReader:
                 continue
             prefixes = tuple(report.prefixes)
             if prefixes not in known:
-                is_listed = any(self._shares_keys(request.prefix, each) for each in prefixes)
+                is_listed = self._visibility.lists(request.prefix, prefixes)
                 is_affected = is_listed and any(self._sees(prefixes, key) for key in request.keys)
-                known[prefixes] = is_listed, self._may_read(report.prefixes), is_affected
+                known[prefixes] = is_listed, self._visibility.may_read(report.prefixes), is_affected
             is_listed, is_readable, report.affected = known[prefixes]
             if is_listed:
-                report.error = report.error if is_readable or not report.error else HIDDEN
-                report.unready = report.unready if is_readable or not report.unready else HIDDEN
+                if not is_readable:
+                    report.error = report.error and HIDDEN
+                    report.unready = report.unready and HIDDEN
+                    report.prefixes = self._visibility.instance_layers(prefixes)
                 (exits if name.startswith(EXITS) else instances).append(report)
         return instances, exits
 
@@ -212,14 +218,6 @@ class StatusReader:
         """Return the keys that none of the instances reads."""
         lists = {tuple(each.prefixes) for each in instances}
         return [key for key in keys if not any(self._sees(each, key) for each in lists)]
-
-    def _shares_keys(self, first: bytes, second: bytes) -> bool:
-        """Return whether the caller may read any key that is under both prefixes."""
-        shorter, longer = sorted((first, second), key=len)
-        return longer.startswith(shorter) and bool(self._readable.within(prefix_area(longer)))
-
-    def _may_read(self, prefixes: list[bytes]) -> bool:
-        return all(self._readable.covers(each or b"\0", prefix_end(each)) for each in prefixes)
 
     def _sees(self, prefixes: tuple[bytes, ...], key: bytes) -> bool:
         """Return whether a key is in a layer, and no later layer overrides it."""

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from kvstore import types as t
 from kvstore.client import prefix_end
 from kvstore.tools.common.consequences.reader import Reader
+
+if TYPE_CHECKING:
+    from kvstore.documents.planning.changes import PlannedChange
 
 
 class Put(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,10 +38,18 @@ class Delete(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class KeyChanges(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Writes and deletions that take effect together. A rename is one of each."""
+    """Writes and deletions that take effect together. A rename is one of each.
+
+    Attributes:
+        is_planned: Whether they come from a file or a bulk action. The readers of plain puts are
+            checked together with their types instead.
+        hints: The hints that the puts set.
+    """
 
     puts: list[Put] = []
     deletes: list[Delete] = []
+    is_planned: bool = False
+    hints: list[t.KeyHint] = []
 
     @classmethod
     def of(cls, values: Iterable[tuple[bytes, bytes | None]]) -> KeyChanges:
@@ -49,6 +61,13 @@ class KeyChanges(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             else:
                 changes.puts.append(Put(key, value))
         return changes
+
+    @classmethod
+    def of_plan(cls, changes: Sequence[PlannedChange]) -> KeyChanges:
+        """Return the changes that the planner has computed."""
+        values = cls.of((change.key, change.value) for change in changes)
+        hints = [t.KeyHint(each.key, each.hint) for each in changes if each.hint is not None]
+        return cls(values.puts, values.deletes, is_planned=True, hints=hints)
 
     def deleted_under(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the start and exclusive end of each deletion's part under a non-empty prefix."""

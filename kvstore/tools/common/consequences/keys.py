@@ -27,6 +27,7 @@ def key_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     yield from _subsystem_warnings(reader, changes)
     yield from checked("whether this unmasks secrets", _unmasked(reader, changes), "the policies")
     yield from checked("whether this deletes a required key", _missing(reader, changes))
+    yield from checked("whether this breaks a reader", _broken_readers(reader, changes))
     yield from checked("whether this releases a lock", _deleted_locks(reader, changes), "the key")
     yield from checked(
         "whether this deletes rollouts", _reserved(reader, changes), t.SYSTEM_PREFIX.decode()
@@ -90,6 +91,23 @@ def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:
                 f"after this change, instances that read {place} reject their values and cannot "
                 f"start: {escape_text(each.message)}"
             )
+
+
+def _broken_readers(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    if not (changes.deletes or (changes.is_planned and changes.puts)):
+        return
+    request = t.PolicyValidateRequest(
+        [t.PutRequest(put.key, put.value) for put in changes.puts],
+        [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in changes.deletes],
+        hints=changes.hints,
+        readers_only=True,
+    )
+    # Most prefixes have no readers, and then the values need not be sent.
+    listing = t.ConfigReadersRequest(request.common_prefix)
+    if not reader.read_extension(listing, t.ConfigReadersResponse).readers:
+        return
+    request.puts = [t.PutRequest(put.key, put.resolve(reader)) for put in changes.puts]
+    yield from map(escape_text, reader.read(request, t.PolicyValidateResponse).warnings)
 
 
 def _deleted_locks(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -9,7 +9,9 @@ import { endOf } from "../lib/session.js";
 import { confirm } from "./dialog.js";
 
 const CHECK_MS = 12000;
-/** The node looks at values only under these prefixes, so others are not sent. */
+/** The readers of a bulk action are checked with all of its values, if they fit in a request. */
+const VALUES_BYTES_MAX = 512 * 1024;
+/** The other checks look at values only under these prefixes. */
 const INTERPRETED = ["gateway/", "services/"].map(bytesOf);
 
 /**
@@ -18,13 +20,15 @@ const INTERPRETED = ["gateway/", "services/"].map(bytesOf);
  */
 export function keyChanges(entries) {
   const [puts, deletes] = [[], []];
+  const size = entries.reduce((sum, { key, after }) => sum + key.length + (after?.value?.length ?? 0), 0);
+  const isPlanned = (entries.length > 1 || entries.some(({ removes }) => removes)) && size <= VALUES_BYTES_MAX;
   for (const { key, end, after, removes } of entries) {
     const isCopy = after?.source && !equal(after.source.key, key);
     if (!after) deletes.push({ key: toBase64(key), range_end: end && toBase64(end) });
-    else if (isCopy || INTERPRETED.some((prefix) => startsWith(key, prefix))) puts.push({ key: toBase64(key), ...contentOf(after) });
+    else if (isPlanned || isCopy || INTERPRETED.some((prefix) => startsWith(key, prefix))) puts.push({ key: toBase64(key), ...contentOf(after) });
     if (removes) deletes.push({ key: toBase64(removes.key) });
   }
-  return puts.length || deletes.length ? { path: "keys", json: { puts, deletes } } : null;
+  return puts.length || deletes.length ? { path: "keys", json: { puts, deletes, is_planned: isPlanned } } : null;
 }
 
 /** Describe the deletion of all keys under a prefix as an action. */

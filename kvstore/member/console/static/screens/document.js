@@ -8,8 +8,9 @@ import { MASK } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { attempt } from "../parts/notice.js";
 import { prefixForm, requireReadAccess } from "../parts/prefix.js";
+import { readersSection } from "./document_readers.js";
 
-export const styles = ["parts/rows.css", "screens/bulk.css", "screens/key.css", "screens/document.css"];
+export const styles = ["parts/rows.css", "parts/table.css", "screens/bulk.css", "screens/key.css", "screens/document.css"];
 
 const FORMATS = { yaml: "YAML", json: "JSON", properties: "Properties" };
 
@@ -30,7 +31,7 @@ export async function open({ view, route, signal, title, guard }) {
   const links = Object.entries(FORMATS).map(([name, label]) => h("a", { href: link("document", prefix, { format: name }), "aria-current": name === format ? "page" : null }, label));
   const tabs = h("div.tabs", { role: "navigation", "aria-label": "Formats" }, links);
   const content = h("div");
-  fill(view, form, tabs, content);
+  fill(view, form, tabs, content, readersSection(prefix, signal));
   await attempt(content, async () => {
     // Every page load preloads the screens, but only this one needs the large editor.
     const [{ DocumentEditor }, first] = await Promise.all([import("./document_editor.js"), readEditable(prefix, format, signal)]);

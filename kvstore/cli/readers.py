@@ -1,0 +1,72 @@
+"""``kvstore readers``: the clients and instances that read the keys under a prefix."""
+
+from __future__ import annotations
+
+import os
+
+import click
+import msgspec
+
+from kvstore import types as t
+from kvstore.cli.common.consequences import print_warnings
+from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.output import write_line, write_table
+from kvstore.cli.rollout.output import write_instances
+from kvstore.client import Client
+from kvstore.shared.runtime.json_log import timestamp
+from kvstore.types import calls
+from kvstore.util.quoting import escape_text
+
+
+@click.command(cls=ClientCommand, forms=("simple", "json"))
+@click.argument("prefix", default="")
+@client_command
+def readers(client: Client, prefix: str) -> None:
+    """Show who reads the configuration under PREFIX.
+
+    The members remember the clients that have read /v1/config. The instances that report their
+    revision are listed below them.
+    """
+    listing = client.call(calls.CONFIG_READERS, t.ConfigReadersRequest(os.fsencode(prefix)))
+    status = client.call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(os.fsencode(prefix)))
+    since = timestamp(listing.complete_since) if listing.complete_since else None
+    print_warnings(
+        [f"the list lacks the readers of {escape_text(each)}" for each in listing.missing_members]
+    )
+    if current_options().write_out == "json":
+        fields = {
+            "complete_since": since,
+            "missing_members": listing.missing_members,
+            "readers": list(map(_to_object, listing.readers)),
+            "instances": [instance.described() for instance in status.instances],
+        }
+        write_line(msgspec.json.encode(fields))
+        return
+    if listing.readers:
+        headers = ("user", "address", "layers", "format", "last read", "revision")
+        write_table(headers, map(_row, listing.readers))
+    else:
+        print("no readers")
+    if since:
+        print(f"complete since {since}")
+    print()
+    write_instances(status)
+
+
+def _row(reader: t.ConfigReader) -> tuple[str, ...]:
+    return (
+        reader.user,
+        reader.address,
+        " + ".join(prefix.decode() for prefix in reader.prefixes),
+        reader.format + (" (required)" if reader.required else ""),
+        timestamp(reader.time) + (" (failed)" if reader.failed else ""),
+        str(reader.revision or ""),
+    )
+
+
+def _to_object(reader: t.ConfigReader) -> dict[str, object]:
+    """Convert a reader to the REST API's fields."""
+    fields = msgspec.structs.asdict(reader)
+    fields["prefixes"] = [prefix.decode() for prefix in reader.prefixes]
+    fields["last_read"] = timestamp(fields.pop("time"))
+    return fields

@@ -1,0 +1,182 @@
+"""Warnings about the readers that some writes would break. Such writes succeed.
+
+The check builds each reader's response before and after the writes, with the code that serves it.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from kvstore import types as t
+from kvstore.documents.hints import HINT_LENGTH_MAX
+from kvstore.documents.keys import describe_empty_layers
+from kvstore.documents.type_markers import is_marker
+from kvstore.errors import ErrorKind, KvError
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.readers.table import Selection
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.documents import Document, Documents
+from kvstore.member.rpc.rollouts.snapshot import (
+    ActiveRollout,
+    Changes,
+    FindViolations,
+    Snapshot,
+    Values,
+)
+from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
+from kvstore.shared.policy.checker import ViolationError, key_text
+from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.auth.ranges import Coverage
+from kvstore.store.mvcc.history import version_at
+from kvstore.store.mvcc.keyrange import prefix_area
+from kvstore.util.quoting import counted, some_of
+from kvstore.util.time_slicing import Budget, Sliced
+
+SELECTIONS_MAX: Final = 64
+"""How many combinations of layers and format one check builds, the most recently read first."""
+CHECK_SECONDS_MAX: Final = 2.0
+"""A check starts on no further combination after this long."""
+
+_STEP: Final = 64
+
+
+class ReaderCheck:
+    """The check of one authorized request, whose ``puts``, ``deletes`` and ``hints`` it reads."""
+
+    def __init__(
+        self,
+        access: SystemAccess,
+        documents: Documents,
+        find_violations: FindViolations,
+        request: t.PolicyValidateRequest,
+        caller: CallContext,
+        identity: Identity,
+    ) -> None:
+        self._access = access
+        self._documents = documents
+        self._find_violations = find_violations
+        self._client = caller.address
+        self._puts = {put.key: put.value for put in request.puts if not put.ignore_value}
+        self._hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
+        self._may_be_applied = request.types_only
+        deleted = [(each.key, each.range_end) for each in request.deletes]
+        written = [(key, b"") for key in self._puts]
+        self._deleted, self._changed = Coverage(deleted), Coverage(deleted + written)
+        auth = access.backend.machine.auth
+        self._visibility = Visibility(read_coverage(auth, identity))
+        self._may_write = (
+            not auth.enabled
+            or auth.is_root(identity.user)
+            or all(auth.access(identity.user).write.covers(*each) for each in deleted + written)
+        )
+
+    async def warnings(self, readers: Sequence[t.ConfigReader]) -> list[str]:
+        """Return one warning for each combination of layers and format that would break."""
+        groups = await self._access.sliced(partial(self._affected, readers))
+        clock = self._access.backend.loop.time
+        deadline, warnings = clock() + CHECK_SECONDS_MAX, []
+        for position, group in enumerate(groups):
+            if position == SELECTIONS_MAX or clock() > deadline:
+                skipped = counted(sum(map(len, groups[position:])), "more reader")
+                return [*warnings, f"{skipped} not checked; 'kvstore readers' lists them"]
+            if effect := await self._effect(first := group[0]):
+                layers = self._visibility.reader_layers(first.prefixes)
+                source = " + ".join(map(key_text, layers))
+                source += f" as {first.format}" if first.format else ""
+                names = some_of(list(map(_name, group)))
+                warnings.append(f"{source} is read by {names}: {effect}")
+        return warnings
+
+    def _affected(
+        self, readers: Sequence[t.ConfigReader], budget: Budget
+    ) -> Sliced[list[list[t.ConfigReader]]]:
+        """Return the readers of the changed layers, grouped by the response that they get."""
+        groups: dict[Selection, list[t.ConfigReader]] = {}
+        for count, reader in enumerate(readers, 1):
+            if not count % _STEP and budget.spent():
+                yield
+            selection = tuple(reader.prefixes), reader.format, reader.required
+            if selection in groups or self._concerns(reader.prefixes):
+                groups.setdefault(selection, []).append(reader)
+        return list(groups.values())
+
+    def _concerns(self, layers: Sequence[bytes]) -> bool:
+        """Return whether the writes change one of some layers, and the caller may learn of it."""
+        changed = [each for each in layers if self._changed.within(prefix_area(each))]
+        # Even without its reason, a warning says something about the keys of a hidden layer.
+        may_learn = self._may_write or self._visibility.may_read(layers)
+        return may_learn and self._visibility.lists(b"", changed)
+
+    async def _effect(self, reader: t.ConfigReader) -> str:
+        """Describe what the writes do to a reader, if it is harmful."""
+        may_read = self._visibility.may_read(reader.prefixes)
+        snapshot = Snapshot(self._access, reader.prefixes)
+        try:
+            await snapshot.load_keys()
+            changes = await self._access.sliced(partial(self._changes, snapshot))
+            after = await self._values(snapshot, changes, self._hints)
+            problem, empty = await self._problem(reader, after), _empty_layers(after)
+            if not (problem or empty):
+                return ""
+            before = await self._values(snapshot, self._undone(snapshot.revision), {})
+            was_served = not await self._problem(reader, before)
+        except KvError as error:
+            if ErrorKind.STOPPED.matches(error):
+                raise
+            return f"cannot check this change: {error.message if may_read else HIDDEN}"
+        if problem and was_served:
+            return f"with this change, reading it fails: {problem if may_read else HIDDEN}"
+        emptied = [each for each in empty if each not in _empty_layers(before)]
+        if emptied := [each for each in emptied if self._visibility.may_read([each])]:
+            return f"with this change, {some_of(list(map(key_text, emptied)))} has no keys"
+        return ""
+
+    def _changes(self, snapshot: Snapshot, budget: Budget) -> Sliced[Changes]:
+        changes: Changes = {}
+        for count, key in enumerate(snapshot.stored_keys(), 1):
+            if not count % _STEP and budget.spent():
+                yield
+            if self._deleted.covers_key(key):
+                changes[key] = None
+        return changes | self._puts
+
+    def _undone(self, revision: int) -> Changes:
+        """Return the earlier values of the puts that are applied. The CLI asks after its put."""
+        store, changes = self._access.store, Changes()
+        for key, value in self._puts.items() if self._may_be_applied else ():
+            record = store.get(key, revision)
+            if record is not None and record.value == value:
+                past = version_at(store, key, record.mod_revision - 1)
+                changes[key] = past.record.value if past and past.record.version else None
+        return changes
+
+    async def _values(
+        self, snapshot: Snapshot, changes: Changes, hints: dict[bytes, str]
+    ) -> Values:
+        candidates = [ActiveRollout("", frozenset(), changes, hints)]
+        return await snapshot.values(candidates, self._find_violations, as_markers=False)
+
+    async def _problem(self, reader: t.ConfigReader, values: Values) -> str:
+        """Return the error that a reader gets instead of some values, if any."""
+        if reader.required and (empty := _empty_layers(values)):
+            return describe_empty_layers(list(map(key_text, empty)))
+        if values.violations:
+            return ViolationError(values.violations).message
+        if not reader.format:
+            return ""
+        view = t.ConfigViewResponse(layers=values.layers)
+        building = self._documents.start(view, reader.format, self._client, as_json=False)
+        document: Document = await self._access.outcome(building.then)
+        return "" if document.problem is None else document.problem.message
+
+
+def _empty_layers(values: Values) -> list[bytes]:
+    return [
+        layer.prefix
+        for layer in values.layers
+        if all(is_marker(item.key, item.value) for item in layer.items)
+    ]
+
+
+def _name(reader: t.ConfigReader) -> str:
+    return f"{reader.user or 'a client'} at {reader.address or 'a Unix socket'}"

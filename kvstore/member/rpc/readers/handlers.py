@@ -1,0 +1,64 @@
+"""The listing of readers, limited to what the caller may read."""
+
+from functools import partial
+from typing import Final
+
+from kvstore import types as t
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.readers.registry import ReaderRegistry
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.member.rpc.waiter import Tasks
+from kvstore.store.auth.authorize import read_coverage
+from kvstore.util.time_slicing import Budget, Sliced
+
+_STEP: Final = 64
+
+
+class ReaderHandlers:
+    """Lists the readers of ``/v1/config``.
+
+    Attributes:
+        record: Remembers a read, as ``ReaderTable.record`` does.
+    """
+
+    def __init__(self, access: SystemAccess, registry: ReaderRegistry, tasks: Tasks) -> None:
+        self._access = access
+        self._registry = registry
+        self._tasks = tasks
+        self.record = registry.table.record
+
+    def config_readers(
+        self,
+        request: t.ConfigReadersRequest,
+        caller: CallContext,
+        reply: Reply[t.ConfigReadersResponse],
+    ) -> None:
+        """List the readers of the keys under a prefix. It needs no quorum."""
+        self._tasks.start(self._list(request, caller), reply)
+
+    async def _list(
+        self, request: t.ConfigReadersRequest, caller: CallContext
+    ) -> t.ConfigReadersResponse:
+        access = self._access
+        await access.admit(request, caller)
+        response = await self._registry.under(request.prefix)
+        # Permissions may have been revoked in the meantime.
+        identity = await access.admit(request, caller)
+        visibility = Visibility(read_coverage(access.backend.machine.auth, identity))
+        visible = partial(_visible, response.readers, request.prefix, visibility)
+        response.readers = await access.sliced(visible)
+        return response
+
+
+def _visible(
+    readers: list[t.ConfigReader], prefix: bytes, visibility: Visibility, budget: Budget
+) -> Sliced[list[t.ConfigReader]]:
+    result = []
+    for count, reader in enumerate(readers, 1):
+        if not count % _STEP and budget.spent():
+            yield
+        if visibility.lists(prefix, reader.prefixes):
+            reader.prefixes = visibility.reader_layers(reader.prefixes)
+            result.append(reader)
+    return result

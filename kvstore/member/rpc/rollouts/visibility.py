@@ -1,0 +1,47 @@
+"""The layers of readers and instances that a caller may learn about."""
+
+import hashlib
+from collections.abc import Iterable
+from typing import Final
+
+from kvstore.store.auth.ranges import Coverage
+from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+
+HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
+HIDDEN_LAYER: Final = b"(hidden)"
+
+
+class Visibility:
+    """Decides what one caller sees, given the keys that it may read."""
+
+    def __init__(self, readable: Coverage) -> None:
+        self._readable = readable
+
+    def lists(self, prefix: bytes, layers: Iterable[bytes]) -> bool:
+        """Return whether the caller may read any key that is under a prefix and in a layer."""
+        return any(
+            self._shows(max(prefix, layer, key=len))
+            for layer in layers
+            if layer.startswith(prefix) or prefix.startswith(layer)
+        )
+
+    def may_read(self, layers: Iterable[bytes]) -> bool:
+        """Return whether the caller may read all keys of some layers."""
+        return all(self._readable.covers(each or b"\0", prefix_end(each)) for each in layers)
+
+    def reader_layers(self, layers: Iterable[bytes]) -> list[bytes]:
+        """Hide each layer of which the caller may read nothing."""
+        return [each if self._shows(each) else HIDDEN_LAYER for each in layers]
+
+    def instance_layers(self, layers: Iterable[bytes]) -> list[bytes]:
+        """Hide the same layers, but keep them distinct, because rollouts group by them."""
+        return [
+            each if self._shows(each) else b"(hidden %b)" % _short_hash(each) for each in layers
+        ]
+
+    def _shows(self, prefix: bytes) -> bool:
+        return bool(self._readable.within(prefix_area(prefix)))
+
+
+def _short_hash(prefix: bytes) -> bytes:
+    return hashlib.blake2b(prefix, digest_size=4).hexdigest().encode()

@@ -1,0 +1,47 @@
+"""Messages that list the clients which read ``/v1/config``."""
+
+from kvstore.types.base import Int64, Record, ResponseHeader
+
+
+class ConfigReader(Record):
+    """A client that has read some layers in one format.
+
+    Attributes:
+        user: Its user or token, or empty without authentication.
+        prefixes: Its layers. One that the caller may not read is replaced by ``(hidden)``.
+        format: Empty if it reads the layers without merging them.
+        required: Whether an empty layer is an error for it.
+        time: When it last read, in Unix milliseconds.
+        revision: The revision of the last valid response that it got, or 0.
+        failed: Whether the last response was an error instead of a document.
+    """
+
+    user: str = ""
+    address: str = ""
+    prefixes: list[bytes] = []
+    format: str = ""
+    required: bool = False
+    time: Int64 = 0
+    revision: Int64 = 0
+    failed: bool = False
+
+
+class ConfigReadersRequest(Record):
+    """List the readers of any key under a prefix."""
+
+    prefix: bytes = b""
+
+
+class ConfigReadersResponse(Record):
+    """The readers that the members remember, the most recent first.
+
+    Attributes:
+        complete_since: Every client that read after this time is listed, in Unix milliseconds.
+            It is 0 if a member is missing.
+        missing_members: The members whose readers are unknown, each with the reason.
+    """
+
+    header: ResponseHeader | None = None
+    readers: list[ConfigReader] = []
+    complete_since: Int64 = 0
+    missing_members: list[str] = []

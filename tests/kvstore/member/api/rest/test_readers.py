@@ -1,0 +1,163 @@
+"""``GET /v1/readers``, and the warnings about the readers that a write breaks."""
+
+import asyncio
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
+from kvstore.member.rpc.readers import check, registry
+from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.support import report, status
+from tests.support.cluster import Cluster
+from tests.support.host import Host
+from tests.support.scenario import run_scenario
+
+LAYERS = "/v1/config?prefix=base/&prefix=prod/"
+
+
+async def ready(cluster: Cluster) -> Host:
+    """Store two layers, and return the leader."""
+    await cluster.wait(
+        lambda: all(host.machine.state_format >= t.FORMAT_WITH_HINTS for host in cluster.hosts)
+    )
+    leader = await cluster.wait_leader()
+    await patch(RestClient(leader), "base/", {"db": {"host": "localhost", "port": 1}})
+    await patch(RestClient(leader), "prod/", {"db": {"host": "db1"}})
+    return leader
+
+
+async def patch(client: RestClient, prefix: str, document: Any) -> list[str]:
+    response = await client("PATCH", f"/v1/config?prefix={prefix}", json.dumps(document).encode())
+    assert response.status == 200, response.body
+    return response.json["warnings"]
+
+
+async def read(host: Host, query: str, caller: CallContext = ANONYMOUS_CALLER) -> int:
+    return (await RestClient(host, replace(caller, address="10.0.0.7"))("GET", query)).status
+
+
+async def listing(host: Host, prefix: str = "", caller: CallContext = ANONYMOUS_CALLER) -> Any:
+    return (await RestClient(host, caller)("GET", f"/v1/readers/{prefix}")).json
+
+
+def test_members_merge_their_readers_without_a_write() -> None:
+    async def work(cluster: Cluster) -> None:
+        leader = await ready(cluster)
+        first, second = await cluster.followers()
+        revision = leader.machine.store.revision
+        for host, query in (
+            (first, f"{LAYERS}&format=json&required"),
+            (second, "/v1/config?prefix=prod/"),
+            (first, "/v1/config?prefix=prod/&format=json&stored"),
+            (second, f"{LAYERS}&format=json&required"),
+        ):
+            await asyncio.sleep(1)
+            assert await read(host, query) == 200
+        result = await listing(leader, "prod/db")
+        assert (result["revision"], result["missing_members"]) == (revision, [])
+        latest, plain = result["readers"]
+        assert result["complete_since"] < plain["last_read"] < latest.pop("last_read")
+        assert (plain["prefixes"], plain["format"]) == (["prod/"], "")
+        assert latest == {
+            "user": "",
+            "address": "10.0.0.7",
+            "prefixes": ["base/", "prod/"],
+            "format": "json",
+            "required": True,
+            "revision": revision,
+            "failed": False,
+        }
+        assert (await listing(leader, "other/"))["readers"] == []
+        await leader.call("delete_range", t.DeleteRangeRequest(b"prod/", b"prod0"))
+        assert await read(leader, f"{LAYERS}&format=json&required") == 409
+        (failed,) = (await listing(first, "base/"))["readers"]
+        assert (failed["failed"], failed["revision"]) == (True, revision)
+
+    run_scenario(work, 1)
+
+
+def test_list_says_which_members_it_lacks_and_since_when_it_is_complete() -> None:
+    async def work(cluster: Cluster) -> None:
+        leader = await ready(cluster)
+        follower, _ = await cluster.followers()
+        await read(leader, f"{LAYERS}&format=env")
+        (reader,) = (await listing(leader))["readers"]
+        follower.pause(registry.SILENT_SECONDS / 2)
+        result = await listing(leader)
+        assert (result["complete_since"], len(result["readers"])) == (None, 1)
+        assert result["missing_members"][0].endswith("it is unreachable")
+        started = leader.service.now()
+        assert len(await patch(RestClient(leader), "prod/", {"path": "/"})) == 1
+        assert leader.service.now() - started < registry.PEER_SECONDS_MAX
+
+        await asyncio.sleep(registry.SILENT_SECONDS)
+        await follower.stop()
+        await follower.start()
+        await asyncio.sleep(5)
+        assert (await listing(leader))["complete_since"] > reader["last_read"]
+        del follower.node.peers._handlers["config.readers"]
+        assert "before 0.7.0" in (await listing(leader))["missing_members"][0]
+
+    run_scenario(work, 2)
+
+
+def test_write_warns_about_the_layers_and_format_of_each_reader(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(leader := await ready(cluster))
+        follower, _ = await cluster.followers()
+        schema = '{"properties": {"db": {"properties": {"port": {"type": "integer"}}}}}'
+        await leader.call("policy_set", t.PolicySetRequest(t.Policy(b"base/", schema=schema)))
+        assert await patch(client, "prod/&dry_run", {"path": "/", "db": {"port": "many"}}) == []
+        await read(follower, f"{LAYERS}&format=json")
+        assert await patch(client, "prod/&dry_run", {"path": "/"}) == []
+        (warning,) = await patch(client, "prod/&dry_run", {"db": {"port": "many"}})
+        assert warning.startswith("base/ + prod/ as json is read by a client at 10.0.0.7: ")
+        assert "port" in warning
+        await read(follower, f"{LAYERS}&format=env")
+        assert await patch(client, "other/", {"path": "/"}) == []
+        (warning,) = await patch(client, "prod/", {"path": "/"})
+        assert "as env is read by" in warning
+        assert "protected variable PATH" in warning
+        assert await read(leader, f"{LAYERS}&format=env") == 409
+        assert await patch(client, "prod/", {"name": "shop"}) == []
+        monkeypatch.setattr(check, "SELECTIONS_MAX", 1)
+        (warning,) = await patch(client, "prod/", {"name": "cart"})
+        assert warning.startswith("1 more reader not checked")
+
+    run_scenario(work, 3)
+
+
+def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
+    async def work(cluster: Cluster) -> None:
+        host = await ready(cluster)
+        await add_user(host, "dev", (t.PermissionType.READWRITE, b"base/", b"base0"))
+        await add_user(host, "guest", (READ, b"base/", b"base0"))
+        root = await enable(host)
+        dev, guest = await log_in(host, "dev"), await log_in(host, "guest")
+        await read(host, f"{LAYERS}&format=env", root)
+        await read(host, "/v1/config?prefix=prod/&format=json", root)
+        assert await read(host, f"{LAYERS}&format=yaml", dev) == 403
+        await report(host, t.Reporter([b"base/", b"prod/"], "a", "s"), root)
+        await report(host, t.Reporter([b"base/", b"test/"], "b", "s"), root)
+        assert len((await listing(host, "", root))["readers"]) == 2
+        (reader,) = (await listing(host, "", dev))["readers"]
+        assert (reader["user"], reader["prefixes"]) == ("root", ["base/", "(hidden)"])
+        assert (await RestClient(host, dev)("GET", "/v1/readers/prod/")).status == 403
+        first, second = (each.prefixes for each in (await status(host, b"", dev)).instances)
+        assert (first[0], first[1][:7], second[1][:7]) == (b"base/", b"(hidden", b"(hidden")
+        assert first != second
+
+        (warning,) = await patch(RestClient(host, dev), "base/&dry_run", {"path": "/"})
+        assert warning.startswith("base/ + (hidden) as env is read by root at 10.0.0.7: ")
+        assert "PATH" not in warning
+        probe = t.PolicyValidateRequest([t.PutRequest(b"base/path", b"/")], readers_only=True)
+        assert (await host.call("policy_validate", probe, guest)).warnings == []
+
+    run_scenario(work, 4)
