@@ -167,7 +167,7 @@ class MemoryMember:
         await node.start()
         while not node.ready.is_set():
             await self._advance(STEP_SECONDS)
-        service = services.of_node(node, FORMATS)
+        self.service = service = services.of_node(node, FORMATS)
         LeaderRollouts(node, service)
         limits = StreamLimits(
             request_bytes_max=config.max_request_bytes * 2, watch_bytes_max=config.watch_bytes_max

@@ -11,9 +11,9 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from kvstore.documents.merging import Path, merged_by_property
+from kvstore.documents.merging import merged_by_property
 from kvstore.documents.parsing.nested import Entry, FormatError, Node, Scalar, Table, flatten
-from kvstore.documents.properties import spring_property
+from kvstore.documents.properties import Path, spring_property
 from kvstore.util.quoting import escape_text
 
 DOCUMENTS_MAX: Final = 64

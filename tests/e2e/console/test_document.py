@@ -55,6 +55,19 @@ def test_document_is_saved_after_a_diff_and_keeps_its_secret(shop: Shop) -> None
     assert shop.values() == stored | {"rps": MARKUP, "hosts": '["a"]'}
 
 
+def test_readers_are_listed_and_named_in_warnings(shop: Shop) -> None:
+    base = f"{shop.prefix}base/"
+    schema = '{"properties": {"rps": {"type": "integer"}}}'
+    shop.root.policy_set(t.Policy(base.encode(), schema=schema))
+    shop.send("ann", "GET", f"/v1/config?prefix={base}&prefix={shop.prefix}&format=json")
+    page = shop.open("ann", "document")
+    expect(page.get_by_role("table", name="Readers")).to_contain_text(shop.prefix)
+    expect(page.get_by_text("The list is complete since")).to_be_visible()
+    assert faults(page) == []
+    set_text(page, "rps: many\n")
+    expect(review(page)).to_contain_text("as json is read by ann")
+
+
 def test_errors_are_shown_at_their_line(shop: Shop) -> None:
     schema = '{"properties": {"rps": {"type": "integer", "maximum": 500}}}'
     shop.root.policy_set(t.Policy(shop.prefix.encode(), schema=schema))

@@ -1,5 +1,6 @@
 """``apply`` checks the resulting document, and ``put`` and ``doctor`` name an unreadable one."""
 
+import json
 import re
 
 import pytest
@@ -24,6 +25,43 @@ def apply(db, run, tmp_path):
 
     assert apply(SHOP)[0] == 0
     return apply
+
+
+@pytest.fixture
+def add_reader(kvstore_server):
+    def add_reader(name, *prefixes, is_required=False):
+        selection = tuple(each.encode() for each in prefixes), name, is_required
+        kvstore_server.service.handlers.readers.record(("web", "10.0.0.7"), selection, 1)
+
+    return add_reader
+
+
+@pytest.mark.usefixtures("db")
+def test_readers_are_listed(add_reader, run):
+    assert run("readers", "shop/")[1].startswith(b"no readers\ncomplete since ")
+    add_reader("json", "base/", "shop/", is_required=True)
+    assert re.search(rb"web .*10.0.0.7 .*base/ \+ shop/ .*json \(required\)", run("readers")[1])
+    listing = json.loads(run("readers", "shop/", "-w", "json")[1])
+    assert (listing["readers"][0]["prefixes"], listing["instances"]) == (["base/", "shop/"], [])
+
+
+def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db, run):
+    db.put("prod/server/host", "b")
+    assert run("put", "shop/LD_PRELOAD", "a")[2] == ""
+    assert list(check_documents(Client.of(db.transport))) == []
+    db.delete("shop/LD_PRELOAD")
+    add_reader("env", "shop/", "prod/", is_required=True)
+    warning = "warning: shop/ + prod/ as env is read by web at 10.0.0.7: with this change, reading"
+    assert run("put", "prod/server/port", "81")[2] == ""
+    assert run("del", "prod/server/port")[2] == ""
+    assert run("put", "prod/path", "/")[2].startswith(warning)
+    assert run("del", "prod/path")[2] == ""
+    for command in (("prod/server/host",), ("--prefix", "prod/")):
+        errors = run("del", "--dry-run", *command)[2]
+        assert (errors.startswith(warning), "no keys under prod/" in errors) == (True, True)
+    add_reader("json", "prod/")
+    assert "with this change, prod/ has no keys" in run("del", "--dry-run", "--prefix", "prod/")[2]
+    assert apply("home: /")[2].count(warning) == 1
 
 
 def test_apply_updates_other_spellings_and_rejects_repeats(apply, db):
@@ -75,15 +113,24 @@ def test_apply_stores_no_mask(apply, db):
     ],
 )
 @pytest.mark.usefixtures("apply")
-def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(db, run, key, value, problem):
+def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(
+    add_reader, db, run, key, value, problem
+):
     client = Client.of(db.transport)
+    add_reader("env", "shop/")
+    add_reader("dotenv", "shop/")
     db.put("plain/a", "1")
     db.put("plain/a/b", "1")
     assert list(check_documents(client)) == []
     code, output, errors = run("put", f"shop/{key}", value)
     assert (code, output) == (0, b"OK\n")
     expected = f"/v1/config cannot serve shop/ in {problem}"
-    assert f"warning: shop/{key}: with this key, {expected}" in errors
+    formats, _, reason = problem.partition(": ")
+    if "env" in formats:
+        assert "warning: shop/ as dotenv is read by web at 10.0.0.7" in errors
+        assert reason in errors
+    else:
+        assert f"warning: shop/{key}: with this key, {expected}" in errors
     (finding,) = check_documents(client)
     assert finding.id == "unreadable-documents"
     assert finding.advice.startswith(expected)
@@ -96,7 +143,7 @@ def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(db, run, key, v
     "file", ["port: 80\ndb: {host: a}", "db: {host: a}\nlog: {level: b}", "db: {host: a, port: 1}"]
 )
 @pytest.mark.parametrize("is_restored", [False, True])
-def test_prefix_is_found_among_other_files(db, run, tmp_path, file, is_restored):
+def test_prefix_is_found_among_other_files(add_reader, db, run, tmp_path, file, is_restored):
     (path := tmp_path / "app.yaml").write_text(file)
     for name in ("cart", "shop"):
         assert run("apply", "--yes", f"--prefix=config/{name}/", str(path))[0] == 0
@@ -104,14 +151,17 @@ def test_prefix_is_found_among_other_files(db, run, tmp_path, file, is_restored)
         assert run("export", "config/", export := str(tmp_path / "export.yaml"))[0] == 0
         db.delete_prefix("config/")
         assert run("apply", "--yes", export)[0] == 0
-    assert run("put", "config/other/PATH", "/")[2] == ""
-    assert "serve config/shop/ in env" in run("put", "config/shop/PATH", "/")[2]
+    assert run("put", "config/other/app.yaml", "{")[2].count("cannot serve") == 0
+    assert "serve config/shop/ in any" in run("put", "config/shop/app.yaml", "{")[2]
+    db.delete("config/shop/app.yaml")
+    add_reader("env", "config/shop/")
     db.put("config/shop/HOME", "/")
     (finding,) = check_documents(Client.of(db.transport))
     assert re.findall(r"serve (\S+)", finding.advice) == ["config/shop/"]
 
 
-def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(apply, db, run):
+def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(add_reader, apply, db, run):
+    add_reader("env", "shop/")
     assert run("put", "shop/server/user", "a")[2] == ""
     assert "protected variable PATH" in apply("path: /a")[2]
     assert run("put", "shop/path", "/b")[2] == ""

@@ -50,6 +50,7 @@ RULES = st.sampled_from(
 )
 SCHEMAS = st.none() | st.dictionaries(st.sampled_from(["a", "b", "x-y"]), RULES, min_size=1)
 METHODS = st.sampled_from(["put", "keep", "patch", "properties", "profile"])
+VARIABLES = ("env", "dotenv")
 STORAGES = st.sampled_from(["put", "whole"])
 SPELLINGS = st.permutations([("a", "b", "c"), ("a.b", "c"), ("a", "b.c"), ("a.b.c",)])
 
@@ -61,8 +62,9 @@ class Rejected(Exception):
 class Stored(Prefix):
     """A prefix with a schema, which is written and read as on a member."""
 
-    def __init__(self, rules: Any = None) -> None:
+    def __init__(self, rules: Any = None, read_formats: tuple[str, ...] = ()) -> None:
         super().__init__()
+        self.read_formats = read_formats
         schema = json.dumps({"properties": rules})
         self.policies = [Policy(PREFIX, schema=schema)] if rules else []
         self._limit = TimeLimit(600)
@@ -94,7 +96,17 @@ class Stored(Prefix):
         self.values, self.hints = values, hints
         # These say nothing about readers.
         ignored = ("the type changes", "this deletes")
-        return [it for it in write.response.warnings if not any(map(it.__contains__, ignored))]
+        warnings = [it for it in write.response.warnings if not any(map(it.__contains__, ignored))]
+        return warnings or self._variable_problems()
+
+    def _variable_problems(self) -> list[str]:
+        """Return what a member adds if someone reads the variable formats."""
+        try:
+            for name in self.read_formats:
+                self.read(name)
+        except ValueError as error:
+            return [str(error)]
+        return []
 
     def layer(self) -> Layer:
         values = {key.removeprefix(PREFIX): value for key, value in self.values.items()}
@@ -176,7 +188,7 @@ def nested(*values: tuple[tuple[str, ...], Any]) -> dict[str, Any]:
 @example({"a": {"type": "string"}}, "put", {"a": ["x"]}, [])
 @example({"a": {"type": ["string", "null"]}}, "put", {"a": ""}, [])
 def test_write_without_a_warning_reads_back_in_every_format(rules, storage, first, steps):
-    stored = Stored(rules)
+    stored = Stored(rules, VARIABLES)
     for method, document in [(storage, first), *steps]:
         before = stored.properties()
         try:
@@ -231,7 +243,7 @@ def test_kept_keys_and_a_patch_update_any_spelling_alike(paths, storage, old, ne
 @example({"a": {"b": 1}, "b": "x"}, {"a": None, "b": {"a": "y"}}, "put")
 @example({"x-y": 1}, {"x_y": 2}, "put")
 def test_later_layer_overrides_only_its_properties(earlier, later, method):
-    base, prod = Stored(), Stored()
+    base, prod = Stored(None, VARIABLES), Stored(None, VARIABLES)
     try:
         if base.send(earlier) or send(prod, method, later, None):
             return
@@ -384,9 +396,8 @@ def test_stored_repeat_stays_writable_until_its_values_differ():
 
 
 def test_names_that_only_spring_equates_warn():
-    warnings = Stored().send({"no-tls": 1, "NO_TLS": 1})
-    assert "in env, dotenv" in warnings[0]
-    assert "Spring reads as one property" in warnings[1]
+    (warning,) = Stored().send({"no-tls": 1, "NO_TLS": 1})
+    assert "Spring reads as one property" in warning
 
 
 @pytest.mark.parametrize(
@@ -408,11 +419,12 @@ def test_repeated_property_or_missing_item_is_rejected(document, message):
 
 def test_format_that_becomes_unreadable_warns_once():
     stored = Stored()
-    (warning,) = stored.send({"path": "/", "a": 1})
-    assert "in env, dotenv: 'path' would set the protected variable PATH" in warning
+    # Only a known reader of env makes this name worth a warning.
+    assert stored.send({"path": "/", "a": 1}) == []
     assert stored.send({"a": 2}, patch=True) == []
     (warning,) = stored.send({"a": {"b": 1}}, keep=True)
     assert warning.startswith("p/a/b is below a plain value")
+    assert stored.send({"c": 1}, keep=True) == []
 
 
 def test_check_is_bounded(monkeypatch):

@@ -35,6 +35,7 @@ from kvstore.util.cycles import copy_of
 CACHE_BYTES_MAX: Final = 3 * DOCUMENT_BYTES_MAX
 KEEP_ALIVE_SECONDS: Final = 15.0
 INVALID_STATUS: Final = 409
+USERS_MAX: Final = 4096
 
 _MEDIA_TYPES: Final = {
     "json": b"application/json",
@@ -80,6 +81,8 @@ class RestDocuments:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._record = service.handlers.readers.record
+        self._users: dict[int, str] = {}
+        """Names by the hash of their credential. Verifying it again would slow a read by 5%."""
         self._cache: BodyCache[object] = BodyCache(lambda _: (0, 0), CACHE_BYTES_MAX)
         self._building: dict[Hashable, SharedResult[Document]] = {}
 
@@ -96,14 +99,11 @@ class RestDocuments:
         assert read.reporter is not None, "the route names the prefixes"
         tags = opaque_tags(if_none_match, "If-None-Match")
 
-        def is_known(document: Document) -> bool:
-            return document.problem is None and (tags is None or document.digest in tags)
-
         view, document = await self._read(read, format_name, caller, is_required=is_required)
         if read.wait_ms and not read.revision:
             clock = self._service.handlers.backend.loop.time
             deadline = clock() + min(read.wait_ms / 1000, caller.timeout_seconds or math.inf)
-            while is_known(document) and (seconds := deadline - clock()) > 0:
+            while _is_known(document, tags) and (seconds := deadline - clock()) > 0:
                 revision = view.revision
                 wait = replace(read, revision=revision, wait_ms=math.ceil(seconds * 1000))
                 view, document = await self._read(
@@ -124,7 +124,7 @@ class RestDocuments:
             return replace(failure, body=body, status=INVALID_STATUS, head=failure.head + head)
         head += b'ETag: "%b"\r\n' % document.digest.encode() + CORS
         has_timed_out = read.wait_ms and view.revision == read.revision
-        if is_known(document) or (has_timed_out and if_none_match is None):
+        if _is_known(document, tags) or (has_timed_out and if_none_match is None):
             return HttpResponse(b"", None, 304, head)
         head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[format_name] + NO_SNIFF
         return _response(document.body, head)
@@ -211,9 +211,17 @@ class RestDocuments:
 
     def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:
         """Add an authorized read to the list of readers. Its revision is None if it failed."""
-        service = self._service
-        user = service.user_of(caller) if service.machine.auth.enabled else ""
+        user = ""
+        if self._service.machine.auth.enabled:
+            credential = hash(caller.token or caller.common_name)
+            user = self._users.get(credential) or self._identify(credential, caller)
         self._record((user, caller.address), selection, revision)
+
+    def _identify(self, credential: int, caller: CallContext) -> str:
+        if len(self._users) >= USERS_MAX:
+            self._users.clear()
+        user = self._users[credential] = self._service.user_of(caller)
+        return user
 
     async def _build(
         self,
@@ -247,6 +255,10 @@ class RestDocuments:
         if isinstance(result, Document):
             size_bytes = _PROBLEM_BYTES if result.problem else len(result.body)
             self._cache.put(name, source, result, size_bytes)
+
+
+def _is_known(document: Document, tags: list[str] | None) -> bool:
+    return document.problem is None and (tags is None or document.digest in tags)
 
 
 def _empty_prefixes(view: t.ConfigViewResponse) -> list[str]:

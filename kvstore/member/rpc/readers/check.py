@@ -74,7 +74,8 @@ class ReaderCheck:
         """Return one warning for each combination of layers and format that would break."""
         groups = await self._access.sliced(partial(self._affected, readers))
         clock = self._access.backend.loop.time
-        deadline, warnings = clock() + CHECK_SECONDS_MAX, []
+        deadline = clock() + CHECK_SECONDS_MAX
+        warnings: list[str] = []
         for position, group in enumerate(groups):
             if position == SELECTIONS_MAX or clock() > deadline:
                 skipped = counted(sum(map(len, groups[position:])), "more reader")

@@ -94,8 +94,8 @@ class ReaderRegistry:
     def _own(self, prefix: bytes) -> _MemberReaders:
         now = self._view.now()
         rows = [
-            _Row(*client, *selection, now - read.time, read.revision, read.has_failed)
-            for client, selection, read in self.table.under(prefix)
+            _Row(user, address, *selection, now - read.time, read.revision, read.has_failed)
+            for (user, address), selection, read in self.table.under(prefix)
         ]
         return _MemberReaders(now - self.table.complete_since, rows)
 

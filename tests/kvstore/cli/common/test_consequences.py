@@ -207,7 +207,7 @@ def test_releasing_a_lock_warns(warned, db):
 
 
 def test_many_keys_named_like_locks_are_read_in_batches(db, monkeypatch):
-    monkeypatch.setattr(limits, "READS_MAX", 4)
+    monkeypatch.setattr(limits, "READS_MAX", 5)
     changes = KeyChanges.of((b"events/%d" % (10**9 + number), None) for number in range(300))
     assert warnings_for(Reader.of(db.transport), changes) == []
 
@@ -402,17 +402,17 @@ def test_clearing_corrupt_warns(warned, db):
     assert warning.startswith(f"clearing CORRUPT does not repair member {member:x}")
 
 
-def test_ordinary_keys_need_at_most_a_list_of_policies():
+def test_ordinary_keys_need_at_most_the_lists_of_policies_and_readers():
     assert warnings_for(failing(AssertionError()), KeyChanges([Put(b"app/a", b"x")])) == []
     sent = []
 
-    def send(_, request):
+    def send(row, request):
         sent.append(request)
-        return t.PolicyListResponse()
+        return row.response()
 
     reader = Reader(send)
     assert warnings_for(reader, KeyChanges([], [Delete(b"app/b"), Delete(b"c/", b"c0")])) == []
-    assert sent == [t.PolicyListRequest(serializable=True)]
+    assert sent == [t.PolicyListRequest(serializable=True), t.ConfigReadersRequest()]
 
 
 def test_disabling_authentication_warns_about_rollout_rules(log_in):
@@ -453,7 +453,7 @@ def test_servers_without_tokens_and_issuers_are_checked(log_in):
     ("module", "limit", "enough", "message"),
     [
         (limits, "KEYS_MAX", 5, "it involves over 4 keys"),
-        (limits, "READS_MAX", 9, "it takes over 8 requests"),
+        (limits, "READS_MAX", 10, "it takes over 9 requests"),
         (consequences, "WARNINGS_MAX", 5, "only the first 4 warnings are shown"),
     ],
 )

@@ -103,6 +103,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("config_apply", t.ConfigApplyRequest(b"z"), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),
     ("rollout_start", t.RolloutStartRequest(), ROOT),
+    ("config_readers", t.ConfigReadersRequest(b"k"), READERS),
+    ("config_readers", t.ConfigReadersRequest(b"z"), ROOT),
     ("rollout_services", t.RolloutServicesRequest(b"k"), READERS),
     ("rollout_services", t.RolloutServicesRequest(b"z"), ROOT),
     ("rollout_update", t.RolloutUpdateRequest(b"k", action=t.RolloutAction.ABORT), WRITERS),

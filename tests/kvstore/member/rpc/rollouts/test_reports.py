@@ -13,7 +13,7 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc import rollout_records as records
 from kvstore.member.rpc.rollouts import reports, views
-from kvstore.member.rpc.rollouts.status import HIDDEN
+from kvstore.member.rpc.rollouts.visibility import HIDDEN
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import (
