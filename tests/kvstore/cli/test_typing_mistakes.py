@@ -32,7 +32,7 @@ COMMANDS = dict(leaves())
 VARIABLE_ARGUMENTS = {
     # They only read.
     *("get", "watch", "tree", "search", "diff", "help", "policy list", "rollout status"),
-    *("rollout list", "upgrade status"),
+    *("rollout list", "readers", "upgrade status"),
     *("service list", "service watch", "gateway get", "gateway status", "endpoint log-level"),
     # The last arguments are a program or its options.
     *("cluster", "run", "lock", "service register"),

@@ -80,7 +80,6 @@ class RestDocuments:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._record = service.handlers.readers.record
         self._users: dict[int, str] = {}
         """Names by the hash of their credential. Verifying it again would slow a read by 5%."""
         self._cache: BodyCache[object] = BodyCache(lambda _: (0, 0), CACHE_BYTES_MAX)
@@ -215,7 +214,7 @@ class RestDocuments:
         if self._service.machine.auth.enabled:
             credential = hash(caller.token or caller.common_name)
             user = self._users.get(credential) or self._identify(credential, caller)
-        self._record((user, caller.address), selection, revision)
+        self._service.handlers.readers.record((user, caller.address), selection, revision)
 
     def _identify(self, credential: int, caller: CallContext) -> str:
         if len(self._users) >= USERS_MAX:
