@@ -274,7 +274,9 @@ class Coordination:
         self.cluster_health = ClusterHealthCollector(
             view, peers, storage.health_sampler, wall_clock, is_restored=bootstrap_info.is_restored
         )
-        self.priority = LeaderPriority(config, view, core.driver, peers, self.cluster_health)
+        self.priority = LeaderPriority(
+            config, view, core.driver, peers, self.cluster_health.failed_checks
+        )
         self.transfer = LeadershipTransfer(view, core.driver, peers, self.priority)
         self.departure = Departure(view, peers)
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)

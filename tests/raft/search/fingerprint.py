@@ -4,7 +4,7 @@ Every field counts unless it is listed in ``IGNORED``, so a new field cannot mer
 """
 
 from collections import deque
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from operator import attrgetter
 from typing import Any
 
@@ -40,6 +40,7 @@ _MUTABLE = frozenset({*IGNORED, list, deque, dict})
 def fingerprint(value: Any) -> Hashable:
     """Return a hashable equivalent of a list, a deque, a dict or one of the classes above."""
     kind = type(value)
+    parts: Iterable[Any]
     if kind is dict:
         parts = [part for item in sorted(value.items()) for part in item]
     elif kind is PendingReads:

@@ -66,7 +66,7 @@ class Action(NamedTuple):
 
 
 class Mode(enum.IntEnum):
-    """What the driver does after an action."""
+    """The driver's behavior after an action."""
 
     PLAIN = enum.auto()
     STALL = enum.auto()

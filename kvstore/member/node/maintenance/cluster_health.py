@@ -47,7 +47,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         lags: On the leader, each follower's recent replication lag in entries, by member ID.
         alarms: The alarms of all members in its applied state; None from older versions.
         check_seconds: How long the response waited for the readiness checks.
-        diverged: The members that told it that they stop because their state has diverged.
+        diverged: The members that notified it that they stop because their state has diverged.
     """
 
     health: MemberHealth
@@ -124,6 +124,13 @@ class ClusterHealthCollector:
             self._silent_since.setdefault(member, self._view.now())
 
     # --- every member -----------------------------------------------------------------------------
+
+    def failed_checks(self, reply: Callable[[tuple[str, ...]], None]) -> None:
+        """Reply with the failing checks of this member's ``/readyz``."""
+        if self.check_readiness is None:
+            reply(("no clients are served",))
+        else:
+            self.check_readiness(reply)
 
     def _on_request(self, _: bytes, reply: CallReply) -> None:
         self._report(lambda report: reply(_encode(report)))

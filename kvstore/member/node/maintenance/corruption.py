@@ -13,7 +13,7 @@ returns. A mismatch indicates a bit flip, a faulty or reverted disk, or a bug.
 Replicas have no say in this. One that differs from the state that the others agree on stops.
 
 A member checks its own recorded hash before it stops; the leader supplies only the index and the
-majority's hash. The member tells the others why it stops, so that ``doctor`` can report it.
+majority's hash. The member notifies the others that it stops, so that ``doctor`` can report it.
 """
 
 import logging

@@ -14,6 +14,7 @@ not flap. An operator's ``move-leader`` suspends transfers for the rest of the t
 """
 
 import logging
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -21,7 +22,6 @@ import msgspec
 
 from kvstore.errors import Code, KvError
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.maintenance.cluster_health import ClusterHealthCollector
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
@@ -74,7 +74,11 @@ _decode = msgspec.msgpack.Decoder(Offer).decode
 
 
 class LeaderPriority:
-    """Sends this member's offers, and on the leader, acts on those of the others."""
+    """Sends this member's offers, and on the leader, acts on those of the others.
+
+    Args:
+        check_readiness: Replies with the failing checks of ``/readyz``.
+    """
 
     def __init__(
         self,
@@ -82,7 +86,7 @@ class LeaderPriority:
         view: NodeStatus,
         driver: Driver,
         peers: Peers,
-        health: ClusterHealthCollector,
+        check_readiness: Callable[[Callable[[tuple[str, ...]], None]], None],
     ) -> None:
         self._priority = config.leader_priority
         self._election_seconds = config.election_timeout_ms / 1000
@@ -90,7 +94,7 @@ class LeaderPriority:
         self._view = view
         self._driver = driver
         self._peers = peers
-        self._health = health
+        self._check_readiness = check_readiness
         self._next_offer = 0.0
         self._is_checking = False
         self._older_leader = NO_NODE
@@ -124,13 +128,12 @@ class LeaderPriority:
         return is_follower and is_voter and not view.is_stopping and not self._older_leader
 
     def _tick(self, now: float) -> None:
-        check_readiness = self._health.check_readiness
-        if now < self._next_offer or self._is_checking or check_readiness is None:
+        if now < self._next_offer or self._is_checking:
             return
         self._next_offer = now + self._election_seconds
         if self._may_offer:
             self._is_checking = True
-            check_readiness(self._offer)
+            self._check_readiness(self._offer)
 
     def _offer(self, failed_checks: tuple[str, ...]) -> None:
         self._is_checking = False
@@ -175,7 +178,7 @@ class LeaderPriority:
         if candidate is None or progress is None:
             return None
         is_recent = view.now() - candidate.offered_at <= self._gap_seconds
-        return candidate if is_recent and progress["match"] >= candidate.commit_index else None
+        return candidate if is_recent and int(progress["match"]) >= candidate.commit_index else None
 
     def _on_offer(self, body: bytes, reply: CallReply) -> None:
         offer = _decode(body)
@@ -195,7 +198,7 @@ class LeaderPriority:
         view = self._view
         reached = {offer.member, *offer.linked}
         is_voter = offer.member in view.raft.configuration.voters and offer.member in view.others
-        return is_voter and reached.issuperset(filter(view.is_linked, view.others))
+        return is_voter and all(each in reached for each in view.others if view.is_linked(each))
 
     def _may_transfer_to(self, member: int) -> bool:
         raft = self._view.raft

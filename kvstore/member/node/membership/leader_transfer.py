@@ -101,7 +101,7 @@ class LeadershipTransfer:
         while self._view.leader in no_other and self._view.now() < deadline:
             # The target may have begun to stop at the same time.
             has_declined = self._target in self._stopping or not self._view.is_linked(self._target)
-            if has_declined and self._leads and not self.begin():
+            if has_declined and self._view.leads and not self.begin():
                 return
             await asyncio.sleep(POLL_SECONDS)
 
