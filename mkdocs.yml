@@ -141,6 +141,7 @@ nav:
           - docs/internals/decisions/0021-correct-passwords-are-remembered-briefly.md
           - docs/internals/decisions/0022-overload-holds-back-new-clients.md
           - docs/internals/decisions/0024-a-write-checks-the-resulting-document.md
+          - docs/internals/decisions/0027-certificates-last-as-long-as-their-ca.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
