@@ -23,6 +23,8 @@ spec:
             - agent
             - --endpoints=https://kvstore:2379
             - --cacert=/etc/kvstore/ca.pem
+            # Every container of the pod gets this token's permissions through the agent.
+            - --default-token-file=/etc/shop-token/token
             - --data-dir=/var/lib/kvstore-agent/data
             - --advertise=$(POD_IP)
           env:
@@ -45,17 +47,16 @@ spec:
           volumeMounts:
             - {name: agent-data, mountPath: /var/lib/kvstore-agent}
             - {name: kvstore-ca, mountPath: /etc/kvstore, readOnly: true}
+            - {name: shop-token, mountPath: /etc/shop-token, readOnly: true}
       containers:
+        # Consul's clients use localhost:8500 by default. See docs/guides/consul.md.
         - name: shop
           image: shop
-          env:
-            # Consul's clients use localhost:8500 by default. See docs/guides/consul.md.
-            - name: CONSUL_HTTP_TOKEN
-              valueFrom:
-                secretKeyRef: {name: shop-token, key: token}
       volumes:
         # Keeps the registrations across a restart of the agent's container.
         - name: agent-data
           emptyDir: {}
         - name: kvstore-ca
           configMap: {name: kvstore-ca}
+        - name: shop-token
+          secret: {secretName: shop-token}

@@ -26,7 +26,8 @@ spec:
           image: kvstore:0.6.0
           restartPolicy: Always
           command: [kvstore, agent]
-          args: [--data-dir=/var/lib/kvstore-agent/data, "--advertise=$(POD_IP)"]
+          # Every container of the pod gets this token's permissions through the agent.
+          args: [--default-token-file=/etc/kvstore/token, --data-dir=/var/lib/kvstore-agent/data, "--advertise=$(POD_IP)"]
           # The kubelet cannot reach the pod's loopback address, so the probe runs inside.
           startupProbe:
             exec:
@@ -47,11 +48,8 @@ spec:
         - name: web
           image: nginx:1.28
           env:
-            # The program reads this URL at startup, with the token as a Bearer token.
-            - {name: CONFIG_URL, value: "http://127.0.0.1:8500/v1/config?prefix=config/web/&format=json"}
-            - name: KVSTORE_TOKEN
-              valueFrom:
-                secretKeyRef: {name: web-kvstore, key: token}
+            # The program reads this URL at startup, and needs no token.
+            - {name: CONFIG_URL, value: "http://127.0.0.1:8500/v1/config?prefix=config/web/&required&format=json"}
           ports:
             - {name: http, containerPort: 80}
           readinessProbe:

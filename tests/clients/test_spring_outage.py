@@ -61,12 +61,14 @@ def test_spring_boot_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
         with connect(config=site.admin) as db:
             db.put("config/shop/db/host", "db1")
         urls = [f"https://{HOST}:{port}" for port in site.ports.values()]
-        agent = Agent(tmp_path, urls, options=[f"--cacert={site.directory / 'ca.pem'}"])
+        (token_file := tmp_path / "token").write_text(token)
+        options = [f"--cacert={site.directory / 'ca.pem'}", f"--default-token-file={token_file}"]
+        agent = Agent(tmp_path, urls, options=options)
         stack.callback(agent.discard)
         agent.start()
-        query = "prefix=config/shop/&format=properties[.properties]"
-        url = f"http://:{token}@{HOST}:{agent.port}/v1/config?{query}"
-        assert start_and_read(jar, url, "db.host") == "db1"
+        query = "prefix=config/shop/&required&format=properties[.properties]"
+        url = f"http://{HOST}:{agent.port}/v1/config?{query}"
+        assert start_and_read(jar, url.replace("//", f"//:{token}@"), "db.host") == "db1"
 
         for program in (*site.members.values(), agent):
             program.kill()

@@ -128,7 +128,7 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
     listed = run("get", "--prefix", "--keys-only", "services/")
     assert listed.split() == [f"services/web/{new[0].address}:80"]
     agent = new[0].sidecar(recipe["spec"]["template"]["spec"]["initContainers"][0])
-    read = 'curl -sf -H "Authorization: Bearer $KVSTORE_TOKEN" "$CONFIG_URL" || true'
+    read = 'curl -sf "$CONFIG_URL" || true'
     document = wait_for("the agent responds", partial(new[0].execute, "sh", "-c", read), SECONDS)
     assert document.strip() == '{"mode":"a"}'
     end([agent, *reversed(new), gateway, *space.members])
