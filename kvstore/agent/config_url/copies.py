@@ -70,8 +70,6 @@ class Subject(NamedTuple):
     def __str__(self) -> str:
         return f"{_shown(self.prefixes)} as {self.format or 'a view'}"
 
-    __repr__ = __str__
-
 
 class Source(NamedTuple):
     """The read that refreshes a copy."""
@@ -379,7 +377,7 @@ class Copies:
         entry = self._entries.get(name)
         if entry is not None and entry.summary is None and (content := self._read(owner, name)):
             entry.summary = _Summary.of(*content)
-        return entry and entry.summary
+        return None if entry is None else entry.summary
 
     def _read(self, owner: _Owner, name: str) -> tuple[Document, _Notes] | None:
         path = self._directory / name

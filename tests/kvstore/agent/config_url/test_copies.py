@@ -250,7 +250,7 @@ def test_emptied_view_does_not_replace_a_copy(tmp_path: Path) -> None:
     copies = Copies(tmp_path)
     full, empty = (
         msgspec.json.encode({"digest": str(items), "layers": [{"prefix": "a", "items": items}]})
-        for items in ([{}], [])
+        for items in (["item"], [])
     )
     for body in (full, empty):
         copies.save(SHOP, Document([], body), math.inf)
