@@ -226,6 +226,18 @@ tests:
     - {labels: '{alertname="KvstoreInstancesRejecting", job="etcd-stuck"}', value: 1}
     - {labels: '{alertname="KvstoreRolloutPaused", job="etcd-stuck"}', value: 1}
 
+- name: An unreadable document alerts while it is read, but one failed read does not
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_readers_failing{job="etcd-stuck", instance="a"}', values: 1x10}
+  - {series: 'kvstore_readers_failing{job="etcd-stuck", instance="b"}', values: 0x10}
+  - {series: 'kvstore_readers_failing{job="etcd-brief", instance="a"}', values: 0x7 1x2}
+  promql_expr_test:
+  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="KvstoreDocumentUnreadable", job="etcd-stuck"}', value: 1}
+
 - name: Waiting requests and rollbacks alert once per cluster, until they are resolved
   interval: 1m
   input_series:

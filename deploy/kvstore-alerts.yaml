@@ -437,6 +437,17 @@ groups:
         Prefixes whose last rollout was rolled back: {{ $value }}. Run kvstore rollout list for the reasons.
       runbook_url: docs/runbooks/rollouts.md#kvstorerolloutrolledback
 
+  - alert: KvstoreDocumentUnreadable
+    expr: sum without (instance, pod) (kvstore_readers_failing) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A configuration document in {{ $labels.job }} is unreadable.
+      description: >-
+        Readers that get an error: {{ $value }}. Their services start from an agent's old copy, or not at all.
+        Run kvstore doctor to find the document.
+      runbook_url: docs/runbooks/rollouts.md#kvstoredocumentunreadable
+
   - alert: KvstoreInstancesRejecting
     expr: max without (instance, pod) (kvstore_instances_rejecting) > 0
     for: 5m

@@ -28,6 +28,7 @@ from kvstore.member.metrics import certificates
 from kvstore.member.metrics import cycles as cycle_metrics
 from kvstore.member.metrics import logins as login_metrics
 from kvstore.member.metrics import of_node as metrics_of
+from kvstore.member.metrics import readers as reader_metrics
 from kvstore.member.metrics import traces as trace_metrics
 from kvstore.member.node import initial_password, root_reset
 from kvstore.member.node.auto_replace import NodeOpener
@@ -384,6 +385,7 @@ def _client_server(
     metrics.add(audit_metrics.METRICS, lambda: records.audit_log)
     metrics.add(cycle_metrics.METRICS, lambda: cycles)
     metrics.add(login_metrics.METRICS, lambda: service.authorizer)
+    metrics.add(reader_metrics.METRICS, lambda: service.handlers.readers.table)
     metrics.add(trace_metrics.METRICS, lambda: records.spans)
     return server
 

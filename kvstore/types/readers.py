@@ -1,6 +1,11 @@
 """Messages that list the clients which read ``/v1/config``."""
 
+from typing import Final
+
 from kvstore.types.base import Int64, Record, ResponseHeader
+
+FAILING_SECONDS: Final = 120
+"""How long a reader counts as failing after an error. An agent reads again every 30 s."""
 
 
 class ConfigReader(Record):

@@ -14,6 +14,8 @@ import pytest
 
 from kvstore.agent.config_url import endpoints, keeper, members
 from kvstore.client import Client
+from kvstore.tools.doctor.diagnose import diagnose
+from kvstore.tools.doctor.models import Problem
 from tests.e2e.agent import SECONDS, Agent, ConsulApi, Reply, agent_thread, finish
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
@@ -266,6 +268,9 @@ def test_copy_is_refreshed_and_replaces_an_unreadable_document(
     db.put("good/prod/host", "first")
     with agent_thread(tmp_path, shared_cluster.urls) as api:
 
+        def failing_readers() -> list[Problem]:
+            return [it for it in diagnose(db, cluster=False).problems if "good/prod/" in it.advice]
+
         def has_unreadable(number: int) -> bool:
             health = json.loads(read_url(f"http://127.0.0.1:{api.port}/health"))
             return bool(health["unreadable_documents"] == number)
@@ -281,6 +286,8 @@ def test_copy_is_refreshed_and_replaces_an_unreadable_document(
         assert json.loads(stale_body(copy)) == {"host": "the second, and a longer one"}
         assert "no keys under good/prod/" in copy.headers["X-Kvstore-Stale-Reason"]
         assert caplog.text.count("good/base/ + good/prod/ as json is unreadable") == 1
+        (finding,) = failing_readers()
+        assert "good/base/ + good/prod/ as json" in finding.advice
         metrics = read_url(f"http://127.0.0.1:{api.port}/metrics")
         assert b"\nkvstore_agent_unreadable_documents 1.0\n" in metrics
         assert b'\nkvstore_agent_copies{refreshed="true"} 1.0\n' in metrics
@@ -288,6 +295,7 @@ def test_copy_is_refreshed_and_replaces_an_unreadable_document(
         assert fresh(api, path, {"If-None-Match": copy.headers["ETag"]}).status == 409
         db.put("good/prod/host", "third")
         wait_for("the agent notices", lambda: has_unreadable(0), SECONDS)
+        assert failing_readers() == []
 
 
 @pytest.mark.usefixtures("quick_failures")

@@ -18,6 +18,7 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 from typing import Final
+from urllib.error import HTTPError
 
 import pytest
 
@@ -29,7 +30,7 @@ from kvstore.types import calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 from tests.e2e.conftest import ClusterMaker, add_users
-from tests.e2e.processes import wait_for
+from tests.e2e.processes import read_url, wait_for
 from tests.e2e.prometheus import Prometheus, needs_prometheus
 from tests.e2e.test_replicas import add_replica
 from tests.support.certificates import Authority
@@ -288,7 +289,7 @@ def test_alerts_on_waiting_request_and_rollback(
     prometheus.wait_firing({"KvstoreRolloutAwaitingApproval", "KvstoreRolloutRolledBack"}, SECONDS)
 
 
-def test_alerts_on_paused_rollout_and_rejecting_instance(
+def test_alerts_on_paused_rollout_and_unusable_configuration(
     new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
 ) -> None:
     cluster = new_cluster(size=1)
@@ -298,7 +299,10 @@ def test_alerts_on_paused_rollout_and_rejecting_instance(
     with cluster.client() as client:
         client.call(calls.CONFIG_REPORT, report)
         client.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
-    prometheus.wait_firing({"KvstoreRolloutPaused", "KvstoreInstancesRejecting"}, SECONDS)
+    with pytest.raises(HTTPError, match="409"):
+        read_url(f"{cluster.urls[0]}/v1/config?prefix=deleted/&required&format=json")
+    alerts = {"KvstoreRolloutPaused", "KvstoreInstancesRejecting", "KvstoreDocumentUnreadable"}
+    prometheus.wait_firing(alerts, SECONDS)
 
 
 def test_alerts_on_member_crash(

@@ -88,8 +88,8 @@ def refresh_request(source: Source) -> Request:
         parameters.append(("required", "1"))
     if subject.format:
         parameters.append(("format", subject.format))
-    # With no-store, a member keeps no snapshot and no watch stream for the next request.
-    headers = {"Authorization": f"Bearer {subject.token}", "Cache-Control": "no-store"}
+    # The header makes a member keep no snapshot and no watch stream for the next request.
+    headers = {"Authorization": f"Bearer {subject.token}", "X-Kvstore-Refresh": "true"}
     if source.etag:
         headers["If-None-Match"] = source.etag
     return Request("GET", f"{CONFIG_PATH}?{urlencode(parameters, encoding='latin-1')}", headers)

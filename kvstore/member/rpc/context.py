@@ -62,6 +62,10 @@ class CommitContext(CallContext, frozen=True, gc=False):
         return cls(**msgspec.structs.asdict(caller) | {"is_approved": is_approved})
 
 
+class RefreshContext(CallContext, frozen=True, gc=False):
+    """A read with which an agent refreshes its copy of a document."""
+
+
 ANONYMOUS_CALLER = CallContext()
 """A caller without credentials or options."""
 

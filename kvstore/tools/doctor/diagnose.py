@@ -13,7 +13,7 @@ from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
 from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems, state_formats
-from kvstore.tools.doctor.document_checks import check_documents
+from kvstore.tools.doctor.document_checks import check_documents, check_readers
 from kvstore.tools.doctor.marker_checks import check_markers
 from kvstore.tools.doctor.merge import group_by_cluster, merge_reports, with_rejections
 from kvstore.tools.doctor.models import (
@@ -34,6 +34,7 @@ from kvstore.tools.doctor.service_checks import check_services
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, calls
+from kvstore.types.readers import ConfigReader, ConfigReadersRequest
 from kvstore.version import KVSTORE_VERSION
 
 CONCURRENT_PROBES_MAX: Final = 16
@@ -122,6 +123,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
     status = _rollout_status(client, urls) if urls else None
     findings += check_services(_instance_statuses(client, urls) if urls else {})
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
+    findings += check_readers(_readers(client, urls) if urls else [], health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
     if status is not None:
@@ -150,6 +152,13 @@ def _instance_statuses(client: Client, urls: list[str]) -> dict[bytes, str]:
         run(lookup.with_kept())
         return lookup.statuses
     return {}
+
+
+def _readers(client: Client, urls: list[str]) -> list[ConfigReader]:
+    """List the readers of all documents, if possible."""
+    with client.clone(urls) as connected, suppress(KvError):
+        return connected.call(calls.CONFIG_READERS, ConfigReadersRequest()).readers
+    return []
 
 
 def _rollout_status(client: Client, urls: list[str]) -> RolloutStatusResponse | None:

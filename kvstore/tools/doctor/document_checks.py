@@ -1,5 +1,6 @@
-"""The check for stored files that cannot be read. It sees only what its user may read."""
+"""The checks for documents that cannot be read. They see only what their user may read."""
 
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
@@ -9,7 +10,8 @@ from kvstore.documents.keys import possible_prefixes
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.doctor.models import Problem, warning
 from kvstore.types import SYSTEM_PREFIX, PolicyValidateRequest, PutRequest, SearchPlace, calls
-from kvstore.util.quoting import escape_text
+from kvstore.types.readers import FAILING_SECONDS, ConfigReader
+from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 KEYS_MAX: Final = 50_000
 FOLDERS_MAX: Final = 4096
@@ -40,6 +42,26 @@ def check_documents(client: Client) -> Iterator[Problem]:
             command="kvstore del KEY",
             runbook="docs/reference/programs.md#plain-puts",
         )
+
+
+def check_readers(readers: Sequence[ConfigReader], unix_seconds: float) -> Iterator[Problem]:
+    """Name the documents that their readers cannot get, which agents replace with copies."""
+    oldest = (unix_seconds - FAILING_SECONDS) * 1000
+    failing = [each for each in readers if each.failed and each.time > oldest]
+    if not failing:
+        return
+    documents = dict.fromkeys(
+        f"{' + '.join(map(escape_bytes, each.prefixes))} as {each.format}" for each in failing
+    )
+    yield warning(
+        id="readers-failing",
+        title=f"/v1/config has no valid document for {counted(len(failing), 'reader')}",
+        advice=f"This affects {some_of(list(documents))}. These services start from an agent's "
+        "copy, or not at all. Request the URL from a member to see the error, and correct or "
+        "restore the keys.",
+        command=f"kvstore readers {shlex.quote(escape_bytes(failing[0].prefixes[0]))}",
+        runbook="docs/runbooks/rollouts.md#kvstoredocumentunreadable",
+    )
 
 
 def _folders(keys: Iterable[bytes]) -> list[bytes]:

@@ -50,11 +50,12 @@ from kvstore.member.api.rest.serialize import (
 )
 from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
 from kvstore.member.api.rest.watch import EVENTS, RestWatches, unchanged
-from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.context import CallContext, RefreshContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import calls
 
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
+_REFRESH: Final = "X-Kvstore-Refresh"
 _DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
 
 
@@ -269,13 +270,15 @@ class RestRollouts(Handlers):
         ),
         Returns(None, _DOCUMENT_HEADERS, 304, "The tag matches, or nothing changed in time."),
         Returns(RestError, _DOCUMENT_HEADERS, INVALID_STATUS, "The values form no valid document."),
-        headers=("If-None-Match",),
+        headers=("If-None-Match", _REFRESH),
         streams=lambda _, query: query.watch,
     )
     async def get_config(
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
         """Read an instance's values at one revision, or wait for newer ones."""
+        if _REFRESH in request.headers:
+            caller = RefreshContext(*msgspec.structs.astuple(caller))
         if query.stored:
             query.reject_others(("prefix", "format", "stored"), "stored")
             return await self._documents.stored(query.prefix, query.format, caller)

@@ -19,6 +19,7 @@ class ReaderHandlers:
     """Lists the readers of ``/v1/config``.
 
     Attributes:
+        table: This member's readers.
         record: Remembers a read, as ``ReaderTable.record`` does.
     """
 
@@ -26,6 +27,7 @@ class ReaderHandlers:
         self._access = access
         self._registry = registry
         self._tasks = tasks
+        self.table = registry.table
         self.record = registry.table.record
 
     def config_readers(

@@ -6,6 +6,8 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from kvstore.types.readers import FAILING_SECONDS
+
 TABLE_BYTES_MAX: Final = 4 * 1024 * 1024
 CLIENT_BYTES_MAX: Final = 128 * 1024
 """The share of one user at one address, so that a single client cannot displace the others."""
@@ -87,6 +89,12 @@ class ReaderTable:
                 if is_match and read.time > oldest:
                     result.append((client, selection, read))
         return result
+
+    def count_failing(self) -> int:
+        """Return the number of readers whose last read was recent, and failed."""
+        oldest = self._clock() - FAILING_SECONDS
+        reads = (read for own in self._clients.values() for read in own.reads.values())
+        return sum(read.has_failed and read.time > oldest for read in reads)
 
     def _add(self, client: Client, own: _ClientReads, selection: Selection) -> LastRead:
         """Make room for a new reader of the most recent client."""

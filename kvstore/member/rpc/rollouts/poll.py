@@ -11,7 +11,7 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
 from kvstore.member.node.sliced_task import deliver
-from kvstore.member.rpc.context import CallContext, Reply, nothing
+from kvstore.member.rpc.context import CallContext, RefreshContext, Reply, nothing
 from kvstore.member.rpc.rollouts.snapshot import ActiveRollout, Values
 from kvstore.member.rpc.rollouts.views import ConfigViews, SharedResult, SharedView, checked
 from kvstore.member.rpc.rollouts.workers import id_of
@@ -130,7 +130,8 @@ class ViewPoll:
         return self._load(None)
 
     def _load(self, _: None) -> _Outcome:
-        self._shared = self._views.current(self._reporter.prefixes)
+        is_refresh = type(self._caller) is RefreshContext
+        self._shared = self._views.current(self._reporter.prefixes, is_refresh=is_refresh)
         return self._after(self._shared.loaded, self._select)
 
     def _select(self, _: None) -> _Outcome:
@@ -182,5 +183,5 @@ class ViewPoll:
         self._timer = None
         self._unsubscribe()
         del self._shared.waits[self]
-        self._shared.used_at = self._backend.loop.time()
+        self._shared.keep()
         return True

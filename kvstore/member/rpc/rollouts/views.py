@@ -22,6 +22,8 @@ from kvstore.store.watch.hub import WatchHub
 
 IDLE_SECONDS: Final = 60.0
 """How long a snapshot outlives its last poll. A new one makes every instance report again."""
+REFRESH_IDLE_SECONDS: Final = 1.0
+"""The same for an agent's refresh, which would otherwise hold a watch stream permanently."""
 SNAPSHOTS_MAX: Final = 5_000
 """Each snapshot uses a watch stream, so this leaves half of the default limit to clients."""
 
@@ -76,10 +78,10 @@ class SharedView:
         self._policy_revision = 0
         self._loop = views.access.backend.loop
         self.waits: dict[Wait, None] = {}
-        self.used_at = self._loop.time()
+        self._expires_at = 0.0
         self.snapshot = Snapshot(views.access, prefixes)
         self.tripwire = Tripwire(views.access, hub, prefixes, self._outdated)
-        self._timer = self._loop.call_later(IDLE_SECONDS, self._expire)
+        self._timer = self._loop.call_later(REFRESH_IDLE_SECONDS, self._expire)
         self.loaded = SharedResult(views.tasks, self._load())
 
     async def _load(self) -> None:
@@ -114,9 +116,14 @@ class SharedView:
             self.tripwire.trip()
             raise
 
+    def keep(self, seconds: float = IDLE_SECONDS) -> None:
+        """Keep the snapshot for at least some time from now, unless it becomes outdated."""
+        self._expires_at = max(self._expires_at, self._loop.time() + seconds)
+
     def _expire(self) -> None:
-        if self.waits or self._loop.time() - self.used_at < IDLE_SECONDS:
-            self._timer = self._loop.call_later(IDLE_SECONDS, self._expire)
+        seconds = IDLE_SECONDS if self.waits else self._expires_at - self._loop.time()
+        if seconds > 0 or not self.loaded.is_done:
+            self._timer = self._loop.call_later(max(seconds, REFRESH_IDLE_SECONDS), self._expire)
         else:
             self.tripwire.trip()
 
@@ -177,7 +184,7 @@ class ConfigViews:
         layers = (layer for values in variants for layer in values.layers)
         return list({item.value: 0 for layer in layers for item in layer.items if item.secret})
 
-    def current(self, prefixes: list[bytes]) -> SharedView:
+    def current(self, prefixes: list[bytes], *, is_refresh: bool = False) -> SharedView:
         """Return a snapshot that includes every change applied so far. It may still be loading.
 
         Raises:
@@ -188,7 +195,7 @@ class ConfigViews:
         if shared is None or shared.tripwire.has_tripped():
             self._make_room()
             shared = self._shared[key] = SharedView(self, self._hub, key)
-        shared.used_at = self.access.backend.loop.time()
+        shared.keep(REFRESH_IDLE_SECONDS if is_refresh else IDLE_SECONDS)
         return shared
 
     def _make_room(self) -> None:

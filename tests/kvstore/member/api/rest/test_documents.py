@@ -13,6 +13,7 @@ from kvstore.member.api.json.encode import SLICE_BYTES
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollouts import documents
 from kvstore.shared.policy.document import build_document
+from kvstore.types.readers import FAILING_SECONDS
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import (
@@ -81,6 +82,23 @@ def test_response_names_a_prefix_without_keys() -> None:
         assert (await client("GET", LAYERS)).headers["X-Kvstore-Empty-Prefix"] == "shop/"
         await put(host, shop_a="2")
         assert "X-Kvstore-Empty-Prefix" not in (await client("GET", LAYERS)).headers
+
+    run_scenario(work, 1)
+
+
+def test_refreshes_hold_no_watch_stream_and_count_as_failing_readers() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(host := await upgraded(cluster))
+        table, hub = host.service.handlers.readers.table, host.node.hub
+        await put(host, base_a="1")
+        idle = hub.streams
+        assert (await client("GET", LAYERS)).status == 200
+        for streams in (1, 1, 0, 0):
+            refresh = await client("GET", f"{LAYERS}&required", X_Kvstore_Refresh="true")
+            await asyncio.sleep(25)
+            assert (refresh.status, hub.streams - idle, table.count_failing()) == (409, streams, 1)
+        await asyncio.sleep(FAILING_SECONDS)
+        assert table.count_failing() == 0
 
     run_scenario(work, 1)
 
