@@ -40,6 +40,7 @@ def with_one_spelling(
     result: list[tuple[bytes, dict[bytes, bytes], dict[bytes, Hint]]] = []
     for (prefix, values, given), is_dotted in zip(layers, dotted, strict=True):
         layer, hints, indexed = {}, {}, set()
+        own = set(map(dotted_key, values))
         lists: defaultdict[bytes, Tree] = defaultdict(Tree)
         for key, value in values.items():
             tick()
@@ -55,7 +56,13 @@ def with_one_spelling(
                     f for f in _folders(key, b".") if f in spellings and f[:-1] not in values
                 ]
                 name = spellings[folders[-1]] + key[len(folders[-1]) :] if folders else key
-            name = key if name in values or name in layer else name
+            if name != key and (
+                name in values
+                or name in layer
+                or any(dotted_key(folder[:-1]) in own for folder in _folders(name, b"/"))
+            ):
+                # That spelling is taken, or is below one of this layer's values.
+                name = key
             layer[name] = value
             if hint := given.get(key):
                 hints[name] = hint if name == key else hint._replace(slashes=slashes.get(name, ()))

@@ -1,7 +1,6 @@
 """Messages for prefix policies, and the namespace that kvstore reserves for its own keys."""
 
 import enum
-import os.path
 from typing import Annotated, Final
 
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, since
@@ -239,7 +238,9 @@ class PolicyValidateRequest(Record):
         """A prefix of all the keys that the writes may change."""
         keys = [each.key for each in self.puts]
         keys += (key for each in self.deletes for key in (each.key, each.range_end or each.key))
-        return os.path.commonprefix(keys) or b""  # noqa: RUF071 # keys, not paths
+        first, last = min(keys, default=b""), max(keys, default=b"")
+        differences = (at for at, byte in enumerate(first) if byte != last[at])
+        return first[: next(differences, len(first))]
 
 
 class PolicyValidateResponse(Record):

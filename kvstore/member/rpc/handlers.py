@@ -99,8 +99,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(tasks.stop)
     access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
     documents = Documents(access, checker, tasks)
-    readers = ReaderRegistry(access, node.view, node.peers, node.credential_time)
-    policies = PolicyHandlers(access, checker, tasks, documents, readers)
+    registry = ReaderRegistry(access, node.view, node.peers, node.credential_time)
+    readers = ReaderHandlers(access, registry, documents, tasks)
+    policies = PolicyHandlers(backend, checker, tasks, readers)
     kv = KvHandlers(
         backend,
         node.maintenance.alarms,
@@ -130,7 +131,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         documents,
         # Its own thread, so that a large file does not delay the validation of other writes.
         DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks),
-        ReaderHandlers(access, readers, tasks),
+        readers,
         watch,
         lease,
         ClusterHandlers(

@@ -1,24 +1,20 @@
 """The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from kvstore import types as t
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
+from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy_proposer import PolicyProposer
 from kvstore.member.rpc.put_check import PutCheck
-from kvstore.member.rpc.readers.check import ReaderCheck
-from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollout_records import overlaps
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Documents
-from kvstore.member.rpc.rollouts.snapshot import Changes
 from kvstore.member.rpc.spanning_rules import (
     SpanningCheck,
     chunks,
@@ -54,20 +50,30 @@ _GATEWAY: Final = b"gateway/"
 _LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
 
 
+class KnownReaders(Protocol):
+    """The clients that read ``/v1/config``, which ``readers/`` tracks."""
+
+    async def under(self, prefix: bytes) -> list[t.ConfigReader]:
+        """List the readers of any key under a prefix. It does not authorize."""
+
+    async def warnings(
+        self,
+        readers: Sequence[t.ConfigReader],
+        request: t.PolicyValidateRequest,
+        caller: CallContext,
+        identity: Identity,
+        find_violations: Callable[..., Awaitable[list[t.Violation]]],
+    ) -> list[str]:
+        """Describe the readers that a request's writes break."""
+
+
 class PolicyHandlers:
     """Handlers for the Policies service, which is an extension to etcd's API."""
 
     def __init__(
-        self,
-        access: SystemAccess,
-        checker: Checker,
-        tasks: Tasks,
-        documents: Documents,
-        readers: ReaderRegistry,
+        self, backend: Backend, checker: Checker, tasks: Tasks, readers: KnownReaders
     ) -> None:
-        self._backend = backend = access.backend
-        self._system = access
-        self._documents = documents
+        self._backend = backend
         self._readers = readers
         self._checker = checker
         self.types = TypeCheck(backend, checker, tasks)
@@ -157,7 +163,11 @@ class PolicyHandlers:
         return await check.of_layers(tuple(prefixes))
 
     async def view_violations(
-        self, prefixes: Sequence[bytes], changes: Changes, hints: Mapping[bytes, str], revision: int
+        self,
+        prefixes: Sequence[bytes],
+        changes: Mapping[bytes, bytes | None],
+        hints: Mapping[bytes, str],
+        revision: int,
     ) -> list[t.Violation]:
         """Return the violations that the readers of some layers see, with some changes."""
         puts = [t.PutRequest(key, value) for key, value in changes.items() if value is not None]
@@ -217,7 +227,7 @@ class PolicyHandlers:
     async def _warnings(
         self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
     ) -> list[str]:
-        readers = (await self._readers.under(request.common_prefix)).readers
+        readers = await self._readers.under(request.common_prefix)
         access, warnings = self._access(identity), []
         if request.types_only:
             warnings += await self.types.warnings(request.puts, caller)
@@ -228,10 +238,8 @@ class PolicyHandlers:
                 readers,
             )
         if readers:
-            check = ReaderCheck(
-                self._system, self._documents, self.view_violations, request, caller, identity
-            )
-            warnings += await check.warnings(readers)
+            check = self._readers.warnings
+            warnings += await check(readers, request, caller, identity, self.view_violations)
         return warnings
 
     async def _delete(

@@ -242,6 +242,7 @@ def test_kept_keys_and_a_patch_update_any_spelling_alike(paths, storage, old, ne
 @given(DOCUMENTS, DOCUMENTS, st.sampled_from(["put", "properties"]))
 @example({"a": {"b": 1}, "b": "x"}, {"a": None, "b": {"a": "y"}}, "put")
 @example({"x-y": 1}, {"x_y": 2}, "put")
+@example({"b.a": 1, "b": 1}, {"b": {"a": 2}}, "put")
 def test_later_layer_overrides_only_its_properties(earlier, later, method):
     base, prod = Stored(None, VARIABLES), Stored(None, VARIABLES)
     try:

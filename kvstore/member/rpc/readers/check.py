@@ -104,7 +104,7 @@ class ReaderCheck:
     def _concerns(self, layers: Sequence[bytes]) -> bool:
         """Return whether the writes change one of some layers, and the caller may learn of it."""
         changed = [each for each in layers if self._changed.within(prefix_area(each))]
-        # Even without its reason, a warning says something about the keys of a hidden layer.
+        # Even without its reason, a warning reveals something about the keys of a hidden layer.
         may_learn = self._may_write or self._visibility.may_read(layers)
         return may_learn and self._visibility.lists(b"", changed)
 

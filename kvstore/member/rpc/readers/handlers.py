@@ -1,31 +1,38 @@
-"""The listing of readers, limited to what the caller may read."""
+"""The listing of readers, and the check of writes, limited to what the caller may read."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.readers.check import ReaderCheck
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.documents import Documents
+from kvstore.member.rpc.rollouts.snapshot import FindViolations
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.store.auth.authorize import read_coverage
+from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.util.time_slicing import Budget, Sliced
 
 _STEP: Final = 64
 
 
 class ReaderHandlers:
-    """Lists the readers of ``/v1/config``.
+    """Lists the readers of ``/v1/config``, and checks writes for them.
 
     Attributes:
         table: This member's readers.
         record: Remembers a read, as ``ReaderTable.record`` does.
     """
 
-    def __init__(self, access: SystemAccess, registry: ReaderRegistry, tasks: Tasks) -> None:
+    def __init__(
+        self, access: SystemAccess, registry: ReaderRegistry, documents: Documents, tasks: Tasks
+    ) -> None:
         self._access = access
         self._registry = registry
+        self._documents = documents
         self._tasks = tasks
         self.table = registry.table
         self.record = registry.table.record
@@ -38,6 +45,23 @@ class ReaderHandlers:
     ) -> None:
         """List the readers of the keys under a prefix. It needs no quorum."""
         self._tasks.start(self._list(request, caller), reply)
+
+    async def under(self, prefix: bytes) -> list[t.ConfigReader]:
+        """List the readers of any key under a prefix. It does not authorize."""
+        return (await self._registry.under(prefix)).readers
+
+    async def warnings(
+        self,
+        readers: Sequence[t.ConfigReader],
+        request: t.PolicyValidateRequest,
+        caller: CallContext,
+        identity: Identity,
+        find_violations: FindViolations,
+    ) -> list[str]:
+        """Describe the readers that an authorized request's writes break."""
+        access, documents = self._access, self._documents
+        check = ReaderCheck(access, documents, find_violations, request, caller, identity)
+        return await check.warnings(readers)
 
     async def _list(
         self, request: t.ConfigReadersRequest, caller: CallContext

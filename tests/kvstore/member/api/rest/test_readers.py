@@ -81,7 +81,7 @@ def test_members_merge_their_readers_without_a_write() -> None:
     run_scenario(work, 1)
 
 
-def test_list_says_which_members_it_lacks_and_since_when_it_is_complete() -> None:
+def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() -> None:
     async def work(cluster: Cluster) -> None:
         leader = await ready(cluster)
         follower, _ = await cluster.followers()
@@ -104,6 +104,26 @@ def test_list_says_which_members_it_lacks_and_since_when_it_is_complete() -> Non
         assert "before 0.7.0" in (await listing(leader))["missing_members"][0]
 
     run_scenario(work, 2)
+
+
+def test_peer_response_of_this_or_a_later_version_is_read() -> None:
+    row = (
+        b"\x89\xa4user\xa1u\xa7address\xa1a\xa8prefixes\x91\xc4\x02p/\xa6format\xa3env"
+        b"\xabis_required\xc3\xabage_seconds\x01\xa8revision\x2a\xaahas_failed\xc2\xa5later\x00"
+    )
+    golden = b"\x82\xb0complete_seconds\x02\xa7readers\x91" + row
+
+    async def work(cluster: Cluster) -> None:
+        leader = await cluster.wait_leader()
+        first, second = await cluster.followers()
+        first.node.peers.serve("config.readers", lambda _, reply: reply(golden))
+        second.node.peers.serve("config.readers", lambda _, reply: reply(b"\xc0"))
+        response = await leader.call("config_readers", t.ConfigReadersRequest())
+        (reader,) = response.readers
+        assert replace(reader, time=0) == t.ConfigReader("u", "a", [b"p/"], "env", True, 0, 42)
+        assert response.missing_members[0].endswith("its response is malformed")
+
+    run_scenario(work, 5)
 
 
 def test_write_warns_about_the_layers_and_format_of_each_reader(
