@@ -164,7 +164,7 @@ class BufferedBody:
         Raises:
             OSError: The file cannot be read.
         """
-        assert self._file is not None, "a body in memory is sent at once"
+        assert self._file is not None, "a body in memory is sent in one write"
         run = asyncio.get_running_loop().run_in_executor
         self._can_continue.set()
         for offset in range(0, self.size_bytes, READ_BYTES):

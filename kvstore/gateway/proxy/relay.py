@@ -27,7 +27,7 @@ from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
-from kvstore.shared.http.client import ClientConnection
+from kvstore.shared.http.client import UPLOAD_CUT, ClientConnection
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.shared.tracing.propagation import formats_of, lines
@@ -457,7 +457,13 @@ class Relay:
         self._cancel_task()
         decision = self._decision
         assert decision is not None, "a request is routed before it is sent"
-        self._attempts.fail(f"Service {decision.service} did not respond", reason)
+        if reason is UPLOAD_CUT:
+            # Any client can cause this, by sending a large body to an endpoint that ignores it.
+            title = f"Service {decision.service} did not read the whole request"
+            self._attempts.failure = GatewayError(502, title, f"The instance {reason}.")
+            self._attempts.end()
+        else:
+            self._attempts.fail(f"Service {decision.service} did not respond", reason)
         if self.status:
             self._abort("backend_lost")
             return

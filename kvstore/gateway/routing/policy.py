@@ -106,7 +106,7 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
         body_bytes_max: The request body limit, or None for no limit.
         rules: The access rules, or None if the route is open.
         response: The changes to responses, or None.
-        buffer: Whether to read the whole request body first, or None if the route does not say.
+        buffer: Whether to read the whole request body first, or None if the field is absent.
     """
 
     host: bytes | None = None

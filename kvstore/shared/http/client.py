@@ -40,7 +40,8 @@ _CONTINUE: Final = 100
 _FINAL: Final = 200
 _SERVER_ERROR: Final = 500
 SUCCESSES: Final = range(200, 300)
-UPLOAD_CUT: Final = "it reported success, but closed before it had received the whole request"
+UPLOAD_CUT: Final = "reported success, but closed before the upload was complete"
+"""The ``reason`` of ``on_lost`` after an early success. Receivers compare it by identity."""
 _READ_BYTES: Final = 64 * 1024
 _BEGIN: Final = b"HTTP/1."
 _TLS_ALERT: Final = b"\x15\x03"
@@ -112,7 +113,7 @@ class ClientConnection(asyncio.Protocol):
         self._is_sent = False
         """Whether the whole request has been written."""
         self._is_plain = True
-        """Whether the request was written at once, and reading its response never paused."""
+        """Whether the request took one write, and reading its response never paused."""
         self._status = 0
         self._held: tuple[ResponseReceiver, Callable[[], None]] | None = None
         """The receiver of an early success, and the call that passes on its end."""

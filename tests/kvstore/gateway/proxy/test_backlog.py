@@ -12,6 +12,8 @@ from h2.errors import ErrorCodes
 
 from kvstore.gateway.proxy import backlog
 from kvstore.gateway.proxy.backlog import BacklogLimit
+from kvstore.shared.http.client import Pool
+from kvstore.shared.http.h2.limits import Http2Limits
 from kvstore.shared.http.server_http2 import ServerProtocol
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
 from tests.kvstore.gateway.workers import until
@@ -28,6 +30,20 @@ async def _respond(head: bytes, reader: Reader, writer: Writer) -> None:
 def _backlog_bytes(front: Gateway) -> int:
     clients = front.server.connections
     return sum(each.backlog_bytes for each in clients if isinstance(each, ServerProtocol))
+
+
+async def _exchange_ping(
+    client: H2Connection, reader: Reader, writer: Writer
+) -> list[events.Event]:
+    """Send the pending frames, and return the events until the gateway has processed them."""
+    client.ping(b"12345678")
+    writer.write(client.data_to_send())
+    received: list[events.Event] = []
+    while not any(isinstance(each, events.PingAckReceived) for each in received):
+        data = await reader.read(65536)
+        assert data, "the gateway closed the connection"
+        received += client.receive_data(data)
+    return received
 
 
 class StalledClient:
@@ -53,11 +69,7 @@ class StalledClient:
 
     async def canceled(self) -> list[int]:
         """Return the streams that the gateway has reset so far."""
-        self._connection.ping(b"12345678")
-        self._writer.write(self._connection.data_to_send())
-        received: list[events.Event] = []
-        while not any(isinstance(each, events.PingAckReceived) for each in received):
-            received += self._connection.receive_data(await self._reader.read(65536))
+        received = await _exchange_ping(self._connection, self._reader, self._writer)
         resets = [each for each in received if isinstance(each, events.StreamReset)]
         assert all(each.error_code == ErrorCodes.ENHANCE_YOUR_CALM for each in resets)
         return [each.stream_id for each in resets]
@@ -116,3 +128,34 @@ async def test_http1_client_counts_toward_the_total(monkeypatch: pytest.MonkeyPa
                 return not front.dispatcher._in_flight
 
             await until(is_canceled)
+
+
+async def test_paused_uploads_count_but_leave_the_connection_window_open(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def never(pool: Pool, seconds: float) -> None:
+        del pool, seconds
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(Pool, "connect", never)
+    fields = {":method": "POST", ":path": "/", ":scheme": "http", ":authority": "web"}
+    async with gateway(await FakeInstance(_respond).start()) as front, asyncio.timeout(30):
+        reader, writer = await front.open()
+        with closing(writer):
+            client = H2Connection()
+            client.initiate_connection()
+            # More than a member lets a connection hold.
+            while _backlog_bytes(front) < Http2Limits().stream_held_bytes_max * 1.2:
+                stream_id = client.get_next_available_stream_id()
+                client.send_headers(stream_id, list(fields.items()))
+                while True:
+                    await _exchange_ping(client, reader, writer)
+                    assert client.outbound_flow_control_window, "other calls are blocked"
+                    window = client.local_flow_control_window(stream_id)
+                    if not window:
+                        break
+                    for sent in range(0, window, 16_000):
+                        client.send_data(stream_id, bytes(min(window - sent, 16_000)))
+            monkeypatch.setattr(backlog, "CLIENT_BYTES_MAX", 1 << 20)
+            BacklogLimit([front.server]).check()
+            assert 0 < _backlog_bytes(front) <= 1 << 20

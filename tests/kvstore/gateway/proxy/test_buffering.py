@@ -139,7 +139,7 @@ async def test_early_success_gets_the_whole_file() -> None:
 
 
 @pytest.mark.parametrize(("fields", "size"), [("", BODY_BYTES_MAX + 1), ("body_limit: 1KiB", 1025)])
-async def test_declared_length_above_a_limit_is_rejected_at_once(fields: str, size: int) -> None:
+async def test_declared_length_above_a_limit_is_rejected_early(fields: str, size: int) -> None:
     async with _buffering(RecordingInstance(), fields) as front:
         assert (await front.send(HEAD % size)).startswith(b"HTTP/1.1 413")
 

@@ -55,3 +55,4 @@ async def test_cut_upload_is_an_error_unless_the_instance_announced_it(
         with closing(writer):
             writer.write(b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 8\r\n\r\nhalf")
             assert (await reader.readline()).split()[1] == status
+        assert not front.dispatcher.balancer.faults()
