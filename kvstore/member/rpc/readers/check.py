@@ -126,7 +126,8 @@ class ReaderCheck:
                 raise
             return f"cannot check this change: {error.message if may_read else HIDDEN}"
         if problem and was_served:
-            return f"with this change, reading it fails: {problem if may_read else HIDDEN}"
+            reason = problem.removeprefix("kvstore: ") if may_read else HIDDEN
+            return f"with this change, reading it fails: {reason}"
         emptied = [each for each in empty if each not in _empty_layers(before)]
         if emptied := [each for each in emptied if self._visibility.may_read([each])]:
             return f"with this change, {some_of(list(map(key_text, emptied)))} has no keys"

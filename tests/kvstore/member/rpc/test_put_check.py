@@ -19,7 +19,11 @@ def test_warning_predicts_whether_a_format_fails() -> None:
         client = await shop(cluster)
         await client("PATCH", URL, b'{"ids": [5], "log.level": "x", "items[0]": "x"}')
         await client("PUT", "/v1/kv/whole/", b"db: {port: 5}")
-        broken = []
+        broken, formats = [], ("env", "properties")
+        for target in (
+            f"{prefix}/&format={name}" for prefix in ("shop", "whole") for name in formats
+        ):
+            await client("GET", f"/v1/config?prefix={target}")
         for key in (
             *("shop/db.pin", "shop/db_pin", "shop/log/level", "shop/ids[0]", "shop/db"),
             *("shop/port/http", "whole/db.port", "shop/db.new", "shop/port", "shop/items[1]"),
@@ -29,11 +33,13 @@ def test_warning_predicts_whether_a_format_fails() -> None:
             is_new = (await client("GET", f"/v1/kv/{key}")).status == 404
             assert (await client("PUT", f"/v1/kv/{key}", b"1")).status in (200, 201)
             target = f"/v1/config?prefix={key.partition('/')[0]}/&format="
-            statuses = {
-                (await client("GET", target + name)).status for name in ("env", "properties")
+            failing = {
+                name for name in formats if (await client("GET", target + name)).status == 409
             }
-            assert len(response.warnings) == (409 in statuses), key
-            broken += [key] * len(response.warnings)
+            text = "\n".join(response.warnings)
+            assert {name for name in formats if f"as {name} is read by" in text} == failing, key
+            assert text.count("cannot serve") == ("properties" in failing), key
+            broken += [key] if failing else []
             if is_new:
                 await client("DELETE", f"/v1/kv/{key}")
         assert len(broken) == 9
@@ -65,7 +71,7 @@ def test_file_is_looked_for_only_so_deep() -> None:
         for levels, count in ((PREFIX_LEVELS_MAX, 1), (PREFIX_LEVELS_MAX + 1, 0)):
             prefix = f"{levels}/" * levels
             await client("PUT", f"/v1/config?prefix={prefix}&format=yaml", b"port: 80")
-            response = await cluster.up[0].call("policy_validate", asking(f"{prefix}ld/preload"))
+            response = await cluster.up[0].call("policy_validate", asking(f"{prefix}new/app.yaml"))
             assert len(response.warnings) == count
 
     run_scenario(work, 1)
