@@ -17,6 +17,7 @@ from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ConnectionSettings
 
 _CREDENTIALS: Final = (*config.IDENTITIES, "password")
+_UNKNOWN_VERSION: Final = (-1,)
 
 _Versions = dict[str, tuple[int, ...] | None]
 """By path, numbers that change with a file: empty if it is missing, and None for a pipe."""
@@ -60,7 +61,7 @@ class SettingsFiles:
             file = config.from_file(path) if path else {}
         elif self._versions.get(self._path):
             # The file may have changed since the caller read it.
-            self._versions[self._path] = ()
+            self._versions[self._path] = _UNKNOWN_VERSION
         self._file = file
         self.values = merge(file)
         self._versions |= _versions(self._paths(self.values))

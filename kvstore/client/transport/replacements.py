@@ -72,7 +72,8 @@ class Replacements:
                 continue
             cluster_id = response.header.cluster_id
             if cluster_id != self._cluster_id and url not in configured:
-                _warn("no longer using %s, which now belongs to another cluster", url)
+                if url in self.urls:
+                    _warn("no longer using %s, which now belongs to another cluster", url)
                 self.urls = tuple(each for each in self.urls if each != url)
                 continue
             if _is_advertised_by_sender(url, response):
