@@ -1,0 +1,1 @@
+"""Routine maintenance of a cluster, while its clients keep running."""
