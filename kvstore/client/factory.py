@@ -42,7 +42,7 @@ def connect(
     from the configuration file. With a file, credentials for HTTPS endpoints are not sent to
     plain HTTP ``endpoints``.
 
-    The client chooses an endpoint at random, unless ``KVSTORE_ENDPOINT_ORDER`` or the file says
+    The client chooses an endpoint at random, unless ``KVSTORE_ENDPOINT_ORDER`` or the file sets
     ``listed``. It reads its files again when they change, and finds replacements of its members.
 
     Args:

@@ -170,7 +170,7 @@ def headers(token: str) -> dict[str, str]:
 class Failover(ABC, Generic[A]):
     """The base transport. It sends requests to the first endpoint that works and stays with it.
 
-    Its settings are fixed, unless it is told to ``follow`` a tracker.
+    Its settings are fixed, unless ``follow`` gives it a tracker.
 
     Args:
         endpoints: URLs, as a list or a comma-separated string. None means the local default.

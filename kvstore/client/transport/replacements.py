@@ -49,7 +49,7 @@ class MemberListCall:
 
 
 class Replacements:
-    """What a client has learned about one cluster's members.
+    """A client's knowledge of one cluster's members.
 
     Attributes:
         urls: The endpoints to use in addition to the configured ones.

@@ -99,7 +99,7 @@ class Fleet:
         assert self._agent.get("health/service/web?passing").json()
 
     def wait_logged(self, text: str) -> None:
-        """Wait until every program has logged a text."""
+        """Wait until every program has logged a string."""
         for program in self.programs:
             program.wait_output(text)
 

@@ -71,7 +71,7 @@ async def test_new_member_is_added_only_after_a_listed_one_is_removed(site):
     assert await site.check() == (url(4),)
 
 
-async def test_member_that_the_configuration_left_out_is_not_added():
+async def test_member_that_the_configuration_omits_is_not_added():
     site = Site()
     site.add(4)
     await site.check()
