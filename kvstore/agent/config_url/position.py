@@ -1,4 +1,4 @@
-"""How far a cluster has advanced, which tells a revocation from a loss of data."""
+"""A cluster's position, which distinguishes a revocation from a loss of data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvstore.agent.config_url.members import Members, Request, UnavailableError
 AUTH_STATUS: Final = Request("POST", "/v3/auth/status", {}, b"{}")
 """A linearizable read that needs no credential, but fails if it has an invalid one."""
 RESTORE_BUMP: Final = 1_000_000_000
-"""What ``kvstore recover`` and the documented restore add to the revision."""
+"""The amount that ``kvstore recover`` and the documented restore add to the revision."""
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True, gc=False):
