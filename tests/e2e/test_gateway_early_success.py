@@ -11,7 +11,7 @@ from tests.kvstore.gateway.messages import Message, call, read_message
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
 from tests.kvstore.gateway.workers import until
 
-pytestmark = pytest.mark.both_loops
+pytestmark = [pytest.mark.e2e, pytest.mark.both_loops]
 
 BODY = bytes(range(256)) * 24 * 1024
 UPLOAD = Message(b"POST /", [(b"content-length", b"%d" % len(BODY))], BODY)
