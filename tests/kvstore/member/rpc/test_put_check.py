@@ -71,7 +71,9 @@ def test_file_is_looked_for_only_so_deep() -> None:
         for levels, count in ((PREFIX_LEVELS_MAX, 1), (PREFIX_LEVELS_MAX + 1, 0)):
             prefix = f"{levels}/" * levels
             await client("PUT", f"/v1/config?prefix={prefix}&format=yaml", b"port: 80")
-            response = await cluster.up[0].call("policy_validate", asking(f"{prefix}new/app.yaml"))
+            request = asking(f"{prefix}new/app.yaml")
+            request.puts[0].value = b"{"
+            response = await cluster.up[0].call("policy_validate", request)
             assert len(response.warnings) == count
 
     run_scenario(work, 1)
