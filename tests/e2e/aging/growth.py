@@ -56,6 +56,11 @@ BOUNDED: Final = {
     "kvstore.member.api.rest.router.RestRoute": CACHED_HEADS_MAX,
 }
 """The limits of caches that still fill after the warm-up, by the start of their names."""
+HELD_BY_CACHE: Final = {
+    "functools.partial": "items of RequestHeads._requests",
+    "builtins.tuple": "items of RequestHeads._requests",
+}
+"""General types, each with a bounded cache that holds one object per item. Those do not count."""
 
 
 def _tolerance(name: str) -> int:
@@ -99,7 +104,8 @@ class Growth:
         for subject in self.judged():
             samples = self._samples[subject][WARM_UP_SAMPLES:]
             for name in samples[-1]:
-                values = [sample.get(name, 0) for sample in samples]
+                cache = HELD_BY_CACHE.get(name, "")
+                values = [sample.get(name, 0) - sample.get(cache, 0) for sample in samples]
                 growth = min(values[-2:]) - max(values[: max(2, len(values) // 3)])
                 if growth > _tolerance(name):
                     findings.append(f"{subject}: {name} grew: {values}")

@@ -19,3 +19,14 @@ def test_only_lasting_growth_is_a_finding(descriptors: list[int], has_grown: boo
     for count in descriptors:
         growth.record("gateway", {"descriptors": count})
     assert bool(growth.findings()) is has_grown
+
+
+@pytest.mark.parametrize(("partials_per_head", "has_grown"), [(1, False), (2, True)])
+def test_objects_in_a_bounded_cache_are_no_finding(partials_per_head: int, has_grown: bool) -> None:
+    growth = Growth()
+    for heads in range(0, 4000, 500):
+        partials = partials_per_head * heads
+        growth.record(
+            "n1", {"items of RequestHeads._requests": heads, "functools.partial": partials}
+        )
+    assert bool(growth.findings()) is has_grown
