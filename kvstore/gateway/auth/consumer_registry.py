@@ -32,7 +32,7 @@ CHECKS_PER_NAME_MAX: Final = 8
 """The limit per username, so that a flood for one name leaves room for others."""
 
 _ROUNDS_MAX: Final = 3
-"""The maximum number of waits and checks. A check is repeated if a document changes meanwhile."""
+"""The maximum number of waits and checks. A check is repeated if a document changes during it."""
 
 _T = TypeVar("_T")
 
