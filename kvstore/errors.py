@@ -354,3 +354,13 @@ RETRYABLE: Final = frozenset(
         ErrorKind.TIMEOUT_WAIT_APPLIED,
     }
 )
+
+UNCONFIRMED_HINT: Final = (
+    "This member's last known users and roles do not allow the request, and it cannot reach a "
+    "leader to confirm that."
+)
+
+
+def is_unconfirmed_rejection(error: KvError) -> bool:
+    """Return whether a member without a leader rejected a caller by its last known state."""
+    return ErrorKind.RIGHTS_UNKNOWN.matches(error) and error.hint == UNCONFIRMED_HINT

@@ -14,7 +14,7 @@ import aiohttp
 from kvstore.agent.errors import AgentError, is_denied
 from kvstore.client import AsyncStore, aconnect, prefix_end
 from kvstore.client.lowlevel import ClusterTracker, Lookup
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError, is_unconfirmed_rejection
 from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.types import KeyValue, MemberListRequest, RangeRequest, StatusRequest, calls
 from kvstore.types.browsing import ChildrenRequest, ChildrenResponse
@@ -223,7 +223,8 @@ class Cluster:
                     try:
                         items += (await read(token, keys, revision=revision)).items
                     except KvError as error:
-                        if error.code != Code.PERMISSION_DENIED or not child.keys:
+                        is_too_wide = error.code == Code.PERMISSION_DENIED
+                        if not (child.keys and (is_too_wide or is_unconfirmed_rejection(error))):
                             raise
                         levels.append(child.name)
         items.sort(key=lambda item: item.key)

@@ -16,7 +16,7 @@ from kvstore.agent.errors import AgentError, requiring, unsupported
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import Call, Route, json_response
 from kvstore.client import ConflictError, attributed, op
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, KvError, is_unconfirmed_rejection
 from kvstore.types import DeleteRangeRequest, KeyValue, RangeRequest, RequestOp, calls
 
 PATH: Final = "/v1/kv/"
@@ -43,7 +43,7 @@ class KeyEndpoints:
         try:
             page = await transport.invoke(calls.RANGE, RangeRequest(*keys, 1, serializable=stale))
         except KvError as error:
-            if error.code != Code.PERMISSION_DENIED:
+            if error.code != Code.PERMISSION_DENIED and not is_unconfirmed_rejection(error):
                 raise
             return None
         return page.kvs[0] if page.kvs else None

@@ -16,7 +16,7 @@ from kvstore.agent.kept import KeptInstances
 from kvstore.agent.request import Call
 from kvstore.agent.watches import Watches
 from kvstore.client import is_transient
-from kvstore.errors import KvError
+from kvstore.errors import KvError, is_unconfirmed_rejection
 from kvstore.types.service_health import UNCHECKED, registered_status
 
 PARAMETERS: Final = ("index", "wait", "stale", "consistent", "cached", "max_stale")
@@ -210,7 +210,7 @@ class Queries:
         try:
             snapshot = await cluster.read(token, query.keys, keys_only=query.keys_only, **options)
         except KvError as error:
-            if query.prefix is None or not is_denied(error):
+            if query.prefix is None or not (is_denied(error) or is_unconfirmed_rejection(error)):
                 raise
         else:
             if snapshot.items or not query.is_catalog or query.prefix is not None:

@@ -54,7 +54,7 @@ from kvstore.client.transport.tls import TlsOption, context_of
 from kvstore.client.transport.token import Bearer, Login
 from kvstore.client.transport.tracing import add_trace
 from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
-from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError, is_unconfirmed_rejection
 from kvstore.resolver import REFRESH_SECONDS, RESOLVER, SlowLookupError
 from kvstore.types import MemberListResponse, calls
 from kvstore.types.rows import RequestT, ResponseT, Rpc
@@ -555,6 +555,9 @@ class Failover(ABC, Generic[A]):
                 continue
             if last_error is None and not was_lost:
                 raise unknown or self._unreachable([*reasons.values()])
+            if is_read and not was_lost and last_error and is_unconfirmed_rejection(last_error):
+                # No member could serve it. The caller may have a narrower read to fall back on.
+                raise last_error
             pause = self.jitter(next(pauses_seconds))
             if self.call_clock() + pause >= deadline:
                 raise unknown or last_error or self._unreachable([*reasons.values()])

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import UNCONFIRMED_HINT, ErrorKind, KvError
 from kvstore.member.node.auth_worker import AuthWorker
 from kvstore.member.node.login_queue import Login
 from kvstore.member.node.replication.reads import Reads
@@ -39,11 +39,6 @@ Other requests wait until their deadline, because a slow link delays a new token
 
 LOGIN_WAIT_SHARE_MAX = 0.75
 """How much of its caller's timeout a login may wait. The check and the token need the rest."""
-
-UNCONFIRMED_HINT = (
-    "This member's last known users and roles do not allow the request, and it cannot reach a "
-    "leader to confirm that."
-)
 
 _UNCHECKED = ErrorKind.TOO_MANY_REQUESTS.error()
 _OUTDATED = ErrorKind.AUTH_OLD_REVISION.error()

@@ -16,7 +16,7 @@ from kvstore.client.transport.error_text import describe_error, is_tls_error
 from kvstore.client.transport.pool import BlockingConnection
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
-from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.errors import UNCONFIRMED_HINT, Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.types import (
     AlarmAction,
     AlarmMember,
@@ -396,3 +396,17 @@ def test_password_in_a_url_is_rejected_and_not_echoed():
     with pytest.raises(ValueError, match="must not contain credentials") as caught:
         Client("http://ann:secret@a:1")
     assert "secret" not in str(caught.value)
+
+
+def test_read_ends_once_every_member_has_rejected_it_without_a_leader(
+    client, script, http_response
+):
+    kind = ErrorKind.RIGHTS_UNKNOWN
+    body = {"code": kind.code, "message": kind.message, "details": [{"message": UNCONFIRMED_HINT}]}
+    rejection = http_response(msgspec.json.encode(body).decode(), 503)
+    script.on(A, rejection, http_response(OK))
+    script.on(B, rejection)
+    with pytest.raises(KvError) as raised:
+        client.get(b"k")
+    assert raised.value.retryable
+    assert [request[0] for request in script.requests] == [A, B]
