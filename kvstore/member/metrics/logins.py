@@ -8,7 +8,7 @@ from kvstore.member.rpc.authorization import Authorizer
 METRICS: Final[tuple[Metric[Authorizer], ...]] = (
     counter(
         "kvstore_logins_failed_total",
-        "Logins rejected for a wrong name, password or token, over any protocol",
+        "Logins with a wrong name, password or token, or abandoned before their check",
         lambda authorizer: authorizer.failed_logins.total,
         alert="a steady rate: a client has outdated credentials or is guessing",
     ),
