@@ -318,6 +318,7 @@ class LoadBalancer:
         loop = asyncio.get_running_loop()
         self._now = loop.time
         self.has_started = True
+        self._has_slow_start = False
         budget = ClockBudget(loop.time, READING_SECONDS)
         self._http2 = Connections(HTTP2_LIMITS, StreamCounters(), loop, budget)
         self._head_cache: HeadCache[ResponseHead] = HeadCache()
@@ -368,13 +369,26 @@ class LoadBalancer:
         """Apply registry changes, retiring instances that no longer accept requests."""
         self._services = services
         self._unchecked = None
+        shrunk: set[str] = set()
         for key, entry in changes.items():
             is_new = self._follow_change(key, entry, now)
-            if is_available(entry) and (seconds := slow_start.period_seconds(entry)):
+            if not is_available(entry):
+                shrunk.add(key.split(b"/")[1].decode(errors="replace"))
+            elif seconds := slow_start.period_seconds(entry):
                 state = self.of(entry)
-                state.slow_start_seconds = seconds
+                state.slow_start_seconds, self._has_slow_start = seconds, True
                 if is_new:
                     state.ready_at = self._ready_at(now)
+        for service in shrunk if self._has_slow_start else ():
+            self._hasten_slow_starts(services.instances(service), now)
+
+    def _hasten_slow_starts(self, instances: Sequence[ServiceInstance], now: float) -> None:
+        """Skip ahead, so that the warm instances do not carry the share of one that has left."""
+        states = [each for each in map(self.of, instances) if each.health is Health.PASSING]
+        weights = [(each.instance.weight, each.share_at(now)) for each in states]
+        progress = slow_start.progress_needed(weights)
+        for each in states:
+            each.ready_at = min(each.ready_at, now - progress * each.slow_start_seconds)
 
     def _follow_change(
         self, key: bytes, entry: ServiceInstance | InvalidInstance | None, now: float

@@ -2,11 +2,20 @@
 
 The period is metadata, and no field of a route, because it describes the program, applies to calls
 by name too, and is ignored by gateways of earlier versions, which reject unknown route fields.
+
+The weight that slow start withholds is carried by the other instances. That is harmless when
+instances are added, but a rolling restart also takes those others away, until the last old one gets
+nearly everything. So whenever an instance leaves, the slow starts skip ahead as far as needed::
+
+    weights after the third of four instances has left    share of the old one
+    1.0  0.1  0.1                                         83%
+    1.0  0.8  0.8    after skipping ahead                 38%, where 33% is usual
 """
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from typing import Final
 
 from kvstore.gateway.discovery.instances import ServiceInstance
@@ -18,6 +27,8 @@ SLOW_START: Final = "slow_start"
 PERIOD_SECONDS_MAX: Final = 3600
 STEPS: Final = 10
 """The weight rises in steps, so that gateways nearly always agree on a sticky client's instance."""
+LOAD_MAX: Final = 1.2
+"""After an instance has left, no other gets more than this multiple of its usual share."""
 
 
 def period_seconds(instance: ServiceInstance) -> float:
@@ -37,6 +48,20 @@ def period_seconds(instance: ServiceInstance) -> float:
         text,
     )
     return 0.0
+
+
+def progress_needed(instances: Sequence[tuple[int, float]]) -> float:
+    """Return how much of its period every slow start must have behind it, for ``LOAD_MAX``.
+
+    Args:
+        instances: The weight of each instance of a service, and the share of it that it has.
+    """
+    needed = sum(weight for weight, _ in instances) / LOAD_MAX
+    for step in range(1, STEPS):
+        if sum(weight * max(share, step / STEPS) for weight, share in instances) >= needed:
+            # Just past the step's beginning, so that rounding cannot yield the step before.
+            return (step - 1) / (STEPS - 1) * 1.0001
+    return 1.0
 
 
 def weight_share(age_seconds: float, period_seconds: float) -> float:

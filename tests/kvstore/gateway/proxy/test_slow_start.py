@@ -39,6 +39,11 @@ class Service:
         counts = Counter(state.instance.name for state in states if state)
         return round(counts["new"] / counts["old"], 1)
 
+    def shares(self, at: float) -> list[float]:
+        """Return the share of its weight that each instance has, in the order of their names."""
+        instances = self.table.services.instances("web")
+        return [self.balancer.of(each).share_at(self._began + at) for each in instances]
+
     def sticky_clients(self, at: float) -> set[int]:
         group = self.balancer.group(self.table.services.instances("web"))
         states = {
@@ -51,6 +56,28 @@ async def test_weight_rises_over_the_period() -> None:
     service = Service()
     service.register(NEW, 0)
     assert [service.weight(at) for at in (0, 150, 450, 899, 901)] == [0.1, 0.2, 0.5, 0.9, 1.0]
+
+
+@pytest.mark.parametrize("size", [2, 4, 10])
+async def test_rolling_restart_overloads_no_instance(size: int) -> None:
+    service = Service()
+    service.register(replace(OLD, draining=True), -10_000)
+    instances = [replace(NEW, name=str(number)) for number in range(size)]
+    for each in instances:
+        service.register(each, -10_000)
+    for at, each in enumerate(instances):
+        service.register(replace(each, draining=True), at)
+        service.register(each, at)
+        shares = service.shares(at)
+        assert shares[at] == 0.1
+        assert max(shares) / sum(shares) <= 1.2 / (size - 1)
+
+
+async def test_added_instances_keep_their_whole_slow_start() -> None:
+    service = Service()
+    for name in "abc":
+        service.register(replace(NEW, name=name), 0)
+    assert service.shares(1) == [0.1, 0.1, 0.1, 1.0]
 
 
 async def test_being_less_busy_does_not_raise_the_share() -> None:
