@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import socket
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
@@ -55,8 +56,7 @@ _PATH: Final = re.compile(r"/[!-~]*")
 _HOST: Final = re.compile(r"(?!.{254})[A-Za-z0-9_][A-Za-z0-9_-]{0,62}(?:\.[A-Za-z0-9_-]{1,63})*\.?")
 """Python cannot resolve names with an empty label or one longer than 63 characters."""
 _WILDCARD: Final = re.compile(r"\*|0+(?:\.0+){0,3}|\[[0:]*:[0:]*\]|\[::ffff:0(?::0|\.0\.0\.0)\]")
-_DOTTED_QUAD: Final = re.compile(r"\d+(?:\.\d+){3}")
-_OCTET_MAX: Final = 255
+_NUMERIC: Final = re.compile(r"[\d.]+")
 
 
 class ServiceInstance(msgspec.Struct, frozen=True, gc=False):
@@ -249,13 +249,26 @@ def _checked_host(host: str) -> str:
         # A program registered its bind address. Each caller would connect to itself.
         raise ValueError(f"{host} is a wildcard address; register the machine's own address")
     if is_ipv6:
-        return host
+        return _unicast(host, ipaddress.IPv6Address(host[1:-1]))
     if re.fullmatch(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*", host):
         raise ValueError(f"an IPv6 address needs brackets: [{host}]:port")
-    if not _HOST.fullmatch(host) or (
-        _DOTTED_QUAD.fullmatch(host) and max(map(int, host.split("."))) > _OCTET_MAX
-    ):
-        raise ValueError(f"{host!r} is not a valid host name or IP address")
+    invalid = f"{host!r} is not a valid host name or IP address"
+    if not _HOST.fullmatch(host):
+        raise ValueError(invalid)
+    if not _NUMERIC.fullmatch(host):
+        return host
+    try:
+        # No host name is all digits (RFC 1123 §2.1), and resolvers accept short forms like 127.1.
+        return _unicast(host, ipaddress.IPv4Address(socket.inet_aton(host)))
+    except OSError:
+        raise ValueError(invalid) from None
+
+
+def _unicast(host: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> str:
+    if address.is_multicast or host == "255.255.255.255":
+        raise ValueError(
+            f"{host} is a multicast or broadcast address; register the machine's own address"
+        )
     return host
 
 

@@ -131,6 +131,9 @@ def render(
             {start + key: value for start, layer in layers for key, value in layer.items()}
         )
 
+    def poll_instances() -> bool:
+        return health.poll() or (template is not None and template.host_names.poll())
+
     def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
         keys = merged_keys(view, len(prefixes))
         output = (
@@ -168,7 +171,7 @@ def render(
         else:
             renderer.start(view, may_retry=may_retry)
         if not once:
-            renderer.follow(splay, health.poll)
+            renderer.follow(splay, poll_instances)
 
 
 def _record(

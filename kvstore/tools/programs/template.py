@@ -21,6 +21,7 @@ from kvstore.client.models import quote_key
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.documents.values import parse_document, without_newline
 from kvstore.tools.programs.feed import Rejected, log
+from kvstore.tools.programs.host_names import HostNames
 from kvstore.types.service_health import INVALID, select_passing
 from kvstore.types.service_instance import stored_instance
 
@@ -78,6 +79,7 @@ class Template:
 
     Attributes:
         service_prefixes: The prefixes of the services that the template uses.
+        host_names: The lookups for ``service(NAME, resolvable=true)``.
 
     Raises:
         Rejected: The file cannot be read or has a syntax error.
@@ -85,6 +87,7 @@ class Template:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self.host_names = HostNames()
         try:
             source = path.read_bytes().decode("utf-8-sig")
         except OSError as error:
@@ -124,7 +127,8 @@ class Template:
         Raises:
             Rejected: A key is missing, the template failed, or the output is too large.
         """
-        data = _Data(keys, instances, statuses or {})
+        self.host_names.reset()
+        data = _Data(keys, instances, statuses or {}, self.host_names)
         output = bytearray()
         self._sandbox.deadline = time.monotonic() + RENDER_SECONDS_MAX
         try:
@@ -170,9 +174,12 @@ class _Data:
         keys: Mapping[bytes, bytes],
         instances: Mapping[bytes, bytes],
         statuses: Mapping[bytes, str],
+        host_names: HostNames,
     ) -> None:
+        self._host_names = host_names
+        self._resolvable: dict[str, list[_Instance]] = {}
         self._keys = {_text(key): without_newline(_text(value)) for key, value in keys.items()}
-        self._services: dict[str, list[Instance]] = {}
+        self._services: dict[str, list[_Instance]] = {}
         for key, value in sorted(instances.items()):
             instance = Instance.of(Item(key, value.strip(), 0, 0, 0), statuses.get(key, ""))
             parsed = stored_instance(key, value)
@@ -199,9 +206,26 @@ class _Data:
         items = self._keys.items()
         return {key.removeprefix(prefix): value for key, value in items if key.startswith(prefix)}
 
-    def service(self, name: str) -> list[Instance]:
-        instances = self._services.get(name, [])
+    def service(self, name: str, *, resolvable: bool = False) -> list[_Instance]:
+        if resolvable and name not in self._resolvable:
+            self._resolvable[name] = self._without_unresolved(name)
+        instances = (self._resolvable if resolvable else self._services).get(name, [])
         return select_passing(instances, [each.status for each in instances], or_failing=True)
+
+    def _without_unresolved(self, service: str) -> list[_Instance]:
+        instances = self._services.get(service, [])
+        hosts = {each.name: each.host_port.rpartition(":")[0] for each in instances}
+        unresolved = self._host_names.unresolved(hosts.values())
+        if unresolved.issuperset(hosts.values()):
+            # DNS itself may be down. The file's check then fails, and the previous file stays.
+            return instances
+        for name, host in hosts.items():
+            if host in unresolved:
+                log(
+                    f"warning: skipping the instance {service}/{name}, because {host} does not "
+                    "resolve on this machine; register an IP address, or fix DNS"
+                )
+        return [each for each in instances if hosts[each.name] not in unresolved]
 
 
 def _service_prefixes(tree: nodes.Template) -> list[bytes]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 
-from kvstore.tools.programs import template
+from kvstore.tools.programs import host_names, template
 from kvstore.tools.programs.feed import Rejected
+from tests.e2e.processes import wait_for
 
 KEYS = {b"a/x": b"1\n", b"a/y": "{{ größe }}".encode(), b"doc": b"items: [1, 2]"}
 INSTANCES = {
@@ -54,6 +57,61 @@ def test_output(load, source, expected):
 def test_address_stays_as_registered_beside_its_parts(load, value, expected):
     source = '{% set i = service("web")[0] %}{{ i.address }} {{ i.host_port }} {{ i.uses_tls }}'
     assert load(source).render({}, {b"services/web/1": value}) == expected.encode()
+
+
+RESOLVABLE = '{{ service("web", resolvable=true) | map(attribute="name") | join }}'
+NAMED = {b"services/web/1": b"a:1", b"services/web/2": b"b:2"}
+
+
+@pytest.mark.parametrize(
+    ("known", "more", "expected", "warnings"),
+    [
+        ("ab", {}, b"12", 0),
+        ("b", {}, b"2", 1),
+        ("", {b"services/web/3": b"[::1]:3"}, b"3", 2),
+        pytest.param("", {}, b"12", 0, id="DNS is down"),
+    ],
+)
+def test_instance_that_does_not_resolve_is_skipped_loudly(
+    load, monkeypatch, known, more, expected, warnings
+):
+    lines: list[str] = []
+    page = load(RESOLVABLE * 2)
+    monkeypatch.setattr(template, "log", lines.append)
+    monkeypatch.setattr(host_names, "WAIT_SECONDS", 60)
+    page.host_names = host_names.HostNames(known.__contains__)
+    assert page.render({}, NAMED | more) == expected * 2
+    assert sum("does not resolve" in line for line in lines) == warnings
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_skipped_instance_returns_once_its_name_resolves(load, monkeypatch, is_slow):
+    fixed, page = threading.Event(), load(RESOLVABLE)
+    instances = {b"services/web/1": b"a:1", b"services/web/2": b"10.0.0.2:2"}
+    monkeypatch.setattr(host_names, "WAIT_SECONDS", 0)
+    monkeypatch.setattr(host_names, "REFRESH_SECONDS", 0)
+    page.host_names = host_names.HostNames(lambda _: fixed.wait(60 if is_slow else 0))
+    assert (page.render({}, instances), page.host_names.poll()) == (b"2", False)
+    fixed.set()
+    wait_for("the lookups", page.host_names.poll, 60, interval=0.002)
+    assert page.render({}, instances) == b"12"
+
+
+def test_concurrent_lookups_are_limited(monkeypatch):
+    release, begun = threading.Event(), []
+
+    def resolves(name: str) -> bool:
+        begun.append(name)
+        return release.wait(60)
+
+    monkeypatch.setattr(host_names, "WAIT_SECONDS", 0)
+    names = host_names.HostNames(resolves)
+    hosts = [f"host-{number}" for number in range(host_names.LOOKUPS_MAX + 1)]
+    assert names.unresolved(hosts) == set(hosts)
+    wait_for("the lookups", lambda: len(begun) >= host_names.LOOKUPS_MAX, 60, interval=0.002)
+    assert len(begun) == host_names.LOOKUPS_MAX
+    release.set()
+    wait_for("the lookups", lambda: not names.unresolved(hosts), 60, interval=0.002)
 
 
 @pytest.mark.parametrize(
