@@ -249,6 +249,7 @@ class Worker:
             counts_errors=True,
             knows_buffer=True,
             traffic=traffic.published,
+            last_traffic=traffic.last,
             sticky=traffic.sticky,
             counts_traffic=traffic.is_supported,
             kept=sorted(key.decode() for key in self._expired.kept)[:REPORTED_INSTANCES_MAX],

@@ -217,6 +217,8 @@ class InstanceHealth(StoredRecord):
         earlier_traffic: Its traffic shortly before the rollout.
         source: Identifies the gateway processes. Totals from different sources are not comparable.
         is_sticky: Whether its service has canaries, and clients that stay with one instance.
+        last_traffic: Its requests and failures in the last 10, 20, 40 and 80 seconds before the
+            rollout. Empty if a gateway or the member is older than version 0.7.0.
     """
 
     state: str = ""
@@ -230,6 +232,7 @@ class InstanceHealth(StoredRecord):
     earlier_traffic: Traffic | None = None
     source: Int64 = 0
     is_sticky: bool = False
+    last_traffic: list[Traffic] = []
 
     @property
     def has_gateway(self) -> bool:

@@ -45,6 +45,8 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         sticky: Those of these services that have sticky clients.
         counts_traffic: Whether it publishes ``traffic``, as from version 0.5.0.
         knows_buffer: Whether it accepts the route field ``buffer``, as from version 0.7.0.
+        last_traffic: For the instances in ``traffic``, the requests and failures in the last 10,
+            20, 40 and 80 seconds before the rollout. None before version 0.7.0.
     """
 
     name: str = ""
@@ -68,6 +70,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     sticky: list[str] = []
     counts_traffic: bool = False
     knows_buffer: bool = False
+    last_traffic: dict[str, list[tuple[int, int]]] | None = None
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from bisect import bisect_left
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final, TypeAlias
@@ -34,6 +34,9 @@ SPAN_SECONDS_MIN: Final = 15.0
 SPAN_SECONDS_MAX: Final = 300.0
 SPAN_REQUESTS: Final = 200
 """The recent past is the last two spans. A span ends with this many requests, within its limits."""
+WINDOWS_SECONDS: Final = (10, 20, 40, 80)
+"""The times before a rollout that are also counted alone, because the past dilutes an outage."""
+_SLICE_SECONDS: Final = 5
 RETURN_SECONDS: Final = 30.0
 """How long after a rollback its canaries may still fail."""
 
@@ -42,6 +45,33 @@ _NO_TRAFFIC: Final = t.Traffic()
 _Counts: TypeAlias = dict[str, t.Traffic]
 Published: TypeAlias = dict[str, tuple[t.Traffic, t.Traffic]]
 """The traffic during the rollout and before it, by the instance's key."""
+Windows: TypeAlias = dict[str, list[tuple[int, int]]]
+"""Each instance's requests and failures in each of ``WINDOWS_SECONDS``."""
+
+
+class _LastTraffic:
+    """A service's requests and failures during the longest window, in slices of time."""
+
+    def __init__(self) -> None:
+        self._slices: deque[tuple[float, Counter[str], Counter[str]]] = deque(
+            maxlen=WINDOWS_SECONDS[-1] // _SLICE_SECONDS
+        )
+
+    def add(self, counts: _Counts, now: float) -> None:
+        if not self._slices or now >= self._slices[-1][0] + _SLICE_SECONDS:
+            self._slices.append((now, Counter(), Counter()))
+        _, requests, failures = self._slices[-1]
+        for name, traffic in counts.items():
+            requests[name] += traffic.requests
+            failures[name] += traffic.failures
+
+    def windows(self, now: float) -> Windows:
+        names = {name for _, requests, _ in self._slices for name in requests}
+        return {name: [self._since(now - it, name) for it in WINDOWS_SECONDS] for name in names}
+
+    def _since(self, start: float, name: str) -> tuple[int, int]:
+        slices = [each for each in self._slices if each[0] >= start]
+        return sum(each[1][name] for each in slices), sum(each[2][name] for each in slices)
 
 
 class _Span:
@@ -67,6 +97,9 @@ class _Service:
 
     def __init__(self, now: float) -> None:
         self.published: Published = {}
+        self.last: Windows = {}
+        """The traffic just before the rollout, by the instance's key."""
+        self._last_traffic = _LastTraffic()
         self._older, self._newer = _Span(now), _Span(now)
         self._before: _Counts = {}
         self._during: _Counts = {}
@@ -87,6 +120,7 @@ class _Service:
             self._publish(counts, now)
         if is_current:
             self._newer.add(counts)
+            self._last_traffic.add(counts, now)
         if self._newer.is_over(now):
             self._older, self._newer = self._newer, _Span(now)
 
@@ -99,6 +133,8 @@ class _Service:
             past.add(self._older.counts)
             past.add(self._newer.counts)
             self._before = past.counts
+            windows = self._last_traffic.windows(now)
+            self.last = {_key(rollout.name, name): each for name, each in windows.items()}
         # A rollout may end and the next start between two polls. One that overlaps another only
         # adds canaries, and must not reset the totals that the other's driver follows.
         overlaps = Counter(self._rollout.canaries) < Counter(rollout.canaries)
@@ -117,12 +153,15 @@ class _Service:
         }
         interval = min((now - self._updated_at) / BACKOFF_FACTOR, PUBLISH_SECONDS_MAX)
         if now >= self._published_at + interval:
-            prefix = f"{SERVICES.decode()}{self._rollout.name}/"
             self._published_at = now
             self.published = {
-                prefix + name: (traffic, self._before.get(name, _NO_TRAFFIC))
+                _key(self._rollout.name, name): (traffic, self._before.get(name, _NO_TRAFFIC))
                 for name, traffic in self._during.items()
             }
+
+
+def _key(service: str, name: str) -> str:
+    return f"{SERVICES.decode()}{service}/{name}"
 
 
 class InstanceTraffic:
@@ -130,12 +169,14 @@ class InstanceTraffic:
 
     Attributes:
         published: The counts for the worker's status record.
+        last: The traffic of the same instances just before their rollouts.
         sticky: The published services that have had sticky clients.
         is_supported: Whether the cluster can list the services that have canaries.
     """
 
     def __init__(self) -> None:
         self.published: Published = {}
+        self.last: Windows = {}
         self.sticky: list[str] = []
         self.is_supported = True
         self._new: defaultdict[str, _Counts] = defaultdict(lambda: defaultdict(t.Traffic))
@@ -181,6 +222,12 @@ class InstanceTraffic:
                 self._sticky.discard(name)
         entries = (entry for each in self._services.values() for entry in each.published.items())
         self.published = dict(islice(entries, PUBLISHED_MAX))
+        self.last = {
+            key: service.last[key]
+            for service in self._services.values()
+            for key in service.published
+            if key in service.last and key in self.published
+        }
         self.sticky = sorted(self._sticky.intersection(by_name))
 
     async def follow(self, transport: Failover[Any], on_changed: Callable[[], None]) -> None:

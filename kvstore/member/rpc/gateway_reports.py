@@ -4,6 +4,7 @@ Callers need no permission on those records, and learn only about the instances 
 """
 
 from collections.abc import Iterable
+from itertools import zip_longest
 from typing import Annotated, Final, TypeAlias
 from zlib import crc32
 
@@ -20,6 +21,7 @@ _Latencies: TypeAlias = Annotated[
     list[_Count], msgspec.Meta(max_length=len(t.LATENCY_BOUNDS_SECONDS) + 1)
 ]
 _Traffic: TypeAlias = tuple[_Count, _Count, _Count, _Latencies]
+_Windows: TypeAlias = Annotated[list[tuple[_Count, _Count]], msgspec.Meta(max_length=16)]
 
 
 class _Status(msgspec.Struct):
@@ -31,6 +33,7 @@ class _Status(msgspec.Struct):
     traffic: dict[str, tuple[_Traffic, _Traffic]] = {}
     sticky: frozenset[str] = frozenset()
     counts_traffic: bool = False
+    last_traffic: dict[str, _Windows] | None = None
     stale: str = ""
 
 
@@ -81,9 +84,12 @@ class GatewayReports:
             health.traffic = _total(during for during, _ in pairs)
             health.earlier_traffic = _total(before for _, before in pairs)
             health.is_sticky = any(service in each.sticky for each in processes)
+        windows = [e.last_traffic.get(key, []) for e in processes if e.last_traffic is not None]
+        if len(windows) == len(processes):
+            health.last_traffic = list(map(_total, zip_longest(*windows, fillvalue=(0, 0))))
         return health
 
 
-def _total(counts: Iterable[_Traffic]) -> t.Traffic:
+def _total(counts: Iterable[_Traffic | tuple[int, int]]) -> t.Traffic:
     traffic = (t.Traffic(*each) for each in counts)
     return sum((each for each in traffic if each.is_valid), t.Traffic())

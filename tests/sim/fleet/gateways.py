@@ -114,6 +114,7 @@ class Process:
             errors=dispatcher.errors.measure(now),
             counts_errors=True,
             traffic=dispatcher.traffic.published,
+            last_traffic=dispatcher.traffic.last,
             sticky=dispatcher.traffic.sticky,
             counts_traffic=True,
         )

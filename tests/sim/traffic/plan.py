@@ -61,6 +61,7 @@ class Plan(msgspec.Struct, frozen=True):
         median_seconds: With ``spread``, the parameters of the log-normal response times.
         disturbance: When a shared disturbance begins and ends, in seconds after the start.
         uptime_seconds: ``run --min-uptime``, for which a program serves before it reports.
+        steady_share: The share of requests that fail anyway, all the time.
     """
 
     kind: str
@@ -80,6 +81,7 @@ class Plan(msgspec.Struct, frozen=True):
     bake_seconds: int
     disturbance: tuple[float, float]
     uptime_seconds: float = 5.0
+    steady_share: float = 0.0
 
     @property
     def outage_seconds(self) -> float:
@@ -93,7 +95,17 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def has_enough_traffic(self) -> bool:
         """Whether the guarantees apply: each instance gets 30 requests per bake time."""
-        return self.rate / self.size * self.bake_seconds >= 30
+        return self._requests_per_bake >= 30 and not self.is_masked
+
+    @property
+    def is_masked(self) -> bool:
+        """Whether the change fails too few requests to stand out from the steady errors."""
+        is_partial = self.share < 1 and self.kind in (*_FAILING, "hangs", "breaks-off", "stalls")
+        return is_partial and self.steady_share > 0 and self._requests_per_bake < 300
+
+    @property
+    def _requests_per_bake(self) -> float:
+        return self.rate / self.size * self.bake_seconds
 
 
 def plan_of(kind: str, rng: random.Random) -> Plan:
@@ -159,7 +171,7 @@ class Behavior:
             return Response(plan.status, seconds)
         is_doomed = kind == "sticky-client" and client < CLIENTS / 10
         is_background = elapsed % 40 < 20 and draw() < plan.background_share
-        if is_doomed or is_background:
+        if is_doomed or is_background or (plan.steady_share and draw() < plan.steady_share):
             return Response(500, seconds)
         usual = Response(404 if draw() < plan.rejected_share else 200, seconds)
         return self._changed(usual) if value == NEW else usual

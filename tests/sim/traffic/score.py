@@ -21,7 +21,7 @@ def broken_promise(result: Result) -> str:
     if plan.kind in HARMFUL:
         is_contained = not is_committed and ended.step == 1
         is_excused = not plan.has_enough_traffic and (ended.unjudged or not is_committed)
-        return "" if is_contained or is_excused else "containment"
+        return "" if is_contained or is_excused or plan.is_masked else "containment"
     if not is_committed:
         return "repair" if plan.kind in FIXES else "progress"
     is_plain = plan.kind == "background" and plan.has_enough_traffic and not plan.is_sticky

@@ -38,10 +38,18 @@ def test_verdicts_are_right(kind: str, seeds: int) -> None:
         ("beside-sick", 241),
         # The canary fails its few requests while stable instances are still ejected.
         ("during-incident", 4),
+        # Steady background errors pass for an outage, in which only errors are judged.
+        ("rejects", 59),
+        ("slow", 32),
     ],
 )
 def test_regression(kind: str, seed: int) -> None:
     assert broken_promise(run(kind, seed, uptime_seconds=0)) == ""
+
+
+def test_outage_that_no_gateway_process_sees_clearly_lets_its_fix_through() -> None:
+    result = run("fixes-errors", 7, size=1)
+    assert "during its outage" in result.ended.reason
 
 
 def test_idle_service_commits_after_the_bake_time() -> None:

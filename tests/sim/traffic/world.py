@@ -29,6 +29,8 @@ RESTART_SECONDS = 2.0
 RECONNECT_SECONDS = 5.0
 """How long after an outage the gateways' records are back."""
 SECONDS_MAX = 3000.0
+STEADY_SHARES = (0.1, 0.2, 0.3, 0.4)
+"""Every third seed has one of these shares of steady background errors."""
 
 
 class Result(NamedTuple):
@@ -247,6 +249,8 @@ def run(kind: str, seed: int, **overrides: Any) -> Result:
     plan = plan_of(kind, rng)
     if seed % 4 == 0 and kind != "slow-start":
         plan = replace(plan, uptime_seconds=0)
+    if seed % 3 == 2:
+        plan = replace(plan, steady_share=STEADY_SHARES[seed // 3 % 4])
     plan = replace(plan, **overrides)
     logging.disable()
     try:

@@ -11,8 +11,9 @@
 
     any phase ── its report disappears ──▶ EXITED after a planned exit, and otherwise MISSING
 
-A rejection or a crash is harmful in any phase. So is too much time in LOADING, STARTING, FAILING or
-MISSING. Time in STARTING and FAILING has a separate, longer bound while stable instances fail too.
+``TRANSITIONS`` has every transition. A rejection or a crash is harmful in any phase. So is too much
+time in LOADING, STARTING, FAILING or MISSING. Time in STARTING and FAILING has a separate, longer
+bound while stable instances fail too.
 """
 
 from __future__ import annotations
@@ -39,6 +40,49 @@ class Phase(enum.Enum):
     EXITED = enum.auto()
 
 
+class Event(enum.Enum):
+    """The news about a canary in one observation: first from its report, then from its health."""
+
+    LOADS = enum.auto()
+    """It does not run the candidates."""
+    WAITS = enum.auto()
+    """It cannot run them before its turn, or before it has a new worker."""
+    RUNS = enum.auto()
+    RUNS_UNJUDGED = enum.auto()
+    """It runs them, in a rollout that ignores health."""
+    EXITS = enum.auto()
+    """Its report is gone after a planned exit."""
+    DISAPPEARS = enum.auto()
+    AWAITS_CHECK = enum.auto()
+    """It has a problem, and has not passed a health check since it started."""
+    PASSES = enum.auto()
+    """It has no problem that is new with the change."""
+    FAILS = enum.auto()
+
+
+_NOT_RUNNING: Final = {
+    Event.LOADS: Phase.LOADING,
+    Event.WAITS: Phase.QUEUED,
+    Event.EXITS: Phase.EXITED,
+    Event.DISAPPEARS: Phase.MISSING,
+}
+_BEGINS: Final = {Event.RUNS: Phase.STARTING, Event.RUNS_UNJUDGED: Phase.SERVING}
+_HEALTH: Final = {
+    Event.AWAITS_CHECK: Phase.STARTING,
+    Event.PASSES: Phase.SERVING,
+    Event.FAILS: Phase.FAILING,
+}
+_RUNS: Final = (Event.RUNS, Event.RUNS_UNJUDGED)
+TRANSITIONS: Final = {
+    Phase.LOADING: _NOT_RUNNING | _BEGINS,
+    Phase.QUEUED: _NOT_RUNNING | _BEGINS,
+    Phase.STARTING: _NOT_RUNNING | _BEGINS | _HEALTH,
+    Phase.SERVING: _NOT_RUNNING | dict.fromkeys(_RUNS, Phase.SERVING) | _HEALTH,
+    Phase.FAILING: _NOT_RUNNING | dict.fromkeys(_RUNS, Phase.FAILING) | _HEALTH,
+    Phase.MISSING: _NOT_RUNNING | _BEGINS,
+    Phase.EXITED: _NOT_RUNNING | _BEGINS,
+}
+"""The next phase, by phase and event. Health is judged only in the phases that have its events."""
 _BEFORE_CHANGE: Final = (Phase.LOADING, Phase.QUEUED)
 
 
@@ -82,6 +126,7 @@ class CanaryState:
         earlier_exits: Its processes that exited without having had the change.
 
     Attributes:
+        phase: Changed only by ``_on``, according to ``TRANSITIONS``.
         report: Its latest report, which outlives it.
         is_confirmed: Whether it has reported on the current version of the record.
         serving_since: When it began to serve with the candidates, or infinity.
@@ -96,17 +141,33 @@ class CanaryState:
         self.serving_since = math.inf
         self.has_backlog = False
         self._earlier_exits = {process for each in earlier_exits for process in each.processes}
+        """The processes whose errors preceded the change, and so do not count."""
         self._processes: set[str] | None = None
+        """The processes that its next report must list, or None until it has had one."""
         self._is_stopping = False
+        """Whether its main process has made a planned exit. This is never reset."""
         self._has_deregistered = False
+        """Whether it has left the registry in this turn, so that a registration is the new one."""
         self._changed_at = math.inf
         """When requests began to reach the candidates, which precedes a restart's report."""
         self._has_passed = False
+        """Whether it has passed a health check since its last restart."""
         self._was_failing = record.before is not None and record.before.is_failing
+        """Whether it has been unhealthy since before the change, which is then not to blame."""
         earlier = record.before or record.leftover
         self._passed_own_check = earlier is not None and earlier.passes_own_check
+        """Whether it passed its own check without the change, and so must pass it again."""
         self._is_ejection_excused = False
-        self._unconfirmed_seconds = self._unhealthy_seconds = self._shared_seconds = 0.0
+        """Whether its current ejection has had another explanation than the change."""
+        self._unconfirmed_seconds = 0.0
+        """How long the step has waited for its confirmation, except in QUEUED."""
+        self._unhealthy_seconds = 0.0
+        """Its time in STARTING, and then its total time in FAILING, while nothing excused it."""
+        self._shared_seconds = 0.0
+        """Its total time in those phases while stable instances failed too."""
+
+    def _on(self, event: Event) -> None:
+        self.phase = TRANSITIONS[self.phase][event]
 
     @property
     def has_run(self) -> bool:
@@ -152,9 +213,10 @@ class CanaryState:
         """Note that it has no report, although another process may have one under its name."""
         self.is_confirmed = False
         if self._is_stopping or self.report.recycling:
-            self.phase = Phase.EXITED
+            self._on(Event.EXITS)
             return None
-        was_missing, self.phase = self.phase is Phase.MISSING, Phase.MISSING
+        was_missing = self.phase is Phase.MISSING
+        self._on(Event.DISAPPEARS)
         if has_namesake:
             return Finding(Harm.RESTARTED, [self.record.name])
         if was_missing and not tick.is_recovering:
@@ -166,10 +228,10 @@ class CanaryState:
         rollout, self.report = tick.rollout, report
         is_current = report.has(rollout.id) and report.revision >= rollout.revision
         self.is_confirmed = is_current and not report.is_waiting
-        if not report.runs(rollout.id):
-            self.phase = Phase.QUEUED if self._is_queued else Phase.LOADING
-        elif self.phase not in (Phase.SERVING, Phase.FAILING):
-            self.phase = Phase.SERVING if rollout.no_health else Phase.STARTING
+        if report.runs(rollout.id):
+            self._on(Event.RUNS_UNJUDGED if rollout.no_health else Event.RUNS)
+        else:
+            self._on(Event.WAITS if self._is_queued else Event.LOADS)
         if report.turn == t.TURN_DOWN:
             self.serving_since, self._has_passed = math.inf, False
         self._follow_change(report, tick)
@@ -213,21 +275,23 @@ class CanaryState:
 
     def judge_health(self, peers: Peers, ejection: Ejection, tick: Tick) -> Finding | None:
         """Compare its health with that of the stable instances."""
-        if self.phase not in (Phase.STARTING, Phase.SERVING, Phase.FAILING):
+        if Event.PASSES not in TRANSITIONS[self.phase]:
             return None
         symptom = self._symptom(ejection, tick.now)
         if symptom is None:
             if self.phase is Phase.STARTING:
                 self._unhealthy_seconds = 0.0
-            self.phase, self.serving_since = Phase.SERVING, min(self.serving_since, tick.now)
+            self._on(Event.PASSES)
+            self.serving_since = min(self.serving_since, tick.now)
             return None
         if self._has_passed or symptom is Harm.NOT_READY:
-            self.phase = Phase.FAILING
+            self._on(Event.FAILS)
             is_check = symptom is Harm.FAILS_HEALTH_CHECK
             grace = timing.FAILED_CHECK_SECONDS if is_check else timing.UNHEALTHY_SECONDS
             limit = 0.0 if peers is Peers.NONE else grace
         else:
-            self.phase, self.serving_since = Phase.STARTING, math.inf
+            self._on(Event.AWAITS_CHECK)
+            self.serving_since = math.inf
             limit = math.inf if tick.is_recovering else timing.first_pass_seconds(tick.rollout)
         if peers is Peers.FAILING:
             return self._await_peers(tick)

@@ -73,7 +73,7 @@ class ServiceEvidence:
             }
         )
         self._shared_failure = SharedFailure()
-        self._outage = Outage(untouched, errors)
+        self._outage = Outage(untouched, errors, self._ledger)
         self._gateways_missed_at = -math.inf
 
     def observe(

@@ -17,13 +17,17 @@ from kvstore.tools.rollout.machine import shares
 from kvstore.tools.rollout.machine.baselines import Baselines
 from kvstore.tools.rollout.machine.comparison import HEALTHY_REQUESTS_MIN, Comparison
 from kvstore.tools.rollout.machine.findings import Doubt
-from kvstore.tools.rollout.machine.shares import CLEAR, ERRORS, POSSIBLE, Counts
-from kvstore.util.error_counts import MARGIN
+from kvstore.tools.rollout.machine.periods import Ledger
+from kvstore.tools.rollout.machine.shares import CLEAR, ERRORS, LIKELY, POSSIBLE, Counts
+from kvstore.util.error_counts import MARGIN, ErrorCount
 
 SHARED_MARGIN: Final = 0.1
 """Stable instances fail too if their share of errors has risen by this much."""
 OUTAGE_REQUESTS_MIN: Final = 3
-"""So few can show an outage or its end, because gateways avoid the instances that fail."""
+"""So few failures can show an outage, because gateways avoid the instances that fail."""
+RECOVERY_REQUESTS_MIN: Final = 8
+"""If 70% of requests fail, under a quarter of this many do so about once in 800 times."""
+_NO_COUNT: Final = ErrorCount()
 
 
 class SharedFailure:
@@ -54,30 +58,36 @@ class SharedFailure:
 
 
 class Outage:
-    """Whether most requests fail without the change.
+    """Whether most requests fail without the change, or most instances are unhealthy.
 
-    The latest evidence stands, even after the last stable instance has become a canary.
+    ``_shows_outage`` is the one rule. It judges the stable instances, and until they have shown
+    anything, the time just before the rollout. The latest evidence stands, even after the last
+    stable instance has become a canary.
 
     Args:
         untouched: The instances at the start, except those that another rollout may have harmed.
         errors: The baselines for errors.
+        ledger: The service's traffic.
     """
 
-    def __init__(self, untouched: Sequence[t.InstanceReport], errors: Baselines) -> None:
-        self._errors = errors
+    def __init__(
+        self, untouched: Sequence[t.InstanceReport], errors: Baselines, ledger: Ledger
+    ) -> None:
+        self._errors, self._ledger = errors, ledger
+        self._is_ongoing = _shows_outage(_NO_COUNT, untouched)
+        """None until the instances have shown whether there is one."""
         failing = {each.registration for each in untouched if each.is_failing}
-        began_in_outage = 2 * len(failing) > len(untouched)
-        self._is_ongoing = True if began_in_outage else None
-        """None until there is evidence."""
-        self._failing_alone = set() if began_in_outage else failing
+        self._failing_alone = set() if self._is_ongoing else failing
 
     @property
     def is_ongoing(self) -> bool:
         """Whether the service is in an outage."""
-        if self._is_ongoing is None:
-            # The past includes the minutes before an outage, which dilute its failures.
-            return self._errors.usual(ERRORS).share >= SHARED_MARGIN
-        return self._is_ongoing
+        if self._is_ongoing is not None:
+            return self._is_ongoing
+        # A longer window has more requests, but dilutes an outage, so the shortest one decides.
+        counts = [shares.typical(ERRORS.shares(each)) for each in self._ledger.last]
+        verdicts = map(_shows_outage, counts or [self._errors.usual(ERRORS)])
+        return next((each for each in verdicts if each is not None), False)
 
     def follow(self, stable: Collection[t.InstanceReport], recent: Counts) -> None:
         """Take the stable instances, and the service's recent traffic."""
@@ -85,16 +95,28 @@ class Outage:
         alone = self._failing_alone | self._errors.stood_out(ERRORS)
         peers = [each for each in stable if each.registration not in alone]
         count = shares.total_of(ERRORS.shares(recent), {each.registration for each in peers})
-        most_fail = count.failures >= OUTAGE_REQUESTS_MIN and count.share > 0.5
-        if most_fail or 2 * sum(map(_fails_check, peers)) > len(peers):
-            self._is_ongoing = True
-        elif count.requests >= OUTAGE_REQUESTS_MIN and count.share < 0.25:
-            # The gap keeps a few lucky requests from ending it.
-            self._is_ongoing = False
+        usual = _NO_COUNT if self.is_ongoing else self._errors.usual(ERRORS)
+        verdict = _shows_outage(count, peers, usual)
+        if verdict is not None:
+            self._is_ongoing = verdict
 
 
-def _fails_check(instance: t.InstanceReport) -> bool:
-    return instance.health is not None and instance.health.state == t.HEALTH_FAILING
+def _shows_outage(
+    count: ErrorCount, instances: Collection[t.InstanceReport] = (), usual: ErrorCount = _NO_COUNT
+) -> bool | None:
+    """Return whether requests and instances show an outage, or None if they leave it open.
+
+    Args:
+        count: Requests that were served without the change.
+        instances: Instances without the change.
+        usual: The requests to compare with, since a few may mostly fail by chance.
+    """
+    is_chance = 0 < usual.share <= 0.5 and not count.exceeds(usual, 0, LIKELY)
+    most_fail = count.failures >= OUTAGE_REQUESTS_MIN and count.share > 0.5 and not is_chance
+    if most_fail or 2 * sum(each.is_failing for each in instances) > len(instances):
+        return True
+    # The gap keeps a few lucky requests from ending it.
+    return False if count.requests >= RECOVERY_REQUESTS_MIN and count.share < 0.25 else None
 
 
 def _is_shared(errors: Comparison, level: float) -> bool:

@@ -23,11 +23,13 @@ class Ledger:
     Attributes:
         totals: Replaced and never changed, so that a period can keep it as its starting point.
         before: The traffic before the rollout. It is changed in place.
+        last: Its end, in windows of growing length. Empty if the gateways do not publish them.
     """
 
     def __init__(self) -> None:
         self.totals: Counts = {}
         self.before: dict[str, t.Traffic] = {}
+        self.last: list[dict[str, t.Traffic]] = []
         self._listed: dict[str, tuple[int, t.Traffic]] = {}
         """The source and the totals of each instance in the last listing."""
 
@@ -42,6 +44,9 @@ class Ledger:
             self._listed[name] = health.source, health.traffic
             if health.earlier_traffic is not None and health.earlier_traffic.requests:
                 self.before[name] = health.earlier_traffic
+            self.last += ({} for _ in health.last_traffic[len(self.last) :])
+            for window, count in zip(self.last, health.last_traffic, strict=False):
+                window[name] = count
             source, traffic = previous.get(name, self._listed[name])
             has_grown = source == health.source and health.traffic != traffic
             if has_grown and (new := health.traffic - traffic).is_valid:

@@ -126,7 +126,7 @@ def _canary(
     canary = t.Canary(instance.id, instance.name, service=group, registration=instance.registration)
     if instance.health is None:
         return canary
-    health = replace(instance.health, traffic=None, earlier_traffic=None)
+    health = replace(instance.health, traffic=None, earlier_traffic=None, last_traffic=[])
     has_failures = health.is_failing or health.failures
     # Failures under the candidates of another rollout excuse nothing.
     if was_exposed(instance, rollout, status, LEFTOVER_MS if has_failures else IN_FLIGHT_MS):

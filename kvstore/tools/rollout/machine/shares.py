@@ -17,7 +17,7 @@ CLEAR: Final = 10.8  # 1 in 2,000: enough for a single test
 CERTAIN: Final = EVIDENCE_MIN  # 1 in 2,000,000: enough for a test that is repeated every second
 
 BAD_REQUESTS_MIN: Final = 5
-"""No canary is harmful with fewer. Gateways eject an instance after as many."""
+"""No canary is harmful with fewer. Gateways avoid an instance after as many."""
 SLOW_BUCKETS: Final = 3
 """A slow response is this many buckets above the reference's median: 2.8 to 4 times as long."""
 SLOW_SECONDS_MIN: Final = 0.1

@@ -55,6 +55,15 @@ def test_next_rollout_counts_from_zero_unless_it_overlaps(
     assert published[KEY][0] == expected
 
 
+def test_last_seconds_before_a_rollout_are_published_undiluted() -> None:
+    worker = Worker()
+    worker.send(100)
+    worker.send(10, fails=True)
+    assert worker.traffic.last == {}
+    worker.send(5, FIRST)
+    assert worker.traffic.last == {KEY: [(200, 200), (400, 200), (800, 200), (1600, 200)]}
+
+
 def test_long_step_is_published_less_often() -> None:
     published = list(map(str, Worker().send(1200, FIRST)))
     assert (len(set(published[:100])), len(set(published[-91:]))) == (100, 10)

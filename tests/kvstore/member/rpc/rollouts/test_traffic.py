@@ -76,6 +76,11 @@ async def test_counts_are_summed_over_all_processes_unless_one_is_old(cluster: C
     assert (both.traffic, both.earlier_traffic) == (t.Traffic(8, 4, 2, [2]), t.Traffic(18))
     assert first.source != both.source
     assert (first.state, both.state) == (t.HEALTH_FAILING, t.HEALTH_PASSING)
+    last = {KEY: [(2, 1), (5, 1)]}
+    assert (await publish(b"g/1", last_traffic=last)).last_traffic == []
+    both = await publish(b"h/1", last_traffic=last, counts_traffic=True)
+    assert both.last_traffic == [t.Traffic(4, 2), t.Traffic(10, 2)]
+    await publish(b"g/1", counts_traffic=True)
     assert (await publish(b"old/1")).traffic is None
 
 

@@ -74,12 +74,41 @@ def test_outage_from_before_the_rollout_needs_no_new_evidence() -> None:
     assert Script(states=ejected).run(usual=IDLE, a=SLOW) == "committed"
 
 
-def test_only_instance_is_fixed_although_its_backlog_still_fails() -> None:
-    past = failing(30, 200)
-    health = t.InstanceHealth(t.HEALTH_PASSING, True, traffic=IDLE, earlier_traffic=past)
+def with_past(past: t.Traffic, *last: t.Traffic) -> t.InstanceHealth:
+    return t.InstanceHealth(
+        t.HEALTH_PASSING, True, traffic=IDLE, earlier_traffic=past, last_traffic=list(last)
+    )
+
+
+@pytest.mark.parametrize(
+    "health",
+    [
+        pytest.param(with_past(failing(30, 200), FAILING, failing(20, 20)), id="diluted past"),
+        pytest.param(with_past(failing(5, 30), failing(1, 2), failing(4, 5)), id="few requests"),
+        pytest.param(with_past(failing(130, 200)), id="gateways of 0.6.0"),
+    ],
+)
+def test_only_instance_is_fixed_although_its_backlog_still_fails(health: t.InstanceHealth) -> None:
     script = Script("a", states={"a": health})
     assert not script.run(5, FAILING)
     assert script.run(usual=SLOW) == "committed"
+
+
+@pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.parametrize("percent", [10, 40])
+@pytest.mark.parametrize("has_windows", [False, True])
+def test_some_errors_are_no_outage(names: str, percent: int, has_windows: bool) -> None:
+    usual = failing(percent, 100)
+    states = {name: with_past(usual + usual, *[usual] * has_windows) for name in names}
+    script = Script(names, states=states)
+    # By chance, most of the first requests fail.
+    script.run(1, failing(2, 3) if percent > 10 else GOOD, a=REJECTING)
+    assert "--ignore rejections" in script.run(usual=usual, a=REJECTING)
+
+
+def test_outage_that_ended_before_the_rollout_excuses_nothing() -> None:
+    health = with_past(failing(130, 200), GOOD, failing(20, 30))
+    assert "--ignore rejections" in Script("a", states={"a": health}).run(usual=REJECTING)
 
 
 def test_errors_still_count_during_an_outage() -> None:
