@@ -10,10 +10,11 @@ from unittest import mock
 import grpc
 import grpc.aio
 import pytest
+from msgspec.structs import replace
 
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.grpc_status import has_expired
-from kvstore.gateway.proxy import dispatcher, relay
+from kvstore.gateway.proxy import dispatcher, relay, request_queue, retries
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
 from tests.kvstore.gateway.workers import until
 
@@ -132,6 +133,22 @@ async def grpc_gateway() -> AsyncIterator[tuple[GrpcInstance, grpc.aio.Channel, 
         ]
         async with grpc.aio.insecure_channel(f"127.0.0.1:{front.port}", options) as channel:
             yield fake, channel, front
+
+
+@pytest.mark.parametrize(("method", "seconds"), [("Pause", 600), ("Hang", 0.01)])
+async def test_stream_does_not_use_up_max_requests(
+    method: str, seconds: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(request_queue, "WAIT_SECONDS", 600)
+    monkeypatch.setattr(retries, "LONG_LIVED_SECONDS", seconds)
+    async with grpc_gateway() as (_, channel, front), asyncio.timeout(20):
+        [instance] = front.proxy.table.services.instances("web")
+        limited = replace(instance, metadata={"max_requests": "1"})
+        front.proxy.table = front.proxy.table.with_instances({b"services/web/0": limited})
+        stream = channel.unary_stream(f"/a.B/{method}")(b"")
+        await until(lambda: front.dispatcher.balancer.of(limited).in_flight)
+        assert await channel.unary_unary("/a.B/Echo")(b"hello") == b"hello"
+        stream.cancel()
 
 
 async def test_all_call_types_are_relayed() -> None:
