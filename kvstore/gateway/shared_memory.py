@@ -14,12 +14,12 @@ from mmap import mmap
 from typing import Final
 from zlib import crc32
 
-from kvstore.gateway.proxy.request_limit import ROW_BYTES
-
 COUNTS_BYTES_MAX: Final = 16 * 1024 * 1024
 """Pages are allocated on first write, so unused capacity is free."""
 HEALTH_BYTES_MAX: Final = 64 * 1024 * 1024
 FALLBACKS_BYTES_MAX: Final = 16 * 1024 * 1024
+REQUESTS_ROW_BYTES: Final = 256 * 1024
+"""One worker's counters for ``max_requests``."""
 _HEAD_BYTES: Final = 8
 
 
@@ -67,4 +67,4 @@ class SharedBuffers:
         self.counts = tuple(SharedBuffer(COUNTS_BYTES_MAX) for _ in range(workers))
         self.fallbacks = tuple(SharedBuffer(FALLBACKS_BYTES_MAX) for _ in range(workers))
         self.health = SharedBuffer(HEALTH_BYTES_MAX)
-        self.requests = mmap(-1, workers * ROW_BYTES)
+        self.requests = mmap(-1, workers * REQUESTS_ROW_BYTES)

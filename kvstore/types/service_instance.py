@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import ipaddress
 import re
-import socket
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
@@ -56,6 +55,7 @@ _PATH: Final = re.compile(r"/[!-~]*")
 _HOST: Final = re.compile(r"(?!.{254})[A-Za-z0-9_][A-Za-z0-9_-]{0,62}(?:\.[A-Za-z0-9_-]{1,63})*\.?")
 """Python cannot resolve names with an empty label or one longer than 63 characters."""
 _WILDCARD: Final = re.compile(r"\*|0+(?:\.0+){0,3}|\[[0:]*:[0:]*\]|\[::ffff:0(?::0|\.0\.0\.0)\]")
+_MULTICAST: Final = re.compile(r"2(?:2[4-9]|3\d)(?:\.\d+){3}|255(?:\.255){3}|\[ff[0-9a-f]{2}:.*\]")
 _NUMERIC: Final = re.compile(r"[\d.]+")
 
 
@@ -248,28 +248,27 @@ def _checked_host(host: str) -> str:
     if is_wildcard(host):
         # A program registered its bind address. Each caller would connect to itself.
         raise ValueError(f"{host} is a wildcard address; register the machine's own address")
-    if is_ipv6:
-        return _unicast(host, ipaddress.IPv6Address(host[1:-1]))
-    if re.fullmatch(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*", host):
-        raise ValueError(f"an IPv6 address needs brackets: [{host}]:port")
-    invalid = f"{host!r} is not a valid host name or IP address"
-    if not _HOST.fullmatch(host):
-        raise ValueError(invalid)
-    if not _NUMERIC.fullmatch(host):
-        return host
-    try:
-        # No host name is all digits (RFC 1123 §2.1), and resolvers accept short forms like 127.1.
-        return _unicast(host, ipaddress.IPv4Address(socket.inet_aton(host)))
-    except OSError:
-        raise ValueError(invalid) from None
-
-
-def _unicast(host: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> str:
-    if address.is_multicast or host == "255.255.255.255":
+    if _MULTICAST.fullmatch(host):
         raise ValueError(
             f"{host} is a multicast or broadcast address; register the machine's own address"
         )
+    if is_ipv6:
+        return host
+    if re.fullmatch(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*", host):
+        raise ValueError(f"an IPv6 address needs brackets: [{host}]:port")
+    # No host name is all digits (RFC 1123 §2.1).
+    if not _HOST.fullmatch(host) or (_NUMERIC.fullmatch(host) and not _is_ipv4(host)):
+        raise ValueError(f"{host!r} is not a valid host name or IP address")
     return host
+
+
+def _is_ipv4(host: str) -> bool:
+    """Return whether ``inet_aton`` accepts digits and dots, which allows octal and ``127.1``."""
+    try:
+        *octets, rest = (int(each, 8 if each[:1] == "0" else 10) for each in host.split("."))
+    except ValueError:
+        return False
+    return max(octets, default=0) < 256 and len(octets) < 4 and rest < 256 ** (4 - len(octets))
 
 
 def _text(fields: Mapping[str, Any], name: str) -> str:

@@ -21,12 +21,12 @@ from mmap import mmap
 from typing import Final, NamedTuple
 
 from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
+from kvstore.gateway.shared_memory import REQUESTS_ROW_BYTES
 
 log = logging.getLogger("kvstore.gateway")
 
 MAX_REQUESTS: Final = "max_requests"
-_COLUMNS: Final = 1 << 16
-ROW_BYTES: Final = 4 * _COLUMNS
+_COLUMNS: Final = REQUESTS_ROW_BYTES // 4
 
 
 class RequestLimit(NamedTuple):
@@ -60,7 +60,7 @@ class RequestCounts:
     """The requests in flight to the instances that have a limit.
 
     Args:
-        memory: ``ROW_BYTES`` of shared memory for each worker, or None for private memory.
+        memory: ``SharedBuffers.requests``, or None for private memory.
         worker: This worker's index.
 
     Attributes:
@@ -69,9 +69,10 @@ class RequestCounts:
 
     def __init__(self, memory: mmap | None = None, worker: int = 0) -> None:
         if memory is None:
-            memory = mmap(-1, ROW_BYTES)
+            memory = mmap(-1, REQUESTS_ROW_BYTES)
         else:
-            memory[worker * ROW_BYTES : (worker + 1) * ROW_BYTES] = bytes(ROW_BYTES)
+            start = worker * REQUESTS_ROW_BYTES
+            memory[start : start + REQUESTS_ROW_BYTES] = bytes(REQUESTS_ROW_BYTES)
         self._cells = memoryview(memory).cast("i")
         self._row = self._cells[worker * _COLUMNS : (worker + 1) * _COLUMNS]
         self.gateways = 1

@@ -5,7 +5,7 @@ overload, that order would send only requests whose clients are about to give up
 has used half of its wait, the newest go first, and the old ones are shed.
 
 Workers cannot wake each other, so a worker polls while it has waiting requests. It reuses a slot
-that it has released at once only if no other worker is waiting, which would otherwise starve.
+that it has released immediately only if no other worker is waiting, which would otherwise starve.
 """
 
 from __future__ import annotations

@@ -173,10 +173,10 @@ async def test_changed_limit_applies_to_the_requests_in_flight() -> None:
 
 async def test_shed_requests_count_for_rollouts_but_not_against_an_instance() -> None:
     service = Service(a="1", b="1")
-    _, _, impatient, patient, *_ = service.send(24)
-    impatient.finish(0)
+    _, _, early, late, *_ = service.send(24)
+    early.finish(0)
     service.wait(0.6)
-    patient.finish(0)
+    late.finish(0)
     service.wait(WAIT_SECONDS)
     [worker], now = service.workers, service.timers.now
     assert (worker.balancer.faults(), worker.errors.measure(now)) == ({}, {})
