@@ -40,6 +40,7 @@ FORMER = {
     "55abdc3f": 5,
     "9e9facf2": 6,
     "a65fbefd": 7,
+    "85b42300": 7,
 }
 """The commits to upgrade from, and their state formats."""
 

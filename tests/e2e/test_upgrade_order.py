@@ -21,7 +21,7 @@ from tests.e2e.test_upgrade import START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-PREVIOUS_RELEASE: Final = "a65fbefd"
+PREVIOUS_RELEASE: Final = "85b42300"
 PAUSE_SECONDS: Final = 0.05
 SERVICE: Final = "/v1/health/service/web?passing"
 
