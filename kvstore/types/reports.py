@@ -85,9 +85,12 @@ class Reporter(Record):
         if not 1 <= len(self.prefixes) <= INSTANCE_PREFIXES_MAX:
             return f"expected 1 to {INSTANCE_PREFIXES_MAX} prefixes, got {len(self.prefixes)}"
         for prefix in self.prefixes:
-            is_text = prefix.decode(errors="ignore").encode() == prefix
+            is_text = prefix.isascii() or prefix.decode(errors="ignore").encode() == prefix
             if len(prefix) > INSTANCE_PREFIX_BYTES_MAX or not is_text:
                 return f"a prefix must be UTF-8 of at most {INSTANCE_PREFIX_BYTES_MAX} bytes"
+        if not (self.name or self.session or self.main_name or self.main_session):
+            # Most reads of /v1/config have none of these, and this is on their hot path.
+            return ""
         names = [("an instance name", name) for name in (self.name, self.main_name)]
         for what, text in (*names, ("a session", self.session), ("a session", self.main_session)):
             if not text.isprintable() or len(text.encode()) > INSTANCE_NAME_BYTES_MAX:
