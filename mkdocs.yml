@@ -106,6 +106,7 @@ nav:
       - docs/reference/members.md
       - docs/reference/authentication.md
       - docs/reference/logs.md
+      - docs/reference/documents.md
       - docs/reference/programs.md
       - docs/reference/files.md
       - docs/reference/policies.md
@@ -140,9 +141,14 @@ nav:
           - docs/internals/decisions/0020-members-combine-health-but-never-probe.md
           - docs/internals/decisions/0021-correct-passwords-are-remembered-briefly.md
           - docs/internals/decisions/0022-overload-holds-back-new-clients.md
+          - docs/internals/decisions/0023-cycles-are-tested-and-collected-hourly.md
           - docs/internals/decisions/0024-a-write-checks-the-resulting-document.md
+          - docs/internals/decisions/0025-the-agent-relays-documents.md
+          - docs/internals/decisions/0026-clients-follow-the-cluster.md
           - docs/internals/decisions/0027-certificates-last-as-long-as-their-ca.md
       - Formats: docs/internals/formats.md
+      - Buffers: docs/internals/buffers.md
+      - Raft: docs/internals/raft.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
       - Dependencies: docs/internals/dependencies.md

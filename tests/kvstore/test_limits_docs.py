@@ -1,4 +1,4 @@
-"""docs/reference/limits.md matches the limits defined in code."""
+"""docs/reference/limits.md and docs/internals/buffers.md match the limits defined in code."""
 
 import re
 from pathlib import Path
@@ -27,7 +27,8 @@ from kvstore.store.auth.service_accounts import RETIRED_MAX
 from kvstore.store.watch.limits import WatchLimits
 from kvstore.types import BATCH_CHANGES_MAX, DOCUMENT_LEAVES_MAX
 
-PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "limits.md").read_text()
+DOCS = Path(__file__).parents[2] / "docs"
+PAGE = (DOCS / "reference/limits.md").read_text() + (DOCS / "internals/buffers.md").read_text()
 API, WATCH, CONFIG = ApiLimits(), WatchLimits(), ServerConfig()
 
 
@@ -106,7 +107,7 @@ DEFAULTS: dict[str, int | str] = {
     "Watch response": size(CONFIG.max_request_bytes + node.RESPONSE_MARGIN_BYTES),
     "Silence on an event stream": seconds(inflight.IDLE_SECONDS),
     "Keep-alives in flight per gRPC stream": keep_alive.KEEP_ALIVES_MAX,
-    "Waiting input per connection during [overload](members.md#overload)": size(
+    "Waiting input per connection during [overload](../reference/members.md#overload)": size(
         intake.WAITING_BYTES_MAX
     ),
     "Wait of a periodic gRPC keep-alive for others": seconds(renewal_batches.BATCH_SECONDS),

@@ -40,7 +40,7 @@ def check_documents(client: Client) -> Iterator[Problem]:
             title="Some stored files cannot be read, so their services may fail to start",
             advice=f"{'. '.join(shown)}. Correct or delete the key, or store the file again.",
             command="kvstore del KEY",
-            runbook="docs/reference/programs.md#plain-puts",
+            runbook="docs/reference/documents.md#plain-puts",
         )
 
 
