@@ -27,6 +27,7 @@ class Cluster(NamedTuple):
 
     version: str
     addresses: list[str]
+    pids: list[int]
 
 
 def zookeeper(base_dir: Path) -> contextlib.AbstractContextManager[Cluster]:
@@ -94,6 +95,6 @@ def _running(
     try:
         for command, port in zip(commands, ports, strict=True):
             nodes.append(NodeProcess(version, command, base_dir / f"{port}.log"))
-        yield Cluster(version, [f"{HOST}:{port}" for port in ports])
+        yield Cluster(version, [f"{HOST}:{port}" for port in ports], [node.pid for node in nodes])
     finally:
         stop_all(nodes, seconds=STOP_SECONDS)

@@ -1,40 +1,62 @@
-"""Rendering of RESULTS.md: a summary of results, one section per part, and the targets."""
+"""Rendering of RESULTS.md: a summary, the common method, and a section or a row per part."""
 
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from bench.briefs import BRIEFS
 from bench.figures import Goal, Section, Table
 
 PEER: Final = "etcd 3.7"
 """The version in ``bench/kubernetes/go.mod``."""
-HEADLINES: Final = (
-    "REST with TLS and a token: `GET /v1/kv/KEY`",
-    "REST with TLS and a token: `PUT /v1/kv/KEY`",
-    "REST with TLS and a token: `GET /v1/config`, 50 keys",
-    "REST with TLS and a token: `GET /v1/services/web`, 20 instances",
-    "gRPC, TLS and authentication: put 256 B, 1 caller",
-    "gRPC, TLS and authentication: put 256 B, 64 callers",
-    "gRPC, TLS and authentication: get 256 B, 64 callers",
-    "put, p99 at 2,000/s (open loop)",
-    "watch, 1,000 watchers, 100 puts/s: events/s",
-    "a change reaches 1,000 instances and is confirmed",
-    "1,000,000 keys: memory",
-    "CPU time to restart with 3 GB",
-    "Kubernetes: update by transaction",
-    "leader SIGKILL to next write, median of 20",
-    "requests through the gateway, with TLS",
-)
-"""The measurements in the summary, by ``Goal.what``. The table of targets has all of them."""
+HIGHER: Final = 1
+LOWER: Final = -1
+HEADLINES: Final = {
+    "REST with TLS and a token: `GET /v1/kv/KEY`": HIGHER,
+    "REST with TLS and a token: `PUT /v1/kv/KEY`": HIGHER,
+    "REST with TLS and a token: `GET /v1/config`, 50 keys": HIGHER,
+    "REST with TLS and a token: `GET /v1/services/web`, 20 instances": HIGHER,
+    "gRPC puts, beside NATS": HIGHER,
+    "REST puts, beside NATS": HIGHER,
+    "gRPC gets, beside NATS' possibly stale ones": HIGHER,
+    "one writer's latency, beside ZooKeeper": LOWER,
+    "memory per node after the load, beside etcd": LOWER,
+    "memory per node after the load, beside NATS": LOWER,
+    "gRPC, TLS and authentication: put 256 B, 1 caller": HIGHER,
+    "gRPC, TLS and authentication: put 256 B, 64 callers": HIGHER,
+    "gRPC, TLS and authentication: get 256 B, 64 callers": HIGHER,
+    "put, p99 at 2,000/s (open loop)": LOWER,
+    "watch, 1,000 watchers, 100 puts/s: events/s": HIGHER,
+    "CPU while 5,000 clients renew": LOWER,
+    "a change reaches 1,000 instances and is confirmed": LOWER,
+    "memory of an empty node": LOWER,
+    "1,000,000 keys: memory": LOWER,
+    "leader SIGKILL to next write": LOWER,
+    "requests through the gateway, 1 service": HIGHER,
+    "requests through the gateway, with TLS": HIGHER,
+}
+"""The measurements in the summary, by ``Goal.what``, and which direction is better."""
+EQUAL_MARGIN: Final = 0.05
 INTRODUCTION: Final = """\
 # Benchmark results
 
-`make bench` compares kvstore with etcd and other systems on one machine, and generates this page
-from the files in `bench/results/`. To rerun one part, use `make bench PARTS=throughput`.
-Each ratio compares measurements from the same run. The nodes and load generators share the
-machine's CPUs, so the numbers compare systems; they do not predict performance on larger machines.
+`make bench` compares kvstore with etcd and other systems, and generates this page from the files
+in `bench/results/`. To rerun one part, use `make bench PARTS=rest`; `ARGS=--list` lists them.
+"""
+METHOD: Final = """\
+## Method
+
+All nodes and load generators share one machine, so the numbers compare systems; they do not predict
+performance on larger machines. A kvstore node uses one core, while the other stores use all.
+
+Unless a part says otherwise, each system has three nodes and syncs every write on a majority, and
+the reads of kvstore and etcd are linearizable. The systems stay running and are loaded in
+alternating order, once per round. A value is the median over the rounds. Each ratio compares
+measurements from the same run, and a ratio of request rates is the median of the per-round ratios.
+Memory is the resident set size.
 """
 
 
@@ -45,20 +67,16 @@ def page(sections: Sequence[Section], missing: Sequence[str] = ()) -> str:
         sections: The results, in page order.
         missing: Names of parts that have never been measured.
     """
+    detailed = [section for section in sections if section.part not in BRIEFS]
     lines = [INTRODUCTION]
-    machines = {tuple(section.machine) for section in sections}
-    if len(machines) == 1:
-        lines += [*machines.pop(), ""]
-        shared = True
-    else:
-        shared = False
     if missing:
         lines += [f"Not measured yet: {', '.join(missing)}.", ""]
-    lines += outdated(sections)
-    lines += summary(sections)
-    for section in sections:
-        lines += chapter(section, with_machine=not shared)
-    lines += targets(sections)
+    lines += outdated(detailed)
+    lines += summary(detailed)
+    lines += [METHOD, *machines(sections)]
+    for section in detailed:
+        lines += chapter(section)
+    lines += briefs([section for section in sections if section.part in BRIEFS])
     return "\n".join(lines).rstrip() + "\n"
 
 
@@ -85,21 +103,69 @@ def _result(section: Section, goal: Goal) -> str:
 def summary(sections: Sequence[Section]) -> list[str]:
     """Render the headline results, each linked to its section."""
     rows = [
-        _row([_link(section), goal.what, _result(section, goal)])
+        [_link(section), goal.what, _result(section, goal), _verdict(goal)]
         for section in sections
         for goal in section.goals
         if goal.what in HEADLINES
     ]
     if not rows:
         return []
-    note = "Higher is better for rates; lower is better for latency, CPU time and memory."
-    note += "\n[Performance targets](#performance-targets) lists every result."
-    header = ["| benchmark | measurement | result |", "|---|---|---|"]
-    return ["## Summary", "", note, "", *header, *rows, ""]
+    versions = {
+        version for each in sections for version in re.findall(r"kvstore \S*\d", each.measured_on)
+    }
+    note = f"Measured with {' and '.join(sorted(versions))}."
+    table = _text_table(["benchmark", "measurement", "result", "kvstore is"], rows)
+    return ["## Summary", "", note, "", *table, ""]
+
+
+def _verdict(goal: Goal) -> str:
+    """Say whether a ratio is a win or a loss. Other results get no verdict."""
+    ratio = re.match(r"([\d.]+) times", goal.result)
+    if ratio is None:
+        return ""
+    lead = (float(ratio[1]) - 1) * HEADLINES[goal.what]
+    if abs(lead) < EQUAL_MARGIN:
+        return "about equal"
+    return "better" if lead > 0 else "**worse**"
+
+
+def machines(sections: Sequence[Section]) -> list[str]:
+    """Describe each machine once, with the parts that were measured on it."""
+    parts = defaultdict(list)
+    for section in sections:
+        machine = "; ".join(line.removeprefix("- ") for line in section.machine)
+        parts[machine].append(f"`{section.part}`")
+    rows = [[machine, ", ".join(names)] for machine, names in parts.items()]
+    return [*_text_table(["machine", "parts"], rows), ""]
+
+
+def briefs(sections: Sequence[Section]) -> list[str]:
+    """Render one dated row per part, with its method and its main results."""
+    rows = []
+    for section in sections:
+        brief = BRIEFS[section.part]
+        results = [
+            f"{label}: {goal.result}"
+            for start, label in brief.results.items()
+            for goal in section.goals
+            if goal.what.startswith(start)
+        ]
+        measured_on = section.measured_on.partition(" and ")[0]
+        if peer := _peer(section):
+            measured_on += f", {peer}"
+        rows.append([f"`{section.part}`", measured_on, brief.method, "; ".join(results)])
+    if not rows:
+        return []
+    note = (
+        "These parts are not rerun for each release. Their files in `bench/results/` have the full "
+        "method and all tables."
+    )
+    table = _text_table(["part", "measured", "method", "main results"], rows)
+    return ["## Other benchmarks", "", note, "", *table, ""]
 
 
 def targets(sections: Sequence[Section]) -> list[str]:
-    """Render the performance targets and whether each is met."""
+    """Render the performance targets and whether each is met, for the output of a run."""
     rows = [
         [goal.what, goal.wanted, _result(section, goal), "yes" if goal.met else "**no**"]
         for section in sections
@@ -111,11 +177,9 @@ def targets(sections: Sequence[Section]) -> list[str]:
     return ["## Performance targets", "", *markdown(table), ""]
 
 
-def chapter(section: Section, *, with_machine: bool = False) -> list[str]:
+def chapter(section: Section) -> list[str]:
     """Render one part's text, tables and plots."""
     lines = [f"## {section.title}", "", f"{section.measured_on}.", ""]
-    if with_machine and section.machine:
-        lines += [*section.machine, ""]
     lines += [section.text.strip(), ""]
     for table in section.tables:
         if table.caption:
@@ -134,6 +198,10 @@ def markdown(table: Table) -> list[str]:
         "|---|" + "---:|" * (columns - 1),
         *(_row(row) for row in table.rows),
     ]
+
+
+def _text_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
+    return [_row(header), "|---" * len(header) + "|", *map(_row, rows)]
 
 
 def _link(section: Section) -> str:

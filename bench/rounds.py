@@ -11,13 +11,12 @@ import msgspec
 
 from bench import grpc_load, load
 from bench.disk import DiskWaiter, sync_seconds
-from bench.figures import Figure, Goal, Series, Table
+from bench.figures import Goal, Table
 from bench.load import Run, cpu_seconds
-from bench.parts import say
+from bench.parts import plural, say
 from bench.processes import wait_quiet
 from bench.systems import System, etcd, ours
 
-NONE: Final = "–"
 WARM_SECONDS: Final = 1
 WARM_CONNECTIONS: Final = 16
 _NAMES: Final = {
@@ -147,6 +146,26 @@ def tables(results: Results[T], names: Sequence[str], where: str = "") -> list[T
     return [_rates(results, names, where), _costs(results, names, where)]
 
 
+def comparison(results: Results[T], names: Sequence[str], caption: str) -> Table:
+    """Return one short table of rates, ratios and tail latencies. The caption reports errors."""
+    header = ["workload", *(f"{name}/s" for name in names)]
+    header += ["ratio", "range"] if len(names) == 2 else []
+    header += [f"{name} p99 ms" for name in names]
+    rows = []
+    for case, by_name in results.items():
+        sides = [by_name[name] for name in names]
+        row = [case.title, *(f"{statistics.median(r.rate for r in runs):,.0f}" for runs in sides)]
+        if len(names) == 2:
+            each = ratios(by_name, names)
+            row += [f"**{ratio(by_name, names):.2f}**", f"{min(each):.2f}–{max(each):.2f}"]
+        row += [f"{statistics.median(r.p99_us for r in runs) / 1000:.1f}" for runs in sides]
+        rows.append(row)
+    for name in names:
+        if errors := sum(run.errors for by_name in results.values() for run in by_name[name]):
+            caption += f" {name} had {plural(errors, 'error')}."
+    return Table(header=header, rows=rows, caption=caption)
+
+
 def _rates(results: Results[T], names: Sequence[str], where: str) -> Table:
     header = ["workload", *(cell for name in names for cell in (f"{name}/s", "spread"))]
     rows = []
@@ -160,11 +179,10 @@ def _rates(results: Results[T], names: Sequence[str], where: str) -> Table:
             row += [
                 f"**{ratio(by_name, names):.2f}**",
                 f"{min(each):.2f} to {max(each):.2f}",
-                NONE if case.goal is None else f"{case.goal:g}",
             ]
         rows.append(row)
     if len(names) == 2:
-        header += [f"{names[0]} / {names[1]}", "spread of ratio", "target"]
+        header += [f"{names[0]} / {names[1]}", "spread of ratio"]
     return Table(header=header, rows=rows, caption=where + "Successful responses per second.")
 
 
@@ -239,34 +257,6 @@ def moved(results: Results[T]) -> list[str]:
         for number, run in enumerate(runs, start=1)
         if run.leader_moved
     ]
-
-
-def against_clients(name: str, title: str, call: str, results: Results[Case]) -> Figure:
-    """Plot the HTTP/JSON rate of one call against the number of connections."""
-    cases = sorted(
-        (case for case in results if case.call == call and not case.streams),
-        key=lambda case: case.connections,
-    )
-    series = []
-    for system in results[cases[0]] if cases else []:
-        rates = [[run.rate for run in results[case][system]] for case in cases]
-        series.append(
-            Series(
-                name=system,
-                x=[float(case.connections) for case in cases],
-                y=[statistics.median(each) for each in rates],
-                y_low=[min(each) for each in rates],
-                y_high=[max(each) for each in rates],
-            )
-        )
-    return Figure(
-        name=name,
-        title=title,
-        x_label="connections",
-        y_label=f"{_NAMES[call]}s/s",
-        series=series,
-        x_log=True,
-    )
 
 
 def start_all(systems: Sequence[System], base_dir: Path) -> None:

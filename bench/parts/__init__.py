@@ -16,6 +16,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """Run a smoke test of a few seconds per part, with less data and fewer points."""
 
 
+def plural(count: int, noun: str) -> str:
+    """Return a count with its noun, such as ``1 round`` or ``3 rounds``."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
 def say(line: str) -> None:
     """Print a progress message."""
     print(line, flush=True)

@@ -12,10 +12,10 @@ from typing import Final, TypeAlias
 
 from bench import client_load
 from bench.client_load import ClientRun
-from bench.figures import Section, Table
+from bench.figures import Goal, Section, Table
 from bench.growth import running
 from bench.machine import machine, measured_on
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.processes import wait_quiet
 from bench.systems import ours
 
@@ -81,7 +81,21 @@ def measure(options: Options, base_dir: Path) -> Section:
         measured_on=measured_on([system.version, *versions]),
         machine=machine(),
         tables=tables,
+        goals=_goals(results) if "aetcd" in clients else [],
     )
+
+
+def _goals(results: Results) -> list[Goal]:
+    goals = []
+    for client, callers in zip(("connect", "aconnect"), CALLERS, strict=True):
+        own, other = (
+            statistics.median(run.rate for run in results[name, "get", callers])
+            for name in (client, "aetcd")
+        )
+        what = f"gets of `{client}`, {plural(callers, 'caller')}"
+        result = f"{own / other:.2f} times aetcd's rate"
+        goals.append(Goal(what=what, wanted="at least aetcd's", result=result, met=own >= other))
+    return goals
 
 
 def _importable() -> tuple[list[str], dict[str, str]]:

@@ -11,7 +11,7 @@ from bench import generator
 from bench.figures import Goal, Section, Table
 from bench.generator import Confirm
 from bench.growth import raise_file_limit, running, section
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.systems import ours
 
 FIRST_PORT: Final = 18_000
@@ -20,11 +20,9 @@ SMALL_FLEET: Final = 250
 GOAL_SECONDS: Final = 2.0
 
 TEXT: Final = """\
-Three nodes run on this machine. The generator (`bench/generator`) simulates instances that follow
-the REST protocol: each holds a long poll on `/v1/config`, and reports every new revision to
-`/v1/instances/NAME`. All of them connect to the leader. The generator puts a key, and lists the
-instances every 100 ms, as `kvstore apply --wait` does, until all have applied that revision. Times
-are measured from sending the put, over {changes} changes. etcd has no such feature."""
+Simulated instances each hold a long poll on `/v1/config` at the leader, and report every new
+revision. A client puts a key, and lists the instances every 100 ms, as `kvstore apply --wait` does,
+until all have applied it. Times run from the put, over {changes}. etcd has no such feature."""
 
 
 def measure(options: Options, base_dir: Path) -> Section:
@@ -42,7 +40,7 @@ def measure(options: Options, base_dir: Path) -> Section:
             run = generator.confirm(system.leader_url(), instances, options.rounds, system.pids)
         say(f"confirm: {instances:,} instances: at most {max(run.confirmed_us) / 1e6:.2f} s")
         runs.append(run)
-    text = TEXT.format(changes=options.rounds)
+    text = TEXT.format(changes=plural(options.rounds, "change"))
     return section(
         "confirm", "Confirmed changes", text, [system], [table(runs)], [], [goal(runs[-1])]
     )

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from bench.figures import Figure, Goal, Section, Series, Table
+from bench.figures import Goal, Section, Table
 from bench.filling import HOT_KEYS, fill, grant_leases, watchers
 from bench.growth import FIRST_PORT, PORTS_APART, both, raise_file_limit, running, section
 from bench.load import Run, cpu_seconds, run
@@ -165,7 +165,6 @@ def measure(options: Options, base_dir: Path) -> Section:
     rounds = 1 if options.quick else options.rounds
     seconds = QUICK_SECONDS if options.quick else options.seconds
     tables: list[Table] = []
-    figures: list[Figure] = []
     goals: list[Goal] = []
     for curve in CURVES:
         sizes = curve.sizes_quick if options.quick else curve.sizes
@@ -174,10 +173,9 @@ def measure(options: Options, base_dir: Path) -> Section:
         turns = _measure_curve(curve, sizes, base_dir, rounds, seconds, warm=not options.quick)
         start = curve.start if curve.is_load else sizes[0]
         tables.append(_table(curve, turns, start))
-        figures += _figures(curve, turns)
         goals.append(_goal(curve, turns["kvstore"], start))
     text = TEXT.format(connections=CONNECTIONS, rounds=rounds, seconds=seconds)
-    return section("curves", "Scaling", text, both(), tables, figures, goals)
+    return section("curves", "Scaling", text, both(), tables, [], goals)
 
 
 def _measure_curve(
@@ -257,50 +255,8 @@ def _table(curve: Curve, turns: RunsBySize, start: int) -> Table:
     return Table(header=header, rows=rows, caption=curve.title)
 
 
-def _figures(curve: Curve, turns: RunsBySize) -> list[Figure]:
-    # A logarithmic axis has no zero, so use a linear axis for curves that start there.
-    x_log = min(next(iter(turns.values()))) > 0
-    return [
-        Figure(
-            name=f"curve-{curve.name}",
-            title=curve.title,
-            x_label=curve.unit,
-            y_label="server CPU, µs per put",
-            series=[_series(name, by_size, _costs) for name, by_size in turns.items()],
-            x_log=x_log,
-        ),
-        Figure(
-            name=f"curve-{curve.name}-rate",
-            title=curve.title,
-            x_label=curve.unit,
-            y_label="puts/s",
-            series=[_series(name, by_size, _rates) for name, by_size in turns.items()],
-            x_log=x_log,
-        ),
-    ]
-
-
-def _series(
-    name: str,
-    by_size: dict[int, list[Turn]],
-    values: Callable[[Sequence[Turn]], list[float]],
-) -> Series:
-    seen = [values(turns) for turns in by_size.values()]
-    return Series(
-        name=name,
-        x=[float(size) for size in by_size],
-        y=[statistics.median(each) for each in seen],
-        y_low=[min(each) for each in seen],
-        y_high=[max(each) for each in seen],
-    )
-
-
 def _costs(turns: Sequence[Turn]) -> list[float]:
     return [turn.cpu_us for turn in turns]
-
-
-def _rates(turns: Sequence[Turn]) -> list[float]:
-    return [turn.run.rate for turn in turns]
 
 
 def _goal(curve: Curve, by_size: dict[int, list[Turn]], start: int) -> Goal:

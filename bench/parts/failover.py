@@ -25,8 +25,7 @@ from bench.growth import both, goal_of_ratio, post, running, section
 from bench.parts import Options, say
 from bench.systems import System
 
-ROUNDS: Final = 20
-ROUNDS_QUICK: Final = 1
+KILLS_PER_ROUND: Final = 3
 HEARTBEAT_MS: Final = 100
 ELECTION_MS: Final = 1_000
 PUT_EVERY_SECONDS: Final = 0.02
@@ -44,17 +43,13 @@ PORTS_APART: Final = 1_000
 KEY: Final = b"failover"
 
 TEXT: Final = """\
-Each system runs three otherwise idle nodes with a {heartbeat} ms heartbeat interval and a
-{election} ms election timeout, and the systems alternate. After the leader acknowledges a put,
-it receives SIGKILL. A client then sends a put every {every:.0f} ms, alternating between the
-other two nodes and without waiting for earlier puts, until one is acknowledged. The table shows
-the time from the signal to that response, as the median and range of {rounds} kills. A
-linearizable get then checks the put from before the kill. The killed node restarts on its data
-and catches up before the next round.
+The nodes are idle, with a {heartbeat} ms heartbeat and a {election} ms election timeout. After the
+leader acknowledges a put, it receives SIGKILL. A client then sends a put every {every:.0f} ms to
+the other nodes, until one is acknowledged. Each system's leader is killed {kills} times.
 
-kvstore's followers start an election, one after another, soon after their connection to the
-leader closes. If no connection closes, because the leader's machine lost power or its network,
-they wait a random time of one to two election timeouts, as etcd's followers do here."""
+kvstore's followers start an election soon after their connection to the leader closes. If none
+closes, because the leader's machine lost power or its network, they wait one to two election
+timeouts, as etcd's followers do here."""
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,12 +62,12 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def measure(options: Options, base_dir: Path) -> Section:
-    """Kill each system's leader once per round.
+    """Kill each system's leader several times per round.
 
     Raises:
         BenchError: A system did not recover.
     """
-    rounds = ROUNDS_QUICK if options.quick else ROUNDS
+    kills = KILLS_PER_ROUND * options.rounds
     systems = both(
         nodes=3,
         extra=[f"--heartbeat-interval={HEARTBEAT_MS}", f"--election-timeout={ELECTION_MS}"],
@@ -82,17 +77,17 @@ def measure(options: Options, base_dir: Path) -> Section:
     with contextlib.ExitStack() as stack:
         for system in systems:
             stack.enter_context(running(system, base_dir))
-        for number in range(rounds):
+        for number in range(kills):
             for system in systems if number % 2 == 0 else systems[::-1]:
-                one = _fail_over(system, number, is_last=number == rounds - 1)
+                one = _fail_over(system, number, is_last=number == kills - 1)
                 results[system.name].append(one)
                 lost = "" if one.kept else ", AND THE PREVIOUS WRITE WAS LOST"
-                say(f"failover: round {number + 1}: {system.name}: {one.seconds:.2f} s{lost}")
+                say(f"failover: kill {number + 1}: {system.name}: {one.seconds:.2f} s{lost}")
     text = TEXT.format(
         heartbeat=HEARTBEAT_MS,
         election=ELECTION_MS,
         every=PUT_EVERY_SECONDS * 1000,
-        rounds=rounds,
+        kills=kills,
     )
     return section(
         "failover",
@@ -217,7 +212,7 @@ def _goals(results: dict[str, list[Failover]]) -> list[Goal]:
     lost = _lost(results["kvstore"])
     return [
         goal_of_ratio(
-            f"leader SIGKILL to next write, median of {len(results['kvstore'])}",
+            "leader SIGKILL to next write",
             "no longer than etcd",
             _median(results["kvstore"]),
             _median(theirs) if theirs else None,

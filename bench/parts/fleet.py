@@ -28,7 +28,7 @@ from bench.systems import System
 STEADY_CLIENTS: Final = 5_000
 CLIENTS: Final = 8_000
 CLIENTS_QUICK: Final = 200
-ROUNDS: Final = 3
+ROUNDS_MAX: Final = 3
 START_RATE: Final = 1_000
 STEADY_START_RATE: Final = 200
 """Slow enough for both systems to start, so that their renewals can be compared."""
@@ -39,22 +39,16 @@ RESTART_GOAL_SECONDS: Final = 40.0
 CPU_GOAL_RATIO: Final = 0.7
 
 TEXT: Final = f"""\
-Each system runs three nodes on this machine, beside a generator (`bench/kubernetes/fleet`) whose
-programs use etcd's Go client. Each program has its own connection and address, watches one key, and
-keeps another under a lease of {TTL_SECONDS} s. It allows 5 s for registering, and retries after 1
-to 2 s.
-
-A run starts {START_RATE:,} programs per second ({STEADY_START_RATE} with {STEADY_CLIENTS:,}
-clients), measures the cluster's CPU time while they renew, and kills the leader. When that node is
-back, the generator is killed and starts all programs together. A busy run keeps its leader, and has
-{BUSY_PROCESSES} endless loops beside the restart. If the fleet is not back after
-{WAIT_SECONDS_MAX:.0f} s, the loops end and the wait begins again.
+Each simulated program uses etcd's Go client with its own connection, watches one key, and keeps
+another under a lease of {TTL_SECONDS} s. Each column is one run. A run starts {START_RATE:,}
+programs per second ({STEADY_START_RATE} with {STEADY_CLIENTS:,} clients), measures the cluster's
+CPU time while they renew, and kills the leader. Then all programs restart together. A busy run
+keeps its leader, and has {BUSY_PROCESSES} endless loops for up to {WAIT_SECONDS_MAX:.0f} s of the
+restart.
 
 A lease is lost if it expires, or if its program gives up waiting for a response. The generator
-shares the cores and can be seconds late, so it records when it sends each renewal, and how long the
-node takes from the socket's point of view. Except in the failover, a lease counts against the
+shares the cores and can be seconds late. Except in the failover, a lease counts against the
 generator if no renewal was sent for a whole TTL, or if it did not expire and no response took 5 s.
-A run ends early if its fleet does not start. etcd gets one run of each size.
 
 {rolling_restart.TEXT}"""
 
@@ -116,10 +110,8 @@ def measure(options: Options, base_dir: Path) -> Section:
     plan = [(ours, CLIENTS_QUICK, False), (theirs, CLIENTS_QUICK, False)]
     if not options.quick:
         plan = [(ours, STEADY_CLIENTS, False), (theirs, STEADY_CLIENTS, False)]
-        plan += [(ours, CLIENTS, False)] * ROUNDS + [
-            (ours, CLIENTS, True),
-            (theirs, CLIENTS, False),
-        ]
+        plan += [(ours, CLIENTS, False)] * min(options.rounds, ROUNDS_MAX)
+        plan += [(ours, CLIENTS, True), (theirs, CLIENTS, False)]
     runs = [run(system, base_dir, clients, is_busy=is_busy) for system, clients, is_busy in plan]
     tables = [table(runs), rolling_restart.table(_restart_nodes(options, base_dir, ours, theirs))]
     return section("fleet", "A fleet", TEXT, systems, tables, [], goals(runs))

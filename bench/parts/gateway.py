@@ -18,7 +18,7 @@ from bench.figures import Goal, Section, Table
 from bench.growth import running
 from bench.load import Run
 from bench.machine import machine, measured_on
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.proxies import INSTANCE_PORTS, Nginx, Proxy, backends, others, ours, service
 from bench.systems import System
 from bench.systems import ours as our_store
@@ -41,15 +41,14 @@ P99_TO_NGINX_MAX: Final = 2.0
 NEW_MS_MAX: Final = 50.0
 
 TEXT: Final = """\
-wrk uses {connections} connections to request a short response from nginx, directly and through
-each gateway. Each gateway has one worker and keeps its connections to the instances alive.
-kvstore also authenticates the caller by API key, and records traces and metrics. The gateways
-share this machine's CPUs with wrk and the instances. They run in turn, for {rounds} rounds of
-{seconds} s. Values are medians, and ratios are medians of the per-round ratios. CPU is the
-gateway's time per request. With TLS, wrk uses TLS 1.3 and the instances use plain HTTP.
+wrk uses {connections} connections to request a short response from nginx through each gateway, for
+{rounds} of {seconds} s. Each gateway has one worker and keeps its connections to the instances
+alive. kvstore also authenticates the caller by API key, and records traces and metrics. With TLS,
+the instances still use plain HTTP. With churn, one instance is added or removed every second, and
+nginx reloads its configuration each time.
 
-In the test with instance churn, one instance is added or removed every second, for each service
-in turn. nginx reloads its configuration on each change.{absent}
+Through kvstore, the median time from registering a service to its first response is
+{new}.{absent}
 """
 
 Results: TypeAlias = Mapping[str, Sequence[Run]]
@@ -63,7 +62,8 @@ def measure(options: Options, base_dir: Path) -> Section:
         BenchError: A gateway did not start or respond.
     """
     competitors, absent = others()
-    tables, goals = [], []
+    workloads: dict[str, Results] = {}
+    goals = []
     store = our_store(first_port=16_100, nodes=1)
     with running(store, base_dir), _started(backends(), base_dir, 1):
         gateways = [ours(store.urls[0]), *competitors]
@@ -72,32 +72,33 @@ def measure(options: Options, base_dir: Path) -> Section:
             with contextlib.ExitStack() as stack:
                 for each in gateways:
                     stack.enter_context(_started(each, base_dir, services))
-                results = _rounds(gateways, services, options)
-                caption = f"{services:,} service{'s' if services > 1 else ''}:"
-                tables.append(table(results, caption))
-                goals += goals_of(results, caption.rstrip(":"))
+                title = plural(services, "service")
+                workloads[title] = _rounds(gateways, services, options)
+                goals += goals_of(workloads[title], title)
                 if services == 1:
-                    results = _rounds(gateways, services, options, is_tls=True)
-                    tables.append(table(results, "1 service, with TLS:"))
-                    goals += goals_of(results, "with TLS", TLS_TO_NGINX_MIN)
-                    results = _rounds(gateways, services, options, "large", is_tls=True)
-                    tables.append(table(results, "1 service, with TLS and 1 MB responses:"))
+                    workloads["TLS"] = _rounds(gateways, services, options, is_tls=True)
+                    goals += goals_of(workloads["TLS"], "with TLS", TLS_TO_NGINX_MIN)
+                    large = _rounds(gateways, services, options, "large", is_tls=True)
+                    workloads["TLS, 1 MB responses"] = large
                 else:
                     changing = [each for each in gateways if each.name in ("kvstore", "nginx")]
                     with _changes(store, changing, services):
-                        results = _rounds(changing, services, options)
-                    tables.append(table(results, f"{caption[:-1]} with instance churn:"))
+                        workloads[f"{title}, churn"] = _rounds(changing, services, options)
                     goals.append(_new_instances(store, gateways[0], options))
     text = "".join(f"\n\n{name} was skipped: it is not installed." for name in absent)
     return Section(
         part="gateway",
         title="Gateway",
         text=TEXT.format(
-            connections=CONNECTIONS, rounds=options.rounds, seconds=options.seconds, absent=text
+            connections=CONNECTIONS,
+            rounds=plural(options.rounds, "round"),
+            seconds=options.seconds,
+            new=goals[-1].result,
+            absent=text,
         ),
         measured_on=measured_on(each.version for each in gateways),
         machine=machine(),
-        tables=tables,
+        tables=tables(workloads),
         goals=goals,
     )
 
@@ -148,22 +149,35 @@ def _rounds(
     return results
 
 
-def table(results: Results, caption: str) -> Table:
-    """Tabulate rates, ratios, percentiles and CPU time."""
-    rows = []
-    for name, runs in results.items():
-        cpu = median(run.cpu_us / run.requests for run in runs)
-        rows.append([
-            f"**{name}**" if name == "kvstore" else name,
-            f"{median(run.rate for run in runs):,.0f}",
-            f"{_ratio(results, name, 'nginx', _rate):.2f}" if "nginx" in results else "",
-            f"{median(run.p50_us for run in runs) / 1e3:.1f}",
-            f"{median(run.p99_us for run in runs) / 1e3:.1f}",
-            f"{cpu:.0f}" if cpu else "",
-            f"{sum(run.errors for run in runs)}",
-        ])  # fmt: skip
-    header = ["through", "requests/s", "vs. nginx", "median, ms", "p99, ms", "CPU µs", "errors"]
-    return Table(header=header, rows=rows, caption=caption)
+def tables(workloads: Mapping[str, Results]) -> list[Table]:
+    """Tabulate rates and latencies, with one row per workload and one column per gateway."""
+    names = dict.fromkeys(name for results in workloads.values() for name in results)
+    return [
+        Table(
+            header=["workload", *names],
+            rows=[
+                [title, *(cell(results, name) if name in results else "" for name in names)]
+                for title, results in workloads.items()
+            ],
+            caption=caption,
+        )
+        for caption, cell in (
+            ("Requests per second, and the ratio to nginx.", _rate_cell),
+            ("99th percentile of latency, in ms.", _p99_cell),
+        )
+    ]
+
+
+def _rate_cell(results: Results, name: str) -> str:
+    cell = f"{median(map(_rate, results[name])):,.0f}"
+    if name != "nginx" and "nginx" in results:
+        cell += f" ({_ratio(results, name, 'nginx', _rate):.2f})"
+    errors = sum(run.errors for run in results[name])
+    return f"{cell}, {plural(errors, 'error')}" if errors else cell
+
+
+def _p99_cell(results: Results, name: str) -> str:
+    return f"{median(run.p99_us for run in results[name]) / 1e3:.1f}"
 
 
 def _rate(run: Run) -> float:

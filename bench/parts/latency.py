@@ -14,7 +14,7 @@ from bench import generator
 from bench.figures import Figure, Goal, Section, Table
 from bench.generator import Puts
 from bench.growth import both, goal_of_ratio, running, section
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.processes import wait_quiet
 from bench.systems import System
 
@@ -26,21 +26,13 @@ CONNECTIONS: Final = 64
 WARM_SECONDS: Final = 1
 KEPT_UP: Final = 0.99
 """Below this fraction of the offered rate, latency grows with the length of the run."""
-PERCENTS: Final = (50.0, 90.0, 99.0, 99.9)
+PERCENTS: Final = (50.0, 99.0, 99.9)
 
 TEXT: Final = """\
-Each system runs three nodes on this machine with 10,000 keys. Puts (256 bytes) go to the leader
-over HTTP/JSON and are synced on a majority before the response. The load is an open loop: a Go
-generator (`bench/generator`) sends puts on a fixed schedule over {connections} keep-alive
-connections, and latency is measured from each put's scheduled time. A brief stall therefore
-delays every put scheduled during it, whereas a closed loop would send fewer requests and hide
-the stall. A put counts as an error, and is excluded from the percentiles, if it is dropped
-because {outstanding:,} others are waiting, is rejected, loses its connection, or has no response
-ten seconds after the run.
-
-Both systems stay running and are loaded in alternating order, for {rounds} rounds of {seconds} s
-at each rate. Percentiles are medians of the per-round percentiles. The store's revision verifies
-that the puts were applied."""
+Puts of 256 bytes go to the leader over {connections} HTTP/JSON connections on a fixed schedule, for
+{rounds} of {seconds} s at each rate. Latency is measured from each put's scheduled time, so a stall
+delays every put that was due during it. Failed puts are excluded from the percentiles. The maximum
+and the errors cover all rounds."""
 
 Results = Mapping[int, Mapping[str, Sequence[Puts]]]
 """Runs in round order, keyed by rate and system."""
@@ -77,8 +69,7 @@ def measure(options: Options, base_dir: Path) -> Section:
                         moved.append(f"{system.name} in round {number + 1} at {rate:,}/s")
     text = TEXT.format(
         connections=CONNECTIONS,
-        outstanding=generator.PUTS_OUTSTANDING,
-        rounds=options.rounds,
+        rounds=plural(options.rounds, "round"),
         seconds=options.seconds,
     )
     text = "\n\n".join([text, *remarks(results, moved)])
@@ -87,7 +78,7 @@ def measure(options: Options, base_dir: Path) -> Section:
         "Latency at a fixed rate",
         text,
         systems,
-        tables(results),
+        [table(results)],
         [_figure(results[GOAL_RATE])],
         [goal(results[GOAL_RATE])],
     )
@@ -125,79 +116,20 @@ def median_ms(runs: Sequence[Puts], percent: float) -> float:
     return statistics.median(run.latency.at(percent) for run in runs) / 1e3
 
 
-def tables(results: Results) -> list[Table]:
-    """Return a table of all percentiles and a table that compares the p99."""
-    return [_percentiles(results), *_ratios(results)]
-
-
-def _percentiles(results: Results) -> Table:
-    header = [
-        *("puts/s", "system", "completed/s"),
-        *(f"p{percent:g} ms" for percent in PERCENTS),
-        *("max ms", "errors", "CPU µs per put", "generator's CPU %", "generator's p99 lag ms"),
+def table(results: Results) -> Table:
+    """Tabulate the percentiles of each rate and system."""
+    header = ["puts/s", "system", *(f"p{percent:g} ms" for percent in PERCENTS), "max ms", "errors"]
+    rows = [
+        [
+            *(f"{rate:,}", name),
+            *(f"{median_ms(runs, percent):.2f}" for percent in PERCENTS),
+            f"{max(run.latency.max_us for run in runs) / 1e3:.1f}",
+            str(sum(run.errors for run in runs)),
+        ]
+        for rate, by_name in results.items()
+        for name, runs in by_name.items()
     ]
-    rows = []
-    for rate, by_name in results.items():
-        for name, runs in by_name.items():
-            cpu = statistics.median(sum(run.cpu_us) / run.done for run in runs)
-            late = statistics.median(run.late.at(99.0) for run in runs) / 1e3
-            own = statistics.median(run.own_cpu_us / run.elapsed_us for run in runs)
-            rows.append(
-                [
-                    *(f"{rate:,}", name),
-                    f"{statistics.median(run.rate for run in runs):,.0f}",
-                    *(f"{median_ms(runs, percent):.2f}" for percent in PERCENTS),
-                    f"{max(run.latency.max_us for run in runs) / 1e3:.1f}",
-                    str(sum(run.errors for run in runs)),
-                    f"{cpu:,.0f}",
-                    f"{own * 100:.0f}",
-                    f"{late:.2f}",
-                ]
-            )
-    caption = (
-        "Latency from each put's scheduled time to its response. The maximum and the errors cover"
-        " all rounds. CPU is the total of the three nodes, and the generator's share of one CPU. "
-        "The generator's lag is included in each latency, because it competes with the nodes for "
-        "CPU."
-    )
-    return Table(header=header, rows=rows, caption=caption)
-
-
-def _ratios(results: Results) -> list[Table]:
-    """Compare the p99 of both systems; return no table if only one was measured."""
-    rows = []
-    for rate, by_name in results.items():
-        if len(by_name) != 2:
-            return []
-        each = [[run.latency.at(99.0) / 1e3 for run in runs] for runs in by_name.values()]
-        ratios = [mine / other for mine, other in zip(*each, strict=True)]
-        ratio = statistics.median(each[0]) / statistics.median(each[1])
-        rows.append(
-            [
-                f"{rate:,}",
-                *(cell for values in each for cell in _with_spread(values)),
-                f"**{ratio:.2f}**",
-                f"{min(ratios):.2f} to {max(ratios):.2f}",
-                f"{GOAL_RATIO:g}" if rate == GOAL_RATE else "–",
-            ]
-        )
-    names = list(next(iter(results.values())))
-    header = [
-        "puts/s",
-        *(cell for name in names for cell in (f"{name} p99 ms", "spread")),
-        *(f"{names[0]} / {names[1]}", "spread of ratio", "at most"),
-    ]
-    return [
-        Table(
-            header=header,
-            rows=rows,
-            caption="The p99 of both systems, with its range over the rounds.",
-        )
-    ]
-
-
-def _with_spread(values: Sequence[float]) -> list[str]:
-    return [f"{statistics.median(values):.2f}", f"{min(values):.2f} to {max(values):.2f}"]
+    return Table(header=header, rows=rows)
 
 
 def _figure(by_name: Mapping[str, Sequence[Puts]]) -> Figure:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from bench.figures import BenchError, Figure, Goal, Section, Series, Table
+from bench.figures import BenchError, Goal, Section, Table
 from bench.filling import fill
 from bench.growth import FIRST_PORT, PORTS_APART, both, running, section
 from bench.parts import Options, say
@@ -86,7 +86,7 @@ def measure(options: Options, base_dir: Path) -> Section:
         text,
         both(),
         [_table(kind, times[kind], sizes) for kind in KINDS],
-        [_figure(kind, times[kind]) for kind in ("now", "then")],
+        [],
         [_goal(kind, times[kind]["kvstore"]) for kind in ("now", "then")],
     )
 
@@ -179,25 +179,6 @@ def _table(kind: str, by_system: dict[str, dict[int, list[float]]], sizes: Seque
             for size in sizes
         ],
         caption=f"A page at the {KINDS[kind]}" if kind != "last" else f"The {KINDS[kind]}",
-    )
-
-
-def _figure(kind: str, by_system: dict[str, dict[int, list[float]]]) -> Figure:
-    return Figure(
-        name=f"lists-{kind}",
-        title=f"A page of {PAGE_KEYS} keys at the {KINDS[kind]}",
-        x_label="keys in the list",
-        y_label="ms per page",
-        series=[
-            Series(
-                name=name,
-                x=[float(size) for size in by_size],
-                y=[statistics.median(times) for times in by_size.values()],
-            )
-            for name, by_size in by_system.items()
-        ],
-        x_log=True,
-        y_log=True,
     )
 
 

@@ -10,7 +10,6 @@ import time
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
-from statistics import median
 from typing import Final
 
 import msgspec
@@ -21,7 +20,6 @@ from bench.filling import KEY_BYTES, VALUE_BYTES, PutTiming, fill, key_of, stead
 from bench.growth import (
     both,
     goal_of_ratio,
-    percentile,
     post,
     post_until_ok,
     running,
@@ -54,28 +52,14 @@ STALL_SECONDS_MAX: Final = 0.010
 P99_RATIO_MAX: Final = 2.0
 
 TEXT: Final = """\
-Each system in turn runs one node with `--snapshot-count={entries}`. It is filled with {keys:,}
-keys ({key_bytes}-byte keys, {value_bytes}-byte values), using transactions of 100 puts over 4
-connections. Memory is the resident set size (VmRSS) once the process is idle. For etcd, this
-includes the touched pages of its memory-mapped file, which are shown separately. Bytes per key
-is the memory growth during the fill divided by the number of keys.
+In a single run, one node of each system is filled with {keys:,} keys of {key_bytes} bytes and
+values of {value_bytes} bytes. etcd's memory includes the touched pages of its mapped file. The
+summary has the worse of the ratios after the fill and after the restart.
 
-A separate process then sends {rate:,} puts per second for {seconds:g} s, in an open loop over 64
-connections. Whenever a snapshot starts, all history is physically compacted. Puts that overlap a
-snapshot or compaction are compared with the other puts by their typical p99, which is the median
-of the per-second p99s. The overall p99 is dominated by a few long stalls, which a shared disk
-also has when the store is quiet. An etcd snapshot only marks a file that etcd writes anyway; a
-kvstore snapshot writes out the whole state, and the compaction completes once that state has
-been read.
-
-Stalls are measured externally, with one `GET /version` per millisecond over one connection,
-because kvstore's own counter records only stalls of two ticks or more. Probe latency includes
-the prober's own wait for a CPU, so the quiet value is the floor.
-
-Finally, the node receives SIGTERM and restarts on the same data, which is in the page cache.
-Restart time runs until the first linearizable get of an existing key. The memory targets use the
-worse of the values after the fill and after the restart, because only the first includes the log
-that is kept in memory for followers."""
+The node then receives {rate:,} puts per second for {seconds:g} s. It takes a snapshot every
+{entries:,} entries, and each time all history is compacted. The typical p99 is the median of the
+per-second p99s. A probe sends one `GET /version` per millisecond to detect stalls. Finally, the
+node restarts on the same data, which is in the page cache."""
 
 
 class MemoryRun(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,10 +74,6 @@ class MemoryRun(msgspec.Struct, frozen=True, kw_only=True):
     busy_puts: list[float]
     quiet_probes: list[float]
     busy_probes: list[float]
-    snapshots: int
-    """Number of intervals in which snapshot files changed."""
-    compaction_seconds: float
-    stop_seconds: float
     ready_seconds: float
     restarted: Memory
 
@@ -159,7 +139,7 @@ def _grow(system: System, sizes: tuple[int, ...], seconds: float) -> MemoryRun:
         f"memory: {system.name}: p99 of puts {slow} ms during snapshot and compaction, else {quiet}"
     )
     disk = disk_bytes(system.data_dirs[0])
-    stop_seconds, ready_seconds = _restart(system)
+    ready_seconds = _restart(system)
     wait_quiet([system.pids[0]])
     return MemoryRun(
         before=before,
@@ -170,9 +150,6 @@ def _grow(system: System, sizes: tuple[int, ...], seconds: float) -> MemoryRun:
         busy_puts=busy_puts,
         quiet_probes=quiet_probes,
         busy_probes=busy_probes,
-        snapshots=len(prober.windows(seen.changes, [])),
-        compaction_seconds=median(window.end - window.start for window in compactions),
-        stop_seconds=stop_seconds,
         ready_seconds=ready_seconds,
         restarted=memory(system.pids[0]),
     )
@@ -207,9 +184,8 @@ def _compact(url: str) -> Window:
     return Window(start, time.monotonic())
 
 
-def _restart(system: System) -> tuple[float, float]:
-    """Return the seconds to stop, and the seconds from starting to the first linearizable get."""
-    start = time.monotonic()
+def _restart(system: System) -> float:
+    """Return the seconds from starting to the first linearizable get."""
     system.stop()
     stopped = time.monotonic()
     system.restart(0)
@@ -219,7 +195,7 @@ def _restart(system: System) -> tuple[float, float]:
     if response.get("count") not in {1, "1"}:
         raise BenchError(f"{system.name} lost a key in a clean restart: {response}")
     say(f"memory: {system.name}: ready {ready - stopped:.2f} s after its start")
-    return stopped - start, ready - stopped
+    return ready - stopped
 
 
 def _typical_p99(puts: list[float]) -> float:
@@ -231,45 +207,28 @@ def _memory_table(results: dict[str, MemoryRun], keys: int) -> Table:
     rows = [
         ["before the fill, MB", *(_megabytes(one.before.resident) for one in grown)],
         [f"with {keys:,} keys, MB", *(_megabytes(one.filled[-1].resident) for one in grown)],
-        ["of which mapped files, MB", *(_megabytes(one.filled[-1].mapped) for one in grown)],
-        ["peak so far, MB", *(_megabytes(one.filled[-1].peak) for one in grown)],
         ["bytes per key", *(f"{one.bytes_per_key(one.filled[-1], keys):,.0f}" for one in grown)],
         ["after load and restart, MB", *(_megabytes(one.restarted.resident) for one in grown)],
         ["of which mapped files, MB", *(_megabytes(one.restarted.mapped) for one in grown)],
-        ["peak since the restart, MB", *(_megabytes(one.restarted.peak) for one in grown)],
-        ["bytes per key", *(f"{one.bytes_per_key(one.restarted, keys):,.0f}" for one in grown)],
         ["disk usage after the load, MB", *(_megabytes(one.disk) for one in grown)],
         ["fill, s", *(f"{one.fill_seconds:.1f}" for one in grown)],
-        ["clean stop, s", *(f"{one.stop_seconds:.2f}" for one in grown)],
         ["restart to first get, s", *(f"{one.ready_seconds:.2f}" for one in grown)],
     ]
-    return Table(header=["", *results], rows=rows, caption="Memory and restart")
+    return Table(header=["", *results], rows=rows)
 
 
 def _load_table(results: dict[str, MemoryRun]) -> Table:
     grown = list(results.values())
     rows = [
-        ["puts, quiet", *(f"{len(one.quiet_puts):,}" for one in grown)],
-        ["typical p99, ms", *(_milliseconds(_typical_p99(one.quiet_puts)) for one in grown)],
-        ["overall p99, ms", *(_milliseconds(percentile(one.quiet_puts, 0.99)) for one in grown)],
-        ["longest, ms", *(_milliseconds(max(one.quiet_puts)) for one in grown)],
-        ["puts during snapshot or compaction", *(f"{len(one.busy_puts):,}" for one in grown)],
-        ["typical p99, ms", *(_milliseconds(_typical_p99(one.busy_puts)) for one in grown)],
-        ["overall p99, ms", *(_milliseconds(percentile(one.busy_puts, 0.99)) for one in grown)],
-        ["longest, ms", *(_milliseconds(max(one.busy_puts)) for one in grown)],
-        ["snapshots", *(str(one.snapshots) for one in grown)],
-        ["compaction, median, s", *(f"{one.compaction_seconds:.2f}" for one in grown)],
-        ["longest probe, quiet, ms", *(_milliseconds(max(one.quiet_probes)) for one in grown)],
-        [
-            "longest probe during snapshot or compaction, ms",
-            *(_milliseconds(max(one.busy_probes)) for one in grown),
-        ],
-        [
-            "p99.9 of probes during snapshot or compaction, ms",
-            *(_milliseconds(percentile(one.busy_probes, 0.999)) for one in grown),
-        ],
+        ["quiet: typical p99", *(_milliseconds(_typical_p99(one.quiet_puts)) for one in grown)],
+        ["quiet: slowest put", *(_milliseconds(max(one.quiet_puts)) for one in grown)],
+        ["quiet: slowest probe", *(_milliseconds(max(one.quiet_probes)) for one in grown)],
+        ["busy: typical p99", *(_milliseconds(_typical_p99(one.busy_puts)) for one in grown)],
+        ["busy: slowest put", *(_milliseconds(max(one.busy_puts)) for one in grown)],
+        ["busy: slowest probe", *(_milliseconds(max(one.busy_probes)) for one in grown)],
     ]
-    return Table(header=["", *results], rows=rows, caption=f"Under {RATE:,} puts/s")
+    caption = "Latency in ms. A node is busy during a snapshot or compaction."
+    return Table(header=["", *results], rows=rows, caption=caption)
 
 
 def _figure(results: dict[str, MemoryRun], sizes: tuple[int, ...]) -> Figure:
@@ -302,7 +261,9 @@ def _goals(results: dict[str, MemoryRun], keys: int) -> list[Goal]:
     stall = max(mine.busy_probes)
     busy, quiet = _typical_p99(mine.busy_puts), _typical_p99(mine.quiet_puts)
     size = f"{keys:,} keys"
+    empty = mine.before.resident, theirs.before.resident if theirs else None
     return [
+        goal_of_ratio("memory of an empty node", "at most 2 times etcd's", *empty, RATIO_MAX),
         goal_of_ratio(f"{size}: memory", "at most 2 times etcd's", worst, other, RATIO_MAX),
         Goal(
             what=f"{size}: memory per key",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 from typing import Final, TypeAlias
 
 import msgspec
@@ -14,8 +14,9 @@ from bench import go, peer_systems
 from bench.figures import BenchError, Goal, Section, Table
 from bench.growth import running
 from bench.machine import machine, measured_on
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.peer_systems import Cluster
+from bench.processes import memory, wait_quiet
 from bench.systems import System, etcd, ours
 
 GRPC: Final = "kvstore gRPC"
@@ -23,26 +24,40 @@ REST: Final = "kvstore REST"
 NATS: Final = "NATS"
 PROGRAM: Final = go.PROGRAMS / "peers"
 JVM_WARM_SECONDS: Final = 15
-RATE_GOALS: Final = {GRPC: 1.1, REST: 1.0}
-CAPTIONS: Final = {
-    "put": "Puts per second, 64 callers.",
-    "get": "Gets per second, 64 callers. ZooKeeper's and NATS' may be stale.",
-    "get_strong": "Gets per second with each system's strongest consistency. ZooKeeper calls "
-    "`sync` first, and NATS reads from the leader; neither confirms its leadership.",
-    "p50": "Median put latency of one caller, in ms.",
-    "p99": "99th percentile of that latency, in ms.",
+OTHERS: Final = ("etcd", "ZooKeeper", NATS)
+FIGURES: Final = {
+    "put": "puts/s",
+    "get": "gets/s",
+    "get_strong": "strongest gets/s",
+    "p50": "one writer's p50 ms",
+    "p99": "one writer's p99 ms",
+    "memory": "MB per node",
 }
+RATE_GOALS: Final = (
+    ("gRPC puts, beside NATS", "put", GRPC, 1.1),
+    ("REST puts, beside NATS", "put", REST, 1.0),
+    ("gRPC gets, beside NATS' possibly stale ones", "get", GRPC, 1.0),
+)
+COST_GOALS: Final = (
+    ("one writer's latency", "p50", "ZooKeeper"),
+    ("one writer's latency", "p50", NATS),
+    ("memory per node after the load", "memory", "etcd"),
+    ("memory per node after the load", "memory", NATS),
+)
 TEXT: Final = """\
-Each system has three nodes, and 1,000 keys with values of 256 bytes. The clients are etcd's
-`clientv3`, `net/http` for REST, `go-zookeeper` and `nats.go`. The 64 callers are spread over all
-nodes, and the single caller visits the nodes in turn. Ratios are medians over {rounds} rounds.
+The clients are etcd's `clientv3`, `net/http` for REST, `go-zookeeper` and `nats.go`. 64 callers are
+spread over all nodes and 1,000 keys with values of 256 bytes, for {rounds} of {seconds} s. NATS has
+`sync_interval: always`, so that it also syncs each write on a majority.
 
-All four systems sync a write on a majority before they acknowledge it. NATS' key-value store needs
-`sync_interval: always` for that, which is set here. kvstore and etcd keep every version of a key,
-and their reads are linearizable. ZooKeeper and NATS keep only the last version."""
+ZooKeeper's and NATS' gets may be stale. For the strongest gets, ZooKeeper calls `sync` first, and
+NATS reads from the leader; neither confirms its leadership.
+
+Memory is the mean of the three nodes after the last round. ZooKeeper and NATS keep only the last
+version of a key. kvstore and etcd keep every version, because nothing compacts them here, and one
+kvstore cluster holds the puts of both its clients."""
 
 Results: TypeAlias = Mapping[str, Sequence[Mapping[str, float]]]
-"""The figures of each system, in round order."""
+"""The figures of each system, in round order. Only the last round has ``memory``."""
 
 
 def measure(options: Options, base_dir: Path) -> Section:
@@ -75,20 +90,23 @@ def measure(options: Options, base_dir: Path) -> Section:
                 results[name].append(figures)
                 say(f"round {number}: {name}: {figures['put']:,.0f}/s, {figures['p50']:.2f} ms")
             targets.reverse()
+        wait_quiet([pid for _, cluster, _ in targets for pid in cluster.pids])
+        for name, cluster, _ in targets:
+            results[name][-1]["memory"] = mean(memory(pid).resident for pid in cluster.pids) / 1e6
     return Section(
         part="peers",
         title="Usual clients",
-        text=TEXT.format(rounds=options.rounds),
+        text=TEXT.format(rounds=plural(options.rounds, "round"), seconds=options.seconds),
         measured_on=measured_on([own.version, peer.version, zookeeper.version, nats.version]),
         machine=machine(),
-        tables=[_table(results, figure) for figure in CAPTIONS],
-        goals=_goals(results),
+        tables=tables(results),
+        goals=goals(results),
     )
 
 
 def _cluster(system: System) -> Cluster:
     addresses = [url.removeprefix("http://") for url in system.urls]
-    return Cluster(system.version, addresses)
+    return Cluster(system.version, addresses, system.pids)
 
 
 def _load(cluster: Cluster, client: str, seconds: int, *flags: str) -> dict[str, float]:
@@ -101,39 +119,41 @@ def _load(cluster: Cluster, client: str, seconds: int, *flags: str) -> dict[str,
     raise BenchError(f"{cluster.version}: a call failed: {result.stderr.strip()}")
 
 
+def _values(results: Results, figure: str, name: str) -> list[float]:
+    return [figures[figure] for figures in results[name] if figure in figures]
+
+
 def _ratio(results: Results, figure: str, name: str, peer: str) -> float:
-    pairs = zip(results[name], results[peer], strict=True)
-    return median(own[figure] / other[figure] for own, other in pairs)
+    pairs = zip(_values(results, figure, name), _values(results, figure, peer), strict=True)
+    return median(own / other for own, other in pairs)
 
 
-def _table(results: Results, figure: str) -> Table:
-    style = ".2f" if figure in {"p50", "p99"} else ",.0f"
-    rows = []
-    for name in (GRPC, REST, "etcd", "ZooKeeper", NATS):
-        values = [figures[figure] for figures in results[name]]
-        spread = f"{min(values):{style}} to {max(values):{style}}"
-        ratios = [f"{_ratio(results, figure, own, name):.2f}" for own in (GRPC, REST)]
-        rows.append([name, f"{median(values):{style}}", spread, *ratios])
-    header = ["system", "median", "spread", f"{GRPC} / system", f"{REST} / system"]
-    return Table(header=header, rows=rows, caption=CAPTIONS[figure])
+def tables(results: Results) -> list[Table]:
+    """Return a table of the figures, and one of kvstore's ratios to the other systems."""
+    names = (GRPC, REST, *OTHERS)
+    pairs = [(own, other) for own in (GRPC, REST) for other in OTHERS]
+    medians, ratios = [], []
+    for figure, title in FIGURES.items():
+        style = ".2f" if figure in {"p50", "p99"} else ",.0f"
+        medians.append([title, *(f"{median(_values(results, figure, n)):{style}}" for n in names)])
+        ratios.append([title, *(f"{_ratio(results, figure, *pair):.2f}" for pair in pairs)])
+    header = ["", *(f"{own.removeprefix('kvstore ')}/{other}" for own, other in pairs)]
+    return [
+        Table(header=["", *names], rows=medians),
+        Table(header=header, rows=ratios, caption="Ratios of kvstore to the other systems."),
+    ]
 
 
-def _goals(results: Results) -> list[Goal]:
-    goals = []
-    for name, rate_min in RATE_GOALS.items():
-        rate, latency = _ratio(results, "put", name, NATS), _ratio(results, "p50", name, NATS)
-        goals += [
-            Goal(
-                what=f"{name} with a Go client: put, 64 callers",
-                wanted=f"at least {rate_min:g} times NATS",
-                result=f"{rate:.2f} times NATS' rate",
-                met=rate >= rate_min,
-            ),
-            Goal(
-                what=f"{name} with a Go client: put, 1 caller",
-                wanted="at most NATS' median latency",
-                result=f"{latency:.2f} times NATS' latency",
-                met=latency <= 1,
-            ),
-        ]
-    return goals
+def goals(results: Results) -> list[Goal]:
+    """Compare rates with NATS', and latency and memory with the systems that do best."""
+    compared = []
+    for what, figure, name, least in RATE_GOALS:
+        ratio = _ratio(results, figure, name, NATS)
+        wanted, result = f"at least {least:g} times NATS", f"{ratio:.2f} times NATS' rate"
+        compared.append(Goal(what=what, wanted=wanted, result=result, met=ratio >= least))
+    for title, figure, other in COST_GOALS:
+        ratio = _ratio(results, figure, GRPC, other)
+        theirs = f"{other}'" if other == NATS else f"{other}'s"
+        what, result = f"{title}, beside {other}", f"{ratio:.2f} times {theirs}"
+        compared.append(Goal(what=what, wanted=f"at most {theirs}", result=result, met=ratio <= 1))
+    return compared

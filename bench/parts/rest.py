@@ -20,7 +20,7 @@ from bench.growth import raise_file_limit, running
 from bench.http_api import HttpApi, Request
 from bench.load import Run
 from bench.machine import machine, measured_on
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.parts.secure import write_certificates
 from bench.processes import memory, wait_quiet
 from bench.rest_load import KEYS, PREFIX, VALUE, Cluster, Load, V3Cluster
@@ -108,28 +108,14 @@ NOTIFY_SECONDS_GOAL: Final = 2.0
 CLIENT_BYTES_GOAL: Final = 30_000
 
 TEXT: Final = """\
-Each system runs three nodes on this machine. 64 connections are divided among the nodes, unless a
-row names one. wrk sends HTTP/1.1 requests, each with a different `traceparent` header. The rows for
-HTTP/2 or a follower are from h2load, which repeats one request, with one in flight per connection.
-There are 50 keys of 256 bytes, and 20
-instances of one service. A kvstore node uses one core, while etcd and Consul use all.
+64 connections are divided among the nodes, unless a row names one. wrk sends HTTP/1.1 requests,
+each with a different `traceparent` header. The rows for HTTP/2 or a follower are from h2load, which
+repeats one request. There are 50 keys of 256 bytes, and 20 instances of one service. With TLS, the
+nodes also use mutual TLS, and the token may access only these keys and services.
 
-etcd gets the nearest JSON call: a range, a put or a lease keep-alive. Consul gets `/v1/kv/KEY`,
-`/v1/kv/PREFIX?recurse` and `/v1/health/service/web?passing`. Reads of kvstore and etcd are
-linearizable. Consul's default reads skip the quorum round, and its `?consistent` reads do not.
-Its heartbeats stay on the local agent, so they are not compared. With TLS, the nodes also use
-mutual TLS, and the token belongs to a user who may access only these keys and services.
-
-The systems stay running and are loaded in alternating order, for {rounds} rounds of {seconds} s.
-Rates and CPU times exclude the first half second of each run, which includes the TLS handshakes.
-Rates are medians over the rounds, and each ratio is the median of the per-round ratios. A run is
-invalid if more than 1% of its requests fail, its writes were not applied, a sampled response lacks
-its data, or the responses are smaller than that sample.
-
-The {clients:,} waiting clients each have a plain connection to one follower of a new cluster, and
-wait on the 50 keys. The time runs from the start of a put until the last client has the new value;
-a long poll returns all 50 keys. Memory is the growth of the follower's resident memory, and
-excludes the kernel's socket buffers."""
+etcd gets the nearest JSON call: a range, a put or a lease keep-alive. Consul gets its KV and health
+endpoints; its default reads skip the quorum round. Rates exclude the first half second, which has
+the TLS handshakes. The range is that of the ratio over {rounds} of {seconds} s."""
 
 Runs = Mapping[tuple[str, Load], Sequence[Run]]
 """Runs in round order, keyed by system and workload."""
@@ -159,7 +145,7 @@ def measure(options: Options, base_dir: Path) -> Section:
     tables: list[Table] = []
     goals: list[Goal] = []
     clusters: list[Cluster] = []
-    text = [TEXT.format(rounds=options.rounds, seconds=options.seconds, clients=clients)]
+    text = [TEXT.format(rounds=plural(options.rounds, "round"), seconds=options.seconds)]
     for where, name in ((PLAIN, "plain"), (SECURE, "secure")):
         directory = base_dir / name
         directory.mkdir()
@@ -168,7 +154,8 @@ def measure(options: Options, base_dir: Path) -> Section:
             runs = _take_turns(clusters, schedule(where), options, directory)
         for other in COMPARISONS[where]:
             results = paired(runs, where, other)
-            tables += rounds.tables(results, ("kvstore", other), where)
+            caption = f"{where}compared with {other}."
+            tables.append(rounds.comparison(results, ("kvstore", other), caption))
             goals += rounds.goals(results, ("kvstore", other), where)
             text += [where + note for note in rounds.moved(results)]
     changes = min(options.rounds, CHANGES_MAX)
@@ -310,7 +297,8 @@ def waiting_table(waits: Mapping[str, Sequence[Notification]], clients: int) -> 
             ]
             for title, changes in waits.items()
         ],
-        caption=f"Time to notify {clients:,} clients, and the member's CPU and memory per client.",
+        caption=f"{clients:,} clients wait at one follower. The time runs from a put until the "
+        "last one has the new value. CPU and memory are per client, without socket buffers.",
     )
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from bench.figures import BenchError, Figure, Goal, Section, Series, Table
+from bench.figures import BenchError, Goal, Section, Table
 from bench.filling import FILL_CONNECTIONS, HOT_KEYS, VALUE_BYTES, fill
 from bench.growth import both, growth_of_last_third, running, section
 from bench.load import cpu_seconds
@@ -161,7 +161,7 @@ def measure(options: Options, base_dir: Path) -> Section:
         text,
         systems,
         [_table(results)],
-        _figures(results),
+        [],
         [_goal(results["kvstore"], revisions)],
     )
 
@@ -217,39 +217,6 @@ def _table(results: dict[str, RevisionRun]) -> Table:
 
 def _disk_max(course: RevisionRun) -> int:
     return max(sample.disk for sample in course.samples)
-
-
-def _figures(results: dict[str, RevisionRun]) -> list[Figure]:
-    return [
-        Figure(
-            name="revisions-memory",
-            title="Memory with automatic compaction",
-            x_label="revisions written, millions",
-            y_label="resident memory, MB",
-            series=[
-                Series(
-                    name=name,
-                    x=[sample.revisions / 1e6 for sample in one.samples],
-                    y=[sample.resident / 1e6 for sample in one.samples],
-                )
-                for name, one in results.items()
-            ],
-        ),
-        Figure(
-            name="revisions-disk",
-            title="Disk usage with automatic compaction",
-            x_label="revisions written, millions",
-            y_label="disk usage, MB",
-            series=[
-                Series(
-                    name=name,
-                    x=[sample.revisions / 1e6 for sample in one.samples],
-                    y=[sample.disk / 1e6 for sample in one.samples],
-                )
-                for name, one in results.items()
-            ],
-        ),
-    ]
 
 
 def _goal(mine: RevisionRun, wanted: int) -> Goal:

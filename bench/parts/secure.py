@@ -15,7 +15,7 @@ from bench.disk import DiskWaiter, sync_seconds
 from bench.figures import BenchError, Goal, Section, Table
 from bench.growth import running, section
 from bench.load import Run
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.processes import wait_quiet
 from bench.secure_load import Load, Result
 from bench.systems import System, etcd, free_first_port, ours
@@ -37,18 +37,11 @@ LIGHT_SECONDS_MIN: Final = 3
 WHERE: Final = "gRPC, TLS and authentication: "
 
 TEXT: Final = """\
-Each system runs three nodes on this machine, with TLS for clients, mutual TLS between the nodes,
-and authentication. etcd's Go client (`bench/kubernetes/secure`) spreads requests round-robin over
-all nodes. The callers share up to 8 clients of one user, who has permission for one prefix, and
-each has one request in flight. Puts and linearizable gets choose among 100 keys.
+The nodes use TLS for clients, mutual TLS among themselves, and authentication. etcd's Go client
+spreads requests over all nodes and 100 keys, for {rounds} of {seconds} s.
 
-The light client is a second user in its own process. Every 10 ms it starts a put of 256 bytes
-followed by a get. Its latency covers both calls and is measured from the scheduled time; a failure
-counts as 10 s. The list has 10,000 keys of 2 kB.
-
-Both systems stay running and are loaded in alternating order, for {rounds} rounds of {seconds} s
-({light_seconds} s with the light client). Each run starts after a compaction, when all nodes are
-idle. Values are medians over the rounds, and each ratio is the median of the per-round ratios."""
+The light client is a second user, who starts a put and a get every 10 ms for {light_seconds} s. Its
+latency covers both calls, from the scheduled time; a failure counts as 10 s."""
 
 Results = Mapping[Load, Mapping[str, Sequence[Result]]]
 """Results in round order, keyed by workload and system."""
@@ -82,7 +75,9 @@ def measure(options: Options, base_dir: Path, only: str = "", match: str = "") -
         results = _take_turns(systems, loads, options, base_dir)
     names = [system.name for system in systems]
     text = TEXT.format(
-        rounds=options.rounds, seconds=options.seconds, light_seconds=_light_seconds(options)
+        rounds=plural(options.rounds, "round"),
+        seconds=options.seconds,
+        light_seconds=_light_seconds(options),
     )
     title = "gRPC with TLS and authentication"
     return section(
@@ -158,7 +153,7 @@ def _p99_ratio(by_name: Mapping[str, Sequence[Result]]) -> float:
 
 
 def tables(results: Results, names: Sequence[str]) -> list[Table]:
-    """Return the tables of throughput, cost and the light client's latency, unless empty."""
+    """Return the tables of throughput and of the light client's latency, unless empty."""
     columns = ("p99 ms", "heavy calls/s", "errors")
     header = ["workload", *(f"{name} {column}" for name in names for column in columns)]
     rows = []
@@ -173,14 +168,14 @@ def tables(results: Results, names: Sequence[str]) -> list[Table]:
                 str(sum(result.heavy.errors + result.light.errors for result in by_name[name])),
             ]
         if len(names) == 2:
-            target = rounds.NONE if load.goal is None else f"{load.goal:g}"
-            row += [f"**{_p99_ratio(by_name):.2f}**", target]
+            row.append(f"**{_p99_ratio(by_name):.2f}**")
         rows.append(row)
     if len(names) == 2:
-        header += ["p99, kvstore / etcd", "target"]
+        header.append("ratio of p99")
     caption = "Latency of the light client, and the rate that the heavy user reached in that time."
     light = Table(header=header, rows=rows, caption=caption)
-    return [table for table in (*rounds.tables(_throughput(results), names), light) if table.rows]
+    heavy = rounds.comparison(_throughput(results), names, "Successful responses per second.")
+    return [table for table in (heavy, light) if table.rows]
 
 
 def goals(results: Results, names: Sequence[str]) -> list[Goal]:

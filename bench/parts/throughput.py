@@ -111,13 +111,6 @@ def chosen(options: Options, match: str) -> list[Case]:
 def section(results: Results[Case], names: Sequence[str], when: str, options: Options) -> Section:
     """Build the report section."""
     text = TEXT.format(rounds=options.rounds, seconds=options.seconds, wait=WAIT_SECONDS_MAX)
-    figures = [
-        rounds.against_clients(f"throughput-{call}", title, call, results)
-        for call, title in (
-            ("put", "Puts by number of connections (HTTP/JSON)"),
-            ("get", "Linearizable gets by number of connections (HTTP/JSON)"),
-        )
-    ]
     return Section(
         part="throughput",
         title="Throughput",
@@ -125,6 +118,5 @@ def section(results: Results[Case], names: Sequence[str], when: str, options: Op
         measured_on=when,
         machine=machine(),
         tables=rounds.tables(results, names),
-        figures=[figure for figure in figures if figure.series],
         goals=rounds.goals(results, names),
     )

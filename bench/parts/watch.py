@@ -14,7 +14,7 @@ from bench import generator
 from bench.figures import Figure, Goal, Section, Table
 from bench.generator import Watch
 from bench.growth import both, goal_of_ratio, raise_file_limit, running, section, times
-from bench.parts import Options, say
+from bench.parts import Options, plural, say
 from bench.processes import wait_quiet
 from bench.systems import System
 
@@ -31,19 +31,10 @@ KEPT_UP: Final = 0.97
 """Fraction of the offered event rate. It allows for the delivery time of the last events."""
 
 TEXT: Final = """\
-Each system runs three nodes on this machine. {watchers:,} watchers of one prefix connect to the
-leader before the first put, each over its own HTTP/JSON connection. A generator
-(`bench/generator`, the same for both systems) then puts 64-byte values under the prefix through
-the leader on a fixed schedule, and scans each stream for every event. At 1,000 puts/s, this
-offers {wanted:,} events per second, which is more than a system is expected to deliver. A put is
-counted but not sent if {outstanding} others are in flight or queued. After the last put, the
-generator waits up to ten seconds for the remaining events.
-
-Delay is the time from sending a put to receiving its event. The event rate is the number of
-delivered events divided by the time from the first put to the last event. CPU is the time per
-delivered event over the same interval, for the leader and for all three nodes, and includes
-puts, syncs and consensus. Both systems stay running and are loaded in alternating order once
-they are idle. Values are medians of {rounds} rounds of {seconds} s at each rate."""
+{watchers:,} watchers of one prefix each have an HTTP/JSON connection to the leader. A generator
+puts 64-byte values on a fixed schedule, for {rounds} of {seconds} s at each rate, and skips a put
+if {outstanding} others are waiting. Delay is the time from sending a put to receiving its event. An
+event is missing if it has not arrived ten seconds after the last put."""
 
 
 class Turn(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,11 +50,6 @@ class Turn(msgspec.Struct, frozen=True, kw_only=True):
     def leader_cpu_us(self) -> float:
         """The leader's CPU time per event."""
         return self.run.cpu_us[self.leader] / self.run.events
-
-    @property
-    def all_cpu_us(self) -> float:
-        """CPU time of all nodes per event."""
-        return sum(self.run.cpu_us) / self.run.events
 
     @property
     def faults(self) -> int:
@@ -106,17 +92,16 @@ def measure(options: Options, base_dir: Path) -> Section:
                     say(f"watch: round {number + 1}: {system.name}: {rate}/s: {_describe(turn)}")
     text = TEXT.format(
         watchers=watchers,
-        wanted=watchers * RATES[-1],
         outstanding=generator.WATCH_OUTSTANDING,
-        rounds=options.rounds,
+        rounds=plural(options.rounds, "round"),
         seconds=seconds,
     )
     return section(
         "watch",
         "Watch",
-        "\n\n".join([text, *remarks(results, busy_starts)]),
+        f"{text}\n\n" + "\n".join(remarks(results, busy_starts)),
         systems,
-        [deliveries(results), costs(results)],
+        [table(results)],
         [_figure(results[RATES[0]], watchers)],
         goals(results),
     )
@@ -185,70 +170,32 @@ def remarks(results: Results, busy_starts: int) -> list[str]:
     return notes
 
 
-def deliveries(results: Results) -> Table:
-    """Tabulate event rates and delays."""
+def table(results: Results) -> Table:
+    """Tabulate event rates, delays, CPU time and errors."""
     header = [
-        *("puts/s", "system", "puts completed/s", "events/s", "spread"),
-        *("delay p50 ms", "p99 ms", "spread", "max ms"),
+        *("puts/s", "system", "events/s", "delay p50 ms", "p99 ms", "leader's CPU µs per event"),
+        *("puts skipped", "events missing", "other errors"),
     ]
-    rows = []
-    for rate, by_name in results.items():
-        for name, turns in by_name.items():
-            done = _median(turns, lambda turn: turn.run.puts.done * 1e6 / turn.run.elapsed_us)
-            p50 = _median(turns, lambda turn: turn.run.delay.at(50.0) / 1e3)
-            rates = [_rate(turn) for turn in turns]
-            delays = [_p99_ms(turn) for turn in turns]
-            rows.append(
-                [
-                    *(f"{rate:,}", name, f"{done:,.0f}"),
-                    f"{statistics.median(rates):,.0f}",
-                    f"{min(rates):,.0f} to {max(rates):,.0f}",
-                    *(f"{p50:.1f}", f"{statistics.median(delays):.1f}"),
-                    f"{min(delays):.1f} to {max(delays):.1f}",
-                    f"{max(turn.run.delay.max_us for turn in turns) / 1e3:.1f}",
-                ]
-            )
-    caption = "Rates are measured up to the arrival of the last event."
-    return Table(header=header, rows=rows, caption=caption)
-
-
-def costs(results: Results) -> Table:
-    """Tabulate CPU time and errors."""
-    header = [
-        *("puts/s", "system", "leader's CPU µs per event", "three nodes' CPU µs per event"),
-        *("generator's CPU µs per event", "puts not sent", "put errors"),
-        *("events missing", "duplicate", "unexpected", "watchers closed"),
+    rows = [
+        [
+            *(f"{rate:,}", name, f"{_median(turns, _rate):,.0f}"),
+            f"{_median(turns, lambda turn: turn.run.delay.at(50.0) / 1e3):.1f}",
+            f"{_median(turns, _p99_ms):.1f}",
+            f"{_median(turns, lambda turn: turn.leader_cpu_us):.2f}",
+            *(f"{count:,}" for count in _counts(turns)),
+        ]
+        for rate, by_name in results.items()
+        for name, turns in by_name.items()
     ]
-    rows = []
-    for rate, by_name in results.items():
-        for name, turns in by_name.items():
-            own = _median(turns, lambda turn: turn.run.own_cpu_us / turn.run.events)
-            rows.append(
-                [
-                    *(f"{rate:,}", name),
-                    f"{_median(turns, lambda turn: turn.leader_cpu_us):.2f}",
-                    f"{_median(turns, lambda turn: turn.all_cpu_us):.2f}",
-                    f"{own:.2f}",
-                    *(str(count) for count in _counts([turn.run for turn in turns])),
-                ]
-            )
-    caption = (
-        "CPU time per event, and total errors: puts dropped because the queue was full; failed "
-        "puts; events of acknowledged puts that were missing ten seconds after the last put; "
-        "duplicate events; events that match no put; streams that the server closed."
-    )
-    return Table(header=header, rows=rows, caption=caption)
+    return Table(header=header, rows=rows)
 
 
-def _counts(runs: Sequence[Watch]) -> list[int]:
-    return [
-        sum(run.puts.overflowed for run in runs),
-        sum(run.puts.errors - run.puts.overflowed for run in runs),
-        sum(run.missing for run in runs),
-        sum(run.duplicates for run in runs),
-        sum(run.strange for run in runs),
-        sum(run.ended for run in runs),
-    ]
+def _counts(turns: Sequence[Turn]) -> list[int]:
+    """Return the totals of skipped puts, missing events and all other errors."""
+    skipped = sum(turn.run.puts.overflowed for turn in turns)
+    missing = sum(turn.run.missing for turn in turns)
+    errors = sum(turn.run.puts.errors + turn.faults for turn in turns)
+    return [skipped, missing, errors - skipped - missing]
 
 
 def _figure(by_name: Mapping[str, Sequence[Turn]], watchers: int) -> Figure:

@@ -116,6 +116,7 @@ def test_watch_goals_are_ratios_and_any_fault_fails_them() -> None:
     mine = [_turn(events=80_000, cpu_us=900_000, p99_us=8_000)]
     results = {1_000: {"kvstore": mine, "etcd": theirs}}
     assert [goal.met for goal in watch.goals(results)] == [True, True, True]
+    assert watch.table(results).rows[1][-3:] == ["0", "60,000", "0"]
     assert "no system kept up" in watch.remarks(results, 1)[1]
     lost = [_turn(events=80_000, cpu_us=900_000, p99_us=8_000, missing=1)]
     goals = watch.goals({1_000: {"kvstore": lost, "etcd": theirs}})

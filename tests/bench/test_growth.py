@@ -108,9 +108,6 @@ def memory_run(filled: int, restarted: int, ready: float) -> MemoryRun:
         busy_puts=[0.0015] * 100,
         quiet_probes=[0.001],
         busy_probes=[0.002, 0.012],
-        snapshots=1,
-        compaction_seconds=0.5,
-        stop_seconds=0.1,
         ready_seconds=ready,
         restarted=of(restarted),
     )
@@ -120,6 +117,7 @@ def test_memory_goals_use_the_worse_measurement() -> None:
     result = {"kvstore": memory_run(500, 700, 4.0), "etcd": memory_run(400, 300, 1.5)}
     goals = memory._goals(result, 1_000_000)
     assert [goal.result for goal in goals] == [
+        "1.00 times etcd's",
         "2.33 times etcd's",
         "650 bytes",
         "2.67 times etcd's",
@@ -127,7 +125,7 @@ def test_memory_goals_use_the_worse_measurement() -> None:
         "12.0 ms, measured externally",
         "1.50 times the quiet p99",
     ]
-    assert [goal.met for goal in goals] == [False, True, True, True, False, True]
+    assert [goal.met for goal in goals] == [True, False, True, True, True, False, True]
 
 
 def revision_run(revisions_written: int, residents: list[int]) -> RevisionRun:

@@ -34,7 +34,7 @@ def test_rates_must_be_high_and_latencies_low() -> None:
 
 def test_light_client_table_shows_the_heavy_rate() -> None:
     rows = secure.tables(RESULTS, NAMES)[-1].rows
-    assert rows == [[LIGHT.title, "40.0", "50", "0", "200.0", "20", "0", "**0.09**", "0.1"]]
+    assert rows == [[LIGHT.title, "40.0", "50", "0", "200.0", "20", "0", "**0.09**"]]
 
 
 def test_one_load_on_one_system_has_one_table_and_no_goals() -> None:

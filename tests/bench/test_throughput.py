@@ -38,17 +38,24 @@ RESULTS = {
 }
 
 
-def test_rate_table_shows_median_spread_ratio_and_goal() -> None:
+def test_rate_table_shows_median_spread_and_ratio() -> None:
     rates, _ = rounds.tables(RESULTS, NAMES)
     assert rates.header == [
         *("workload", "kvstore/s", "spread", "etcd/s", "spread"),
-        *("kvstore / etcd", "spread of ratio", "target"),
+        *("kvstore / etcd", "spread of ratio"),
     ]
     assert rates.rows[0] == [
         *("put, 64 connections", "5,000", "4,000 to 9,000", "1,500", "1,100 to 2,000"),
-        *("**3.64**", "2.50 to 6.00", "4"),
+        *("**3.64**", "2.50 to 6.00"),
     ]
-    assert rates.rows[1][-1] == rounds.NONE
+
+
+def test_comparison_shows_the_range_of_the_ratio_and_reports_errors() -> None:
+    table = rounds.comparison(RESULTS, NAMES, "Rates.")
+    assert table.rows[0][1:] == ["5,000", "1,500", "**3.64**", "2.50–6.00", "9.0", "9.0"]
+    assert table.caption == "Rates. etcd had 52 errors."
+    alone = rounds.comparison(RESULTS, NAMES[:1], "Rates.")
+    assert (alone.header, alone.caption) == (["workload", "kvstore/s", "kvstore p99 ms"], "Rates.")
 
 
 def test_only_successes_count_and_errors_are_shown() -> None:
