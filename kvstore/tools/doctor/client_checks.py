@@ -18,6 +18,8 @@ def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem
     """Report problems between a client and the cluster."""
     if expired := [each.url for each in client.endpoints if each.has_expired_certificate]:
         yield _expired_certificates(expired)
+    if future := [each.url for each in client.endpoints if each.has_future_certificate]:
+        yield _future_certificates(future)
     unreachable = [each for each in client.endpoints if each.error and not each.is_rejection]
     if unreachable and len(unreachable) == len(client.endpoints):
         yield _all_unreachable(unreachable)
@@ -57,6 +59,19 @@ def _expired_certificates(urls: list[str]) -> Problem:
         "be valid, check the CA's expiry and this machine's clock.",
         command="kvstore init renew DIR",
         runbook="docs/runbooks/certificates.md#kvstorecertificateexpires",
+    )
+
+
+def _future_certificates(urls: list[str]) -> Problem:
+    return Problem(
+        id="certificate-not-yet-valid",
+        severity="critical",
+        title=f"The certificate is not valid yet at {listed(urls)}",
+        advice="This machine's clock is behind, or the clock of the machine that issued the "
+        "certificate or its CA was ahead. Correct that clock. In the second case, also issue them "
+        "again.",
+        command="timedatectl",
+        runbook="docs/operations/machines.md#clocks",
     )
 
 

@@ -12,7 +12,7 @@ from kvstore.tools.doctor.certificate_checks import (
     check_revocation_lists,
 )
 from kvstore.tools.doctor.client_checks import check_client
-from kvstore.tools.doctor.clock_checks import check_clocks
+from kvstore.tools.doctor.clock_checks import check_clocks, with_corrected_expiries
 from kvstore.tools.doctor.connection_problems import is_rejected, loss_advice, renewal_advice
 from kvstore.tools.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.tools.doctor.member_checks import check_member
@@ -62,6 +62,7 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         cluster: The health report. It has no members if none responded.
         client: The client's own observations, if any.
     """
+    cluster = with_corrected_expiries(cluster, client)
     # A wrong clock comes early, because it can cause the connection problems.
     result = [*_unfinished_recovery(cluster, client), *check_clocks(cluster, client)]
     result += _of_cluster(cluster)

@@ -307,6 +307,7 @@ class EndpointStatus(msgspec.Struct, frozen=True, kw_only=True):
         is_rejection: Whether the error is a response from the member.
         is_protocol_error: Whether it accepted the connection, but TLS or HTTP failed.
         has_expired_certificate: Whether TLS failed because its certificate or the CA has expired.
+        has_future_certificate: Whether TLS failed because one of them is not valid yet.
         member: The name or ID of the member that responded.
         cluster_id: The ID of that member's cluster, which is usually known after a rejection too.
         version: That member's kvstore version.
@@ -319,6 +320,7 @@ class EndpointStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_rejection: bool = msgspec.field(default=False, name="is_refusal")
     is_protocol_error: bool = False
     has_expired_certificate: bool = False
+    has_future_certificate: bool = False
     member: str = ""
     cluster_id: str = ""
     version: str = ""

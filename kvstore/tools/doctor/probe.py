@@ -28,6 +28,8 @@ RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 EXTRA_SECONDS_MAX: Final = 2.0
 """The timeout of the requests that complete a report. They would wait for a quorum."""
 
+_CERTIFICATE_NOT_YET_VALID: Final = 9
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID."""
 _CERTIFICATE_EXPIRED: Final = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _decode = msgspec.json.Decoder(ClusterHealth).decode
@@ -76,11 +78,13 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
         is_protocol_error = not isinstance(error, OSError) or isinstance(
             error, ssl.SSLError | ConnectionResetError
         )
+        verify_code = getattr(error, "verify_code", 0)
         seen = EndpointStatus(
             url=endpoint.url,
             error=describe_error(error),
             is_protocol_error=is_protocol_error,
-            has_expired_certificate=getattr(error, "verify_code", 0) == _CERTIFICATE_EXPIRED,
+            has_expired_certificate=verify_code == _CERTIFICATE_EXPIRED,
+            has_future_certificate=verify_code == _CERTIFICATE_NOT_YET_VALID,
         )
     else:
         health = request.with_readiness(health)

@@ -483,6 +483,33 @@ def test_reporter_with_a_wrong_clock_does_not_blame_the_others(count: int) -> No
     assert [each for each in findings if "clock" in each[0]] == [("clocks-differ", "warning", "n1")]
 
 
+@pytest.mark.parametrize(
+    ("ahead_days", "left_days", "expected"),
+    [
+        (400, 90, ["clocks-differ"]),
+        (-400, 5, ["clocks-differ", "certificate-ends", "client-certificate-expires"]),
+    ],
+)
+def test_certificates_expire_by_the_majoritys_clock(
+    ahead_days: int, left_days: int, expected: list[str]
+) -> None:
+    seconds = (left_days - ahead_days) * DAY
+    member = a_member(
+        2,
+        clock_seconds=ahead_days * DAY,
+        certificates=(Certificate(port="client", flag="--cert-file", seconds_left=seconds),),
+        client_certificates=(ClientCertificate(name="api", seconds_left=seconds),),
+    )
+    view = ClientView(endpoints=(seen(1),))
+    assert [each.id for each in problems(a_cluster(member), view)] == expected
+
+
+def test_certificate_that_is_not_valid_yet_points_to_the_clock() -> None:
+    failed = EndpointStatus(url="https://h1", error="not yet valid", has_future_certificate=True)
+    first, *_ = problems(ClusterHealth(), ClientView(endpoints=(failed,)))
+    assert "This machine's clock is behind" in first.advice
+
+
 def test_certificate_seen_by_member_and_client_is_reported_once() -> None:
     ending = Certificate(port="client", flag="--cert-file", seconds_left=5 * DAY)
     view = ClientView(endpoints=(seen(1, certificate_seconds_left=5.0 * DAY - 7),))
