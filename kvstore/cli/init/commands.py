@@ -425,7 +425,10 @@ def revoke(directory: Path, name: str, *, force: bool) -> None:
         _check_removed(folder)
     count = ledger.revoke(holder)
     ledger.save()
-    print(f"Revoked {counted(count, 'certificate')} of {holder}.")
+    if count:
+        print(f"Revoked {counted(count, 'certificate')} of {holder}.")
+    else:
+        print(f"The certificates of {holder} are already revoked.")
     if folder.exists():
         print(f"Moved {folder} to {member_folders.move_aside(folder)}.")
     revocation.publish(ledger)

@@ -277,6 +277,7 @@ def test_revocation_survives_renewal_of_a_copy_and_loss_of_the_record(run, prod,
     copy = shutil.copytree(prod / "clients/api", tmp_path / "copy")
     assert run("init", "renew", str(prod), str(copy))[0] == 0
     assert run("init", "revoke", str(prod), "api")[0] == 0
+    assert b"already revoked" in run("init", "revoke", str(prod), "api")[1]
     assert "is revoked" in run("init", "renew", str(prod), str(copy))[2]
     (prod / "issued.json").unlink()
     assert run("init", "renew", str(prod))[0] == 0
