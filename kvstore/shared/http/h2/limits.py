@@ -1,7 +1,7 @@
 """HTTP/2 limits and counters.
 
 Each server sets its own ``Http2Limits``; the constants apply to all. They are listed for operators
-in ``docs/reference/limits.md``.
+in ``docs/reference/limits.md``, and the buffer sizes in ``docs/internals/buffers.md``.
 """
 
 from typing import Final
