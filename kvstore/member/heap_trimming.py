@@ -4,35 +4,29 @@ Values above 512 bytes live in the C heap, and smaller objects in Python's own a
 use the other's free memory. Without trimming, a member that held large values and then small ones
 would need room for both.
 
-Only whole pages can be returned, so scattered survivors are moved together (``relocation.py``).
-Python's arenas then have room for small objects of any size, but it returns an arena only once that
-is completely empty. Large values may therefore still need their room besides the arenas.
+Only whole pages can be returned, and Python returns an arena only once it is empty. A few scattered
+survivors can therefore hold much memory, which a restart frees. The member warns about that.
 """
 
 import asyncio
 import ctypes
 import logging
 import mmap
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from kvstore.member.node.formatting import mib
-from kvstore.member.node.maintenance.memory_budget import MEMORY_PER_QUOTA, needed_bytes
-from kvstore.member.node.sliced_task import PAUSE_SECONDS
+from kvstore.member.node.maintenance.memory_budget import needed_bytes
 from kvstore.store.mvcc.revision_log import VERSION_OVERHEAD_BYTES
 from kvstore.store.mvcc.store import Store
-from kvstore.util.time_slicing import ClockBudget
 
 log = logging.getLogger("kvstore.server")
 
 CHECK_SECONDS: Final = 0.25
 STEP_BYTES: Final = 32 << 20
 """Trimming locks the heap, so it is done in steps that take milliseconds."""
-SLACK_BYTES: Final = 128 << 20
-"""The part of the memory budget's reserve that a member may use before it moves versions."""
 
 
 def resident_bytes() -> int:
@@ -73,39 +67,35 @@ class TrimRule:
         return has_shrunk or has_turned_over
 
 
-class RelocationRule:
-    """Decides when compactions may have left enough nearly empty pages to move the versions.
+class BudgetWarning:
+    """Warns when a member is over its memory budget after a compaction.
 
-    Connections use memory too. So that they do not cause one relocation after another, the memory
-    besides the store must have grown by a step since the last one.
+    Connections use memory too, so the warning is repeated only if the excess grows by a step.
     """
 
-    def __init__(self, store: Store, resident: int) -> None:
+    def __init__(self, store: Store) -> None:
         self._swept_revision = store.swept_revision
-        self._size_bytes = store.size_bytes
-        self._other_bytes_min = resident - store.size_bytes
+        self._excess_bytes_max = 0
 
-    def is_due(self, store: Store, resident: int) -> bool:
-        """Return whether to move the versions now, given the resident memory in bytes."""
-        other_bytes = resident - store.size_bytes
-        self._other_bytes_min = min(self._other_bytes_min, other_bytes)
-        is_due = (
-            store.swept_revision != self._swept_revision
-            and not store.sweep_due
-            and other_bytes >= self._other_bytes_min + STEP_BYTES
-            and _is_wasteful(store, resident)
-        )
-        if is_due:
-            self._swept_revision, self._size_bytes = store.swept_revision, store.size_bytes
-        return is_due
-
-    def finish(self, resident: int) -> None:
-        """Record a relocation's result. Memory that was freed in the meantime counts as growth."""
-        self._other_bytes_min = resident - self._size_bytes
-
-
-def _is_wasteful(store: Store, resident: int) -> bool:
-    return resident > MEMORY_PER_QUOTA * store.size_bytes + SLACK_BYTES
+    async def check(self, store: Store) -> None:
+        """Compare the memory with the budget, once for each finished compaction."""
+        if store.sweep_due or store.swept_revision == self._swept_revision:
+            return
+        self._swept_revision = store.swept_revision
+        budget_bytes = needed_bytes(store.size_bytes)
+        if resident_bytes() - budget_bytes > self._excess_bytes_max:
+            await asyncio.to_thread(trim_heap)
+        resident = resident_bytes()
+        if resident <= budget_bytes:
+            self._excess_bytes_max = 0
+        elif resident - budget_bytes > self._excess_bytes_max:
+            self._excess_bytes_max = resident - budget_bytes + STEP_BYTES
+            log.warning(
+                "this member uses %s of memory for %s of data, and only small values can reuse the "
+                "rest; unless thousands of clients explain that, restart it before the store grows",
+                mib(resident),
+                mib(store.size_bytes),
+            )
 
 
 async def keep_heap_trimmed(
@@ -117,8 +107,7 @@ async def keep_heap_trimmed(
         current_store: Returns the member's store.
         has_old_store: Returns whether a store that a snapshot replaced is still being freed.
     """
-    rule = TrimRule(current_store())
-    relocation = RelocationRule(current_store(), resident_bytes())
+    rule, warning = TrimRule(current_store()), BudgetWarning(current_store())
     was_due = False
     while True:
         await asyncio.sleep(CHECK_SECONDS)
@@ -126,31 +115,6 @@ async def keep_heap_trimmed(
         # Trim twice, because the log and a replaced store release their values a little later.
         if is_due or was_due:
             await asyncio.to_thread(trim_heap)
-        if (
-            not is_due
-            and not has_old_store()
-            and relocation.is_due(current_store(), resident_bytes())
-        ):
-            await defragment(current_store)
-            relocation.finish(resident_bytes())
+        if not is_due and not has_old_store():
+            await warning.check(current_store())
         was_due = is_due
-
-
-async def defragment(current_store: Callable[[], Store]) -> None:
-    """Move the versions if memory is wasted, and warn if the member stays over its budget."""
-    await asyncio.to_thread(trim_heap)
-    if not _is_wasteful(current_store(), resident_bytes()):
-        return
-    budget = ClockBudget(time.monotonic)
-    for _ in current_store().relocate(budget):
-        await asyncio.sleep(PAUSE_SECONDS)
-        budget.renew()
-    await asyncio.to_thread(trim_heap)
-    resident, size_bytes = resident_bytes(), current_store().size_bytes
-    if resident > needed_bytes(size_bytes):
-        log.warning(
-            "this member uses %s of memory for %s of data, and only small values can reuse the "
-            "rest; unless thousands of clients explain that, restart it before the store grows",
-            mib(resident),
-            mib(size_bytes),
-        )

@@ -5,12 +5,10 @@ each size in turn. In between, it deletes all but a random fraction of the keys,
 prints the growth of the process after each fill, as a multiple of the quota.
 """
 
-import asyncio
 import random
 import sys
 
-from kvstore.member import heap_trimming
-from kvstore.member.heap_trimming import defragment, resident_bytes
+from kvstore.member.heap_trimming import resident_bytes, trim_heap
 from kvstore.store.mvcc.store import Store
 from kvstore.util.time_slicing import CountedBudget, finish
 
@@ -36,12 +34,9 @@ def _thin_out(store: Store, kept_fraction: float) -> None:
 def main(quota_bytes: int, kept_fraction: float, sizes: list[int]) -> None:
     """Print the growth after each fill."""
     store, start = Store(), resident_bytes()
-    # A member's slack is scaled down with its quota, and no client needs the pauses.
-    heap_trimming.SLACK_BYTES = start + quota_bytes // 16  # type: ignore[misc]
-    heap_trimming.PAUSE_SECONDS = 0.0  # type: ignore[attr-defined]
     for value_bytes in sizes:
         _thin_out(store, kept_fraction)
-        asyncio.run(defragment(lambda: store))
+        trim_heap()
         _fill(store, quota_bytes, value_bytes)
         print(round((resident_bytes() - start) / quota_bytes, 2))  # noqa: T201
 

@@ -233,29 +233,6 @@ class KeyIndex:
         if history.ordinals[-1] - position < BARE_SLOTS_MAX:
             self.shards[hash(record.key) & SHARD_MASK][record.key] = record
 
-    def replace(self, copy: Versions) -> None:
-        """Replace a key's record or history with an equal one, and adopt its key object."""
-        newest = copy.newest if isinstance(copy, History) else copy
-        key = newest.key
-        shard = self.shards[hash(key) & SHARD_MASK]
-        del shard[key]
-        shard[key] = copy
-        self.keys.replace(key)
-        if not newest.version:
-            self.deleted.replace(key)
-
-    def relocate_containers(self, budget: Budget) -> Sliced[None]:
-        """Move the shards and sorted lists to new memory. A dict never shrinks otherwise."""
-        for shard in self.shards:
-            items = dict(shard)
-            shard.clear()
-            shard.update(items)
-            items.clear()
-            if budget.spent():
-                yield
-        yield from self.keys.relocate(budget)
-        yield from self.deleted.relocate(budget)
-
     def dismantle(self, budget: Budget) -> Sliced[None]:
         """Free the index incrementally. It is unusable once this starts."""
         yield from empty_dicts(self.shards, budget)

@@ -15,15 +15,12 @@ Revisions and timestamps are kept in packed arrays next to the records, so findi
 two bisections in C. Attributions are kept next to the records too, so they are freed with them.
 """
 
-import sys
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
 from typing import Final
 from weakref import WeakSet
-
-import msgspec
 
 from kvstore.store.mvcc.incremental_free import empty_list
 from kvstore.types import FrozenRecord, KeyValue
@@ -74,9 +71,6 @@ class Attribution(FrozenRecord, frozen=True):
         return self.size_bytes // max(self.versions, 1)
 
 
-_decode_attributions: Final = msgspec.msgpack.Decoder(list[Attribution]).decode
-
-
 class _Block:
     """Up to 4,096 slots. Dense blocks mark holes with None; sparse ones set ``offsets`` instead.
 
@@ -92,20 +86,6 @@ class _Block:
         self.attributions: list[Attribution | None] = []
         self.offsets: array[int] | None = None
         self.dead = 0
-
-    def copy(self) -> "_Block":
-        """Return a block that shares only the records and the attributions without text."""
-        block = _Block()
-        block.records, block.dead = self.records.copy(), self.dead
-        block.revisions, block.times = self.revisions[:], self.times[:]
-        block.offsets = None if self.offsets is None else self.offsets[:]
-        messages = [each for each in set(self.attributions) if each is not None and each.size_bytes]
-        copies: dict[Attribution | None, Attribution]
-        copies = dict(
-            zip(messages, _decode_attributions(msgspec.msgpack.encode(messages)), strict=True)
-        )
-        block.attributions = [copies.get(each, each) for each in self.attributions]
-        return block
 
     def make_sparse(self) -> None:
         """Remove the holes and record the offsets of the retained versions."""
@@ -500,24 +480,6 @@ class RevisionLog:
         if self.on_remove is not None:
             self.on_remove(record)
         return record
-
-    def replace(self, ordinal: int, copy: KeyValue) -> None:
-        """Replace a retained version with an equal one."""
-        block = self._blocks[(ordinal >> BLOCK_BITS) - self._base]
-        assert block is not None, "a retained version must have a block"
-        offset = ordinal & _SLOT_MASK
-        block.records[self._span(block, offset, offset + 1)[0]] = copy
-
-    def relocate_blocks(self, budget: Budget) -> Sliced[None]:
-        """Move the blocks before the tail to new memory."""
-        for number in range(self._base, self._base + len(self._blocks) - 1):
-            index = number - self._base
-            # Besides the list and the argument, a ``rewind`` in progress may refer to a block.
-            if index >= 0 and sys.getrefcount(self._blocks[index]) == 2:
-                block = self._blocks[index]
-                self._blocks[index] = None if block is None else block.copy()
-            if budget.spent():
-                yield
 
     def dismantle(self, budget: Budget) -> Sliced[None]:
         """Free the log incrementally. It is unusable once this starts."""

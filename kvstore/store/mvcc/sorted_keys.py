@@ -54,20 +54,6 @@ class SortedKeys(SortedList[bytes]):
         for key in keys:
             self.add(key)
 
-    def replace(self, key: bytes) -> None:
-        """Replace a key that is in the list with an equal object."""
-        position = bisect_left(self._maxes, key)
-        chunk = self._lists[position]
-        chunk[bisect_left(chunk, key)] = key
-        self._maxes[position] = chunk[-1]
-
-    def relocate(self, budget: Budget) -> Sliced[None]:
-        """Move the sublists to new memory."""
-        for position, chunk in enumerate(self._lists):
-            self._lists[position] = chunk.copy()
-            if budget.spent():
-                yield
-
     def dismantle(self, budget: Budget) -> Sliced[None]:
         """Free the keys incrementally. The list is unusable once this starts."""
         for chunk in self._lists:

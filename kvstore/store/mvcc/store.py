@@ -23,7 +23,6 @@ from kvstore.store.mvcc.key_index import BARE_SLOTS_MAX, SHARD_MASK, History, Ke
 from kvstore.store.mvcc.keyrange import Area
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.range_query import read_chunk, read_range, read_small_range
-from kvstore.store.mvcc.relocation import relocate
 from kvstore.store.mvcc.restore import Restoration
 from kvstore.store.mvcc.retained import RetainedHistory
 from kvstore.store.mvcc.retention import Retention, history_prefixes
@@ -596,16 +595,6 @@ class Store:
             self._sweeper.step(self.compacted_revision)
             if budget.spent():
                 yield
-
-    def relocate(self, budget: Budget) -> Sliced[None]:
-        """Move the versions closer together in memory. Reads and writes may run concurrently."""
-        pin = self.pin()
-        # This pin delays only ``dismantle``.
-        pin.compacted_revision = 1 << 63
-        try:
-            yield from relocate(self._log, self._index, self.log_end, budget)
-        finally:
-            self.unpin(pin)
 
     @property
     def pins(self) -> int:

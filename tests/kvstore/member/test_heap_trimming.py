@@ -10,10 +10,9 @@ from typing import Any
 import pytest
 
 from kvstore.member import heap_trimming
-from kvstore.member.heap_trimming import SLACK_BYTES, STEP_BYTES, RelocationRule, TrimRule
+from kvstore.member.heap_trimming import STEP_BYTES, BudgetWarning, TrimRule
 from kvstore.member.node.maintenance.memory_budget import MEMORY_PER_QUOTA, RESERVE_BYTES
 from kvstore.store.mvcc.revision_log import VERSION_OVERHEAD_BYTES
-from kvstore.store.mvcc.store import Store
 
 WORST_PER_QUOTA = 3.0
 """The bound in docs/operations/space.md for large values that follow small ones."""
@@ -38,35 +37,30 @@ def test_heap_is_trimmed_when_small_versions_replace_compacted_ones() -> None:
     assert not rule.is_due(store(STEP_BYTES, 2 * versions - 1, swept_revision=10))
 
 
-def test_versions_move_only_after_a_compaction_that_leaves_memory_unused() -> None:
-    size = 8 * STEP_BYTES
-    rule, allowed = RelocationRule(store(0), 0), int(MEMORY_PER_QUOTA * size) + SLACK_BYTES
-    assert not rule.is_due(store(size), 2 * allowed)
-    assert not rule.is_due(store(size, swept_revision=1), allowed)
-    assert rule.is_due(store(size, swept_revision=1), allowed + 1)
-
-
-def test_memory_that_a_relocation_did_not_free_causes_no_other() -> None:
-    rule, resident = RelocationRule(store(0), 0), 2 * SLACK_BYTES
-    assert rule.is_due(store(0, swept_revision=1), resident)
-    rule.finish(resident)
-    assert not rule.is_due(store(0, swept_revision=2), resident + STEP_BYTES - 1)
-    assert rule.is_due(store(0, swept_revision=2), resident + STEP_BYTES)
-
-
-@pytest.mark.parametrize("excess", [0, 1])
-async def test_member_warns_if_it_stays_over_its_budget(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, excess: int
+async def test_member_warns_after_a_compaction_that_leaves_it_over_its_budget(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(heap_trimming, "resident_bytes", lambda: RESERVE_BYTES + excess)
-    await heap_trimming.defragment(Store)
-    assert ("restart it before the store grows" in caplog.text) == bool(excess)
+    warning = BudgetWarning(store(0))
+
+    async def warns(swept_revision: int, excess: int) -> bool:
+        caplog.clear()
+        monkeypatch.setattr(heap_trimming, "resident_bytes", lambda: RESERVE_BYTES + excess)
+        await warning.check(store(0, swept_revision=swept_revision))
+        return "restart it before the store grows" in caplog.text
+
+    assert not await warns(0, 1), "nothing was compacted"
+    assert not await warns(1, 0)
+    assert await warns(2, 1)
+    assert not await warns(3, 1 + STEP_BYTES)
+    assert await warns(4, 2 + STEP_BYTES)
+    assert not await warns(5, 0)
+    assert await warns(6, 1)
 
 
 @pytest.mark.long
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 @pytest.mark.parametrize(
-    ("sizes", "growth_max"), [("1000 400", MEMORY_PER_QUOTA), ("400 2000", WORST_PER_QUOTA)]
+    ("sizes", "growth_max"), [("1000 1000", MEMORY_PER_QUOTA), ("1000 400 2000", WORST_PER_QUOTA)]
 )
 def test_memory_stays_within_its_bound_with_scattered_survivors(
     sizes: str, growth_max: float

@@ -31,7 +31,6 @@ def small_blocks() -> Iterator[None]:
             _SLOT_MASK=slots - 1,
             _SPARSE_RECORDS_MAX=slots // 2,
         ),
-        patch("kvstore.store.mvcc.relocation._STEP", 2),
         patch.multiple("kvstore.store.mvcc.range_query", SMALL_RANGE_KEYS_MAX=2, BATCH_KEYS=2),
         patch.multiple("kvstore.store.mvcc.key_count", LOG_STEP=2, REVISIONS_MAX=2),
     ):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -63,7 +62,6 @@ class StoreMachine(RuleBasedStateMachine):
         self.store = Store()
         self.model = Model()
         self.sweeping: Sliced[None] | None = None
-        self.relocating: Sliced[None] | None = None
         self.pins: list[Pin] = []
 
     def teardown(self) -> None:
@@ -110,7 +108,6 @@ class StoreMachine(RuleBasedStateMachine):
         request.revision = 0
         self.same_range(request)
         self.step_sweep(2)
-        self.step_relocation(1)
         self.publish()
 
     @rule(data=st.data(), request=requests)
@@ -166,13 +163,6 @@ class StoreMachine(RuleBasedStateMachine):
                 self.sweeping = None
                 return
 
-    @rule(slices=st.sampled_from([1, 2, 300]))
-    def step_relocation(self, slices: int) -> None:
-        if self.relocating is None:
-            self.relocating = self.store.relocate(CountedBudget(1))
-        if len(list(islice(self.relocating, slices))) < slices:
-            self.relocating = None
-
     @rule()
     def sweep_to_the_end(self) -> None:
         if self.sweeping is not None:
@@ -198,7 +188,7 @@ class StoreMachine(RuleBasedStateMachine):
         finish(found.sort_keys(CountedBudget(1)), CountedBudget(1))
         self.store = Store()
         self.store.restore(found, self.model.revision, self.model.compacted)
-        self.sweeping = self.relocating = None
+        self.sweeping = None
 
     @precondition(lambda self: len(self.pins) < 2)
     @rule()
