@@ -18,6 +18,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         uncommitted_bytes_max: The uncommitted log size at which a leader rejects proposals.
         committed_bytes_max: The size of the entries returned for applying at a time.
         tail_entries_max, tail_bytes_max: Applied entries kept in memory for lagging followers.
+        tail_bytes_min: The tail of a small state, whose snapshot is cheap to send. A larger state
+            has a tail of an eighth of its size, up to ``tail_bytes_max``.
         catch_up_bytes: A higher limit for the entries that an active follower still needs.
     """
 
@@ -31,6 +33,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     committed_bytes_max: int = 4 * 1024 * 1024
     tail_entries_max: int = 5000
     tail_bytes_max: int = 64 * 1024 * 1024
+    tail_bytes_min: int = 4 * 1024 * 1024
     catch_up_bytes: int = 0
     pending_reads_max: int = 65536
     check_invariants: bool = False

@@ -43,9 +43,13 @@ class AnnounceCommit(msgspec.Struct, frozen=True):
 
 
 class Applied(msgspec.Struct, frozen=True):
-    """The state machine has applied every entry up to ``index``."""
+    """The state machine has applied every entry up to ``index``.
+
+    ``state_bytes`` is its size, if known, which limits the log tail (``RaftConfig.tail_*``).
+    """
 
     index: Index
+    state_bytes: int | None = None
 
 
 class LogCompacted(msgspec.Struct, frozen=True):

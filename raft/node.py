@@ -338,6 +338,7 @@ def _on_applied(core: Core, event: Applied) -> None:
     assert event.index <= core.applying_index, "applied an entry that was never issued"
     if event.index > core.applied_index:
         core.applied_index = event.index
+        core.state_bytes = event.state_bytes
         if core.pending_reads.confirmed:
             read_index.release(core)
         core.trim_log(exactly=False)

@@ -154,6 +154,7 @@ class Core:
         "rng",
         "role",
         "seq",
+        "state_bytes",
         "term",
         "voted_for",
         "votes",
@@ -185,6 +186,7 @@ class Core:
         self.commit_index: Index = max(hard_state.commit_index, applied)
         self.applied_index: Index = applied
         self.applying_index: Index = applied
+        self.state_bytes: int | None = None
         self.pending_snapshot: SnapshotMeta | None = None
         self.required_index: Index = required_index
         self.durability = Durability(hard_state, self.log.last_index)
@@ -284,8 +286,11 @@ class Core:
         keep = min(self.applied_index, self.durability.stable_index)
         if keep <= base:
             return
+        tail_bytes = config.tail_bytes_max
+        if self.state_bytes is not None:
+            tail_bytes = min(tail_bytes, max(config.tail_bytes_min, self.state_bytes // 8))
         target = keep - config.tail_entries_max
-        target = Index(max(target, log.oldest_within(keep, config.tail_bytes_max)))
+        target = Index(max(target, log.oldest_within(keep, tail_bytes)))
         if self.leadership is not None and target > base:
             oldest = log.oldest_within(keep, max(config.tail_bytes_max, config.catch_up_bytes))
             target = max(min(target, self.leadership.hold_index()), oldest)
@@ -293,7 +298,7 @@ class Core:
             exactly
             or target - base >= config.tail_entries_max // 8
             # A few entries can still be large.
-            or log.bytes_between(base, target) >= config.tail_bytes_max // 8
+            or log.bytes_between(base, target) >= tail_bytes // 8
         ):
             log.trim_to(target)
             self.membership.fold(target)

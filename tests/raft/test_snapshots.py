@@ -289,6 +289,21 @@ def test_the_tail_is_bounded_by_bytes():
     assert lab.node._core.log.size_bytes == 2000
 
 
+@pytest.mark.parametrize(
+    ("state_bytes", "tail_bytes"), [(0, 1000), (16_000, 2000), (10**9, 4000), (None, 4000)]
+)
+def test_the_tail_follows_the_size_of_the_state(state_bytes, tail_bytes):
+    lab = Lab(1, tail_bytes_min=1000, tail_bytes_max=4000)
+    lab.take()
+    for _ in range(40):
+        lab.propose(b"x" * 176)
+        lab.take(apply=False)
+        lab.step(Applied(lab.node.commit_index, state_bytes))
+        assert lab.node._core.log.size_bytes <= tail_bytes * 9 // 8 + 200
+    lab.step(LogCompacted())
+    assert lab.node._core.log.size_bytes == tail_bytes
+
+
 def test_few_large_entries_are_trimmed_promptly():
     lab = Lab(1, tail_bytes_max=64_000)
     lab.take()

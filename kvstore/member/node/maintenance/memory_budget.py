@@ -79,7 +79,7 @@ def states_bytes(limit: MemoryLimit | None) -> int:
 
 
 def tail_bytes(limit: MemoryLimit | None) -> int:
-    """Return how much of the applied log to keep in memory for slow followers."""
+    """Return the most applied log to keep in memory for slow followers, however large the store."""
     if limit is None:
         return TAIL_BYTES_MAX
     return max(MIB, min(TAIL_BYTES_MAX, limit.usable_bytes // 16))

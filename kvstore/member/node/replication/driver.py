@@ -392,7 +392,7 @@ class Driver:
         if applied > self._reported_applied:
             self._reported_applied = Index(applied)
             raft = self.raft
-            raft.step(Applied(Index(applied)))
+            raft.step(Applied(Index(applied), applier.machine.store.size_bytes))
             if self._reads or applied < raft.commit_index:
                 # Complete the reads that waited for this index in the same iteration, and fetch the
                 # next committed entries.
