@@ -400,7 +400,10 @@ async def _serve(
     on_ready: Callable[[Node], None],
 ) -> int:
     config = node.config
-    cycles = CycleCollector(PAUSE_ELECTIONS_MAX * config.election_timeout_ms / 1000)
+    cycles = CycleCollector(
+        PAUSE_ELECTIONS_MAX * config.election_timeout_ms / 1000,
+        prepare_pause=lambda: node.coordination.transfer.prepare_pause(node.wall_clock),
+    )
     server = _client_server(node, tls, files, records, cycles)
     collecting = asyncio.ensure_future(cycles.run())
     trimming = asyncio.ensure_future(

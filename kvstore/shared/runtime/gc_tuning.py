@@ -10,7 +10,7 @@ import gc
 import logging
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from kvstore.util.untracked import untrack
@@ -23,6 +23,8 @@ YOUNG_COLLECTIONS_MAX: Final = 3
 while thousands of clients connect.
 """
 INTERVAL_SECONDS: Final = 3600.0
+SKIPS_MAX: Final = 23
+"""After this many skips in a row, a collection runs however long it takes."""
 SECONDS_PER_OBJECT: Final = 400e-9
 SECONDS_PER_ITEM: Final = 100e-9
 """The usual cost of a collection per tracked object and per item, which bounds the rehearsal."""
@@ -48,16 +50,18 @@ def tune_gc() -> None:
 
 
 class CycleCollector:
-    """Runs a full collection once an hour, unless it would pause the process for too long.
+    """Runs a full collection once an hour, or once a day if it would pause the process for long.
 
     A collection cannot be interrupted, so it is first rehearsed in slices. The rehearsal hides
     lists of keys and records from the collector, so that the pause does not grow with the store.
     It follows the references of all other objects as the collector will, so its duration reflects
-    this heap, this CPU and its current load.
+    this heap, this CPU and its current load. Garbage lengthens the pause too, so skipping alone
+    would never end.
 
     Args:
         pause_seconds_max: The longest predicted pause that is acceptable.
         clock: Returns monotonic time in seconds.
+        prepare_pause: Waits until a long pause is harmless, and returns False if it is not.
 
     Attributes:
         freed_total: The objects that only a full collection could free.
@@ -65,10 +69,15 @@ class CycleCollector:
     """
 
     def __init__(
-        self, pause_seconds_max: float, clock: Callable[[], float] = time.perf_counter
+        self,
+        pause_seconds_max: float,
+        clock: Callable[[], float] = time.perf_counter,
+        prepare_pause: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         self._pause_seconds_max = pause_seconds_max
         self._clock = clock
+        self._prepare_pause = prepare_pause
+        self._skips_in_a_row = 0
         self.freed_total = 0
         self.skipped_total = 0
 
@@ -79,17 +88,24 @@ class CycleCollector:
             await self.collect()
 
     async def collect(self) -> None:
-        """Free unreachable cycles, if the pause is short enough."""
-        if not await self._is_short():
+        """Free unreachable cycles, if the pause is short enough or the collection is overdue."""
+        if not await self._is_short() and not await self._may_pause_long():
+            self._skips_in_a_row += 1
             self.skipped_total += 1
             log.info(
                 "skipped a full garbage collection, which could take more than %d ms",
                 self._pause_seconds_max * 1000,
             )
             return
+        self._skips_in_a_row = 0
         # Young garbage would have been freed anyway, so it is not counted.
         gc.collect(1)
         self.freed_total += gc.collect()
+
+    async def _may_pause_long(self) -> bool:
+        if self._skips_in_a_row < SKIPS_MAX:
+            return False
+        return self._prepare_pause is None or await self._prepare_pause()
 
     async def _is_short(self) -> bool:
         """Rehearse a full collection, and return whether its pause would be within the limit."""

@@ -1,4 +1,4 @@
-"""Leadership transfer: at shutdown, on removal, on a stalled disk, or on request."""
+"""Leadership transfer: at shutdown, removal, a stalled disk or a long pause, or on request."""
 
 import asyncio
 import logging
@@ -21,6 +21,8 @@ TRANSFER_SECONDS_MAX = 1.0
 RETRY_SECONDS = 10.0
 """Limits leader changes while several members lack file descriptors."""
 POLL_SECONDS = 0.01
+PAUSE_SLOT_SECONDS = 60.0
+"""The time between the long pauses of two voters, which covers the skew of their clocks."""
 
 _STOPPING = "leader.stopping"
 _HOLD = "leader.hold"
@@ -82,6 +84,29 @@ class LeadershipTransfer:
         if self._leads and missing and view.now() >= self._retry_at and self.begin():
             self._retry_at = view.now() + RETRY_SECONDS
             log.warning("too many open files to connect to all voters: transferring leadership")
+
+    async def prepare_pause(self, wall_clock: Callable[[], float]) -> bool:
+        """Wait until this member can pause without an election, and return whether it can.
+
+        Two followers that pause together would cost the leader its quorum, so each voter has its
+        own minute: of three, the second pauses at 12:01, 12:04 and so on. A leader transfers first.
+        """
+        view = self._view
+        voters = sorted(view.raft.configuration.voters)
+        if view.member_id not in voters or len(voters) == 1:
+            return True
+        slot_start = voters.index(NodeId(view.member_id)) * PAUSE_SLOT_SECONDS
+        await asyncio.sleep((slot_start - wall_clock()) % (len(voters) * PAUSE_SLOT_SECONDS))
+        if self._leads and self._is_spare() and self.begin():
+            log.info("transferring leadership before a long garbage collection")
+            await asyncio.sleep(TRANSFER_SECONDS_MAX)
+        return view.leader not in (NO_NODE, view.member_id) and self._is_spare()
+
+    def _is_spare(self) -> bool:
+        """Return whether the other connected voters are a majority."""
+        view, voters = self._view, self._view.raft.configuration.voters
+        others = set(voters) - self._stopping - {view.member_id}
+        return sum(map(view.is_linked, others)) > len(voters) // 2
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -8,7 +8,12 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kvstore.shared.runtime.gc_tuning import DATA_ITEMS_MIN, PAUSE_PER_REHEARSAL, CycleCollector
+from kvstore.shared.runtime.gc_tuning import (
+    DATA_ITEMS_MIN,
+    PAUSE_PER_REHEARSAL,
+    SKIPS_MAX,
+    CycleCollector,
+)
 from kvstore.store.mvcc.store import Store
 
 
@@ -60,6 +65,33 @@ async def test_collection_that_could_take_too_long_is_skipped() -> None:
     assert (collector.skipped_total, collector.freed_total) == (1, 0)
     assert old() is not None
     assert gc.is_tracked(alive)
+
+
+async def test_garbage_that_exceeds_the_limit_is_freed_eventually() -> None:
+    collector = collector_for(0.001)
+    for day in (1, 2):
+        garbage = [Connection() for _ in range(3000)]
+        gc.collect(1)
+        del garbage
+        for _ in range(SKIPS_MAX + 1):
+            await collector.collect()
+        assert collector.skipped_total == day * SKIPS_MAX
+        assert collector.freed_total >= day * 3000
+
+
+async def test_overdue_collection_waits_until_a_pause_is_harmless() -> None:
+    is_harmless = False
+
+    async def prepare_pause() -> bool:
+        return is_harmless
+
+    collector, old = CycleCollector(0.0, prepare_pause=prepare_pause), old_cycle()
+    for _ in range(SKIPS_MAX + 2):
+        await collector.collect()
+    assert old() is not None
+    is_harmless = True
+    await collector.collect()
+    assert old() is None
 
 
 @pytest.mark.parametrize(("fraction", "skipped"), [(0.9, 0), (1.1, 1)])
