@@ -16,6 +16,7 @@ from kvstore.documents.merging import values_by_path
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS, encode_document
 from kvstore.documents.properties import ItemPath, Owners, Path, dotted_name, similar_paths
 from kvstore.documents.schema_shape import Shape, type_name
+from kvstore.util.cycles import copy_of
 
 
 class Breakage(NamedTuple):
@@ -107,19 +108,14 @@ def _failures(
         # The formats of a single layer differ only in their encoding.
         document = assemble([layer], shape, "properties", tick)
     except ValueError as error:
-        return dict.fromkeys(FORMATS, _detached(error))
+        return dict.fromkeys(FORMATS, copy_of(error))
     failures = {}
     for name in formats:
         try:
             encode_document(document, name, tick)
         except ValueError as error:
-            failures[name] = _detached(error)
+            failures[name] = copy_of(error)
     return failures
-
-
-def _detached(error: ValueError) -> ValueError:
-    """Copy an error without its traceback, which would keep the document in a reference cycle."""
-    return NestingError(error.key) if isinstance(error, NestingError) else ValueError(str(error))
 
 
 def _repeats(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[tuple[str, bool], str]:

@@ -1,15 +1,22 @@
-"""Helpers for avoiding reference cycles, which servers rarely collect (``gc_tuning.py``)."""
+"""Helpers for avoiding reference cycles, which servers rarely collect (``gc_tuning.py``).
 
+``tests/e2e/aging/test_cycles.py`` fails, and prints the cycle, where one of them is missing.
+"""
+
+from copy import copy as shallow_copy
 from typing import NoReturn, TypeVar
 
 E = TypeVar("E", bound=BaseException)
 
 
 def copy_of(error: E) -> E:
-    """Return a copy of a stored error, to raise in its place.
+    """Return a copy of an error without its frames, to store or to raise in its place.
 
     A raised error refers to every frame that it passes, and so to the object that stores it.
     """
+    # The errors of the operating system and of codecs have fields that only their constructors set.
+    if isinstance(error, (OSError, UnicodeError)):
+        return shallow_copy(error)
     copy = type(error).__new__(type(error))
     copy.args = error.args
     vars(copy).update(vars(error))

@@ -24,7 +24,7 @@ from kvstore.client.transport.tls import TlsOption
 from kvstore.client.transport.token import Login
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.resolver import RESOLVER, connect_any
-from kvstore.util.cycles import drop_frames
+from kvstore.util.cycles import copy_of, drop_frames
 
 
 class AsyncConnection(HttpConnection):
@@ -42,13 +42,15 @@ class AsyncConnection(HttpConnection):
         try:
             await self._writer.drain()
         except OSError as error:
-            raise _detached(error) from None
+            drop_frames(error)
+            raise copy_of(error) from None
 
     async def _receive(self) -> bytes:
         try:
             return await self._reader.read(CHUNK_BYTES)
         except OSError as error:
-            raise _detached(error) from None
+            drop_frames(error)
+            raise copy_of(error) from None
 
     def _limit(self, seconds: float | None) -> asyncio.Timeout:
         return asyncio.timeout(seconds)
@@ -97,12 +99,6 @@ class AsyncConnection(HttpConnection):
             await self._writer.wait_closed()
         except OSError as error:
             drop_frames(error)
-
-
-def _detached(error: OSError) -> OSError:
-    """Return a copy of a stream's error to raise, because the stream keeps the original."""
-    drop_frames(error)
-    return copy.copy(error)
 
 
 class AsyncSignal:

@@ -18,6 +18,7 @@ from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange, Receiver
 from kvstore.shared.http.peer import Peer
+from kvstore.util.cycles import copy_of
 
 
 class FastPath:
@@ -68,7 +69,7 @@ class FastPath:
         try:
             reject_forged(sender.method, plan.path, sender.headers, peer, access, has_auth=has_auth)
         except KvError as error:
-            return error.with_traceback(None)
+            return copy_of(error)
         return None
 
     def error_response(self, error: HttpError) -> bytes:

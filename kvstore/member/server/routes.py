@@ -32,6 +32,7 @@ from kvstore.member.server.rest_requests import route_rest
 from kvstore.member.server.websocket import wants_websocket
 from kvstore.shared.http.head_parser import Request
 from kvstore.types.calls import CALLS, PREFIXES
+from kvstore.util.cycles import copy_of
 
 SINGLE_BYTES_MAX: Final = 1024
 """A longer keep-alive body has several requests."""
@@ -127,7 +128,7 @@ class Routes:
             else:
                 start = _operational(self._operational.clients, request, decoded, sender)
         except KvError as error:
-            start = partial(FixedRequest, error.with_traceback(None))
+            start = partial(FixedRequest, copy_of(error))
         return self._plan(start, request, decoded, f"{path}?{query}" if query else path, sender)
 
     def monitoring(self, request: Request, path: str, query: str, sender: Sender) -> Plan:

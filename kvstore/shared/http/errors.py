@@ -3,7 +3,8 @@
 import errno
 
 from kvstore.errors import KvstoreError
-from kvstore.shared.http.tls.contexts import forget_stack, reason
+from kvstore.shared.http.tls.contexts import reason
+from kvstore.util.cycles import drop_frames
 
 
 class HttpError(KvstoreError):
@@ -28,7 +29,7 @@ def is_refused(error: OSError) -> bool:
 
 def describe_connect_error(error: OSError) -> str:
     """Describe briefly why a server could not be reached."""
-    forget_stack(error)
+    drop_frames(error)
     if isinstance(error, TimeoutError):
         return "timed out"
     if getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":

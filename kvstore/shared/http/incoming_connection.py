@@ -26,9 +26,10 @@ from kvstore.shared.http.proxy_protocol import (
     ProxyHeaderError,
     parse_header,
 )
-from kvstore.shared.http.tls.contexts import forget_stack, reason
+from kvstore.shared.http.tls.contexts import reason
 from kvstore.shared.http.tls.server import IncomingTls
 from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX, TlsTransport
+from kvstore.util.cycles import drop_frames
 
 log = logging.getLogger("kvstore.listener")
 
@@ -99,7 +100,7 @@ class IncomingConnection(asyncio.Protocol):
         except OSError as error:
             is_tls = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError)
             self._connection_limit.count_failure(self._address, reason(error), is_tls=is_tls)
-            forget_stack(error)
+            drop_frames(error)
         finally:
             if not self._is_taken_over:
                 self._connection_limit.release()

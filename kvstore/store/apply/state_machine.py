@@ -80,6 +80,7 @@ from kvstore.types import (
     TxnRequest,
     TxnResponse,
 )
+from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, Sliced
 
 if TYPE_CHECKING:
@@ -321,8 +322,7 @@ class StateMachine(ReplicatedState):
     def _reject(self, error: KvError) -> KvError:
         assert not self.store.dirty, "a rejected command modified the store"
         self.effects_hash = extend_by_error(self.effects_hash, self.store.revision, error)
-        # Break the cycle between the error, its traceback and this frame.
-        return error.with_traceback(None)
+        return copy_of(error)
 
     def _apply_fast(self, body: Body) -> Record | None:
         """Apply a put or a simple transaction without slicing; return None for anything else."""

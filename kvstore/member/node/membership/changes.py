@@ -22,6 +22,7 @@ from kvstore.store.auth.identity import ANONYMOUS, Identity
 from kvstore.store.command_formats import REPLICAS
 from kvstore.store.commands import Kind, MembershipAction, MembershipChange
 from kvstore.types import Member, MemberListResponse
+from kvstore.util.cycles import copy_of
 from raft.types import NO_NODE, Configuration, NodeId
 
 RETRY_SECONDS = 0.05
@@ -296,7 +297,7 @@ class MembershipChanges:
         except KvError as error:
             if request.action is MembershipAction.PROMOTE:
                 self.rejected_promotions[error.message] += 1
-            reply(error.with_traceback(None))
+            reply(copy_of(error))
             return
         if change is not None and self._is_settled():
             self.promotions_total += change.action is MembershipAction.PROMOTE

@@ -8,9 +8,9 @@ from kvstore.member.node.transport.handshake import Handshake
 from kvstore.resolver import RESOLVER
 from kvstore.shared.http.addresses import host_and_port, is_https, socket_path
 from kvstore.shared.http.connection_limit import ConnectionLimit
-from kvstore.shared.http.tls.contexts import forget_stack
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.transport import create_connection
+from kvstore.util.cycles import drop_frames
 
 log = logging.getLogger("kvstore.peers")
 
@@ -68,5 +68,5 @@ async def connect(handshake: Handshake, url: str, tls: Port | None) -> None:
         await create_connection(lambda: handshake, socket_path(url) or host_and_port(url), context)
     except OSError as error:
         # A rejected member keeps redialing, so do not retain the traceback.
-        forget_stack(error)
+        drop_frames(error)
         raise

@@ -27,7 +27,7 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
         interval = sys.getswitchinterval()
         sys.setswitchinterval(SLICE_SECONDS)
         # Errors are returned without their tracebacks, which would keep the parsed document in a
-        # reference cycle, and members run no full garbage collections.
+        # reference cycle.
         try:
             return work()
         except FormatError as error:
@@ -37,7 +37,7 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
         except ShapeError as error:
             return DocumentConflictError(f"cannot edit these keys as one document: {error}")
         except KvError as error:
-            return error.with_traceback(None)
+            return copy_of(error)
         finally:
             sys.setswitchinterval(interval)
 

@@ -240,15 +240,6 @@ def reason(error: BaseException) -> str:
     return getattr(error, "strerror", None) or str(error) or type(error).__name__
 
 
-def forget_stack(error: BaseException) -> None:
-    """Drop the traceback of a handshake error after it has been reported.
-
-    The frames and the error form a reference cycle that holds the TLS session. A server that never
-    collects old generations would leak it.
-    """
-    error.__traceback__ = None
-
-
 class Watched(Generic[C]):
     """A context that is rebuilt when one of its files changes.
 

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, TypeVar
 
 from kvstore.resolver import RESOLVER, connect_any
+from kvstore.util.cycles import drop_frames
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
@@ -194,7 +195,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             # The peer may be waiting for the response to a renegotiation request.
             self._flush()
         except ssl.SSLError as error:
-            failure = error.with_traceback(None)
+            drop_frames(error)
+            failure = error
         if records:
             self._protocol.data_received(b"".join(records))
         if failure is not None:
@@ -209,8 +211,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def _fail(self, error: OSError) -> None:
         """Send the alert that OpenSSL has prepared, and drop the connection."""
-        # The traceback would form a reference cycle, and servers rarely collect old generations.
-        self._error = error.with_traceback(None)
+        drop_frames(error)
+        self._error = error
         if not self._is_closing:
             self._flush()
         self.abort()
