@@ -324,7 +324,7 @@ class ErrorKind(enum.Enum):
 
 
 class RenamedError(KvError):
-    """An apply error that earlier versions reported as a different kind.
+    """An apply error that early builds of 0.1.0 reported as a different kind.
 
     Errors are part of the hash that members compare, and versions are mixed during an upgrade, so
     the hash keeps using the former kind.

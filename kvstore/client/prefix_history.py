@@ -186,7 +186,7 @@ async def start_revert(
     rollout = t.reverting_rollout(name, keys, rollout_id, list(steps), round(bake * 1000))
     rollout.no_health = no_health
     rollout.ignore, rollout.require_traffic = list(ignore), require_traffic
-    # During an upgrade, an old member would store it for a driver that never comes.
+    # A member before 0.3.0 would store it for a driver that never comes.
     preview = await transport.invoke(
         calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run=True)
     )

@@ -16,7 +16,7 @@ A read takes one or more prefixes, called *layers*. ``layers`` types their value
 schema (``values``, ``schema_shape``), and merges them. ``properties`` decides when two names, such
 as ``db.port`` and ``db/port``, are one property. ``output`` encodes the result.
 
-Older versions record types in extra keys. Only ``type_markers`` converts those to and from hints.
+Version 0.4.0 records types in extra keys. Only ``type_markers`` converts those to and from hints.
 
 This module imports nothing, because the client wheel ships only the modules that read layers.
 """

@@ -1,9 +1,9 @@
 """The boundary between hints and type markers, the empty keys that record types without hints.
 
-A marker takes precedence over its key's hint, because older clients still write them (decision 18).
+A marker takes precedence over its key's hint, because 0.4.0 clients still write them (decision 18).
 
 Only this module interprets markers. It turns them into hints for documents, history and reverts,
-turns hints into markers for older clusters and clients, and describes writes of markers.
+turns hints into markers for 0.4.0 clusters and clients, and describes writes of markers.
 Other code learns at most that a key is a marker, and which key it belongs to.
 """
 

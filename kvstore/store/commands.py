@@ -21,7 +21,7 @@ entry. Its commands have consecutive sequences and are applied in order, each at
   disabled). Internal commands carry ``SYSTEM_AUTH_REVISION``, which no client can obtain.
 - ``body`` is the message in array form. IDs, times and random values are chosen before proposing.
 - ``time`` is in Unix milliseconds, and becomes the timestamp of the resulting revisions. The leader
-  bounds it by the voters' clocks. Older versions neither write nor read it.
+  bounds it by the voters' clocks. It was added with state format 3.
 - The remaining fields are the ``WriteMetadata``, and are omitted if all of them are empty. Empty
   hints are always omitted, because members without state format 7 reject that field.
 """

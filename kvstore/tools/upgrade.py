@@ -20,8 +20,8 @@ def other_programs(current_format: int, newest_format: int) -> list[str]:
         )
     if current_format < FORMAT_WITH_HINTS:
         programs.append(
-            "pipelines that run 'kvstore apply' or 'kvstore export': older versions write marker "
-            "keys, and export values without their types"
+            "pipelines that run 'kvstore apply' or 'kvstore export': version 0.4.0 writes marker "
+            "keys, and exports values without their types"
         )
     programs.append(
         "gateways, agents and services: older versions keep working, but lack the new features"

@@ -1,7 +1,7 @@
 """An instance's health check: its options, their stored form, and its thresholds.
 
 The options are stored in ``metadata``, which every version of the gateway and the server accepts.
-An older gateway would ignore them, run a different check and eject a healthy instance. So a check
+A 0.1.0 gateway would ignore them, run a different check and eject a healthy instance. So a check
 that depends on them is stored there too, and that gateway uses the instance unchecked.
 """
 
@@ -18,7 +18,7 @@ from kvstore.util.durations import nanoseconds
 TCP: Final = "tcp"
 """The ``health`` and ``protocol`` of an instance that does not speak HTTP."""
 HEALTH_CHECK: Final = "health_check"
-"""The metadata key that stores a ``health`` that older gateways must not see."""
+"""The metadata key that stores a ``health`` that 0.1.0 gateways must not see."""
 OPTIONS: Final = ("health_host", "health_port", "health_interval", "health_timeout")
 
 INTERVAL_SECONDS: Final = 5.0

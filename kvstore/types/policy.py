@@ -98,7 +98,7 @@ class PolicyChangeRequest(Record):
     """Set, update or delete the policy of a prefix.
 
     This extends ``PolicySetRequest`` and ``PolicyDeleteRequest``. Those are also log entries, and
-    an older member would ignore a new field in them, whereas it rejects an unknown call.
+    a 0.2.0 member would ignore a new field in them, whereas it rejects an unknown call.
 
     Attributes:
         policy: The prefix, and the new rules.

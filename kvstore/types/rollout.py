@@ -233,7 +233,7 @@ class Rollout(StoredRecord):
 
     @property
     def state_name(self) -> str:
-        """The state as users see it. ``RolloutState`` cannot grow, because old clients parse it."""
+        """The state as users see it. ``RolloutState`` cannot grow, because 0.2.0 clients parse it."""
         return "awaiting_approval" if self.awaits_approval else self.state.name.lower()
 
     def described(self) -> dict[str, object]:
@@ -250,8 +250,8 @@ class Rollout(StoredRecord):
 
 
 def check_supported(requested: Rollout, returned: Rollout | None) -> None:
-    """Raise ``KvError`` if an old member has ignored an option of a new rollout."""
-    # The oldest members return no rollout for a dry run.
+    """Raise ``KvError`` if a member before 0.5.0 has ignored an option of a new rollout."""
+    # Members of version 0.2.0 return no rollout for a dry run.
     returned = returned or Rollout()
     if requested.by_leader and not returned.by_leader:
         raise leader_unsupported()

@@ -110,7 +110,7 @@ def repair_times(client: Client, *, dry_run: bool) -> None:
 
 @contextmanager
 def requiring_upgraded_member() -> Iterator[None]:
-    """Explain the failure of a call that earlier versions lack."""
+    """Explain the failure of a call that members before 0.3.0 lack."""
     try:
         yield
     except KvError as error:

@@ -15,7 +15,7 @@ from kvstore.cli.common.output import show_lines, write_line, write_table
 from kvstore.cli.common.rollback import confirm_raise
 from kvstore.client import Client
 from kvstore.errors import ErrorKind
-from kvstore.tools.doctor.cluster_checks import state_formats
+from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS, state_formats
 from kvstore.tools.doctor.diagnose import survey
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import member_problem
@@ -74,6 +74,8 @@ def _write_progress(members: Sequence[MemberHealth]) -> None:
     write_table(("member", "role", "version", "status"), rows)
     current, newest = state_formats(members)
     print(f"State format: {current or 'unknown'}")
+    if oldest := OLDEST_VERSIONS.get(current):
+        print(f"Versions that can run together: {oldest} and later")
     is_unfinished = current < newest or any(
         each.version not in ("", KVSTORE_VERSION) for each in members
     )

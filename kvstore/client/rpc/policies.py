@@ -18,7 +18,7 @@ _NEWER_RULES: Final = ("require_rollout", "require_approval", "check_formats", "
 
 
 class PolicyMethods(ClientMethods):
-    """Methods for prefix policies. etcd and older versions raise ``KvError`` (NOT_FOUND)."""
+    """Methods for prefix policies. etcd and version 0.1.0 raise ``KvError`` (NOT_FOUND)."""
 
     def policy_set(
         self,
@@ -123,7 +123,7 @@ class PolicyMethods(ClientMethods):
         return self.call(calls.ROLLOUT_STATUS, request).rollouts
 
     def _change(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
-        """Send a change. An older member ignores rules that it does not know, so try them first."""
+        """Send a change. Members before 0.4.0 ignore some rules, so try those first."""
         newer = [name for name in _NEWER_RULES if getattr(request.policy, name)]
         if newer and not request.dry_run:
             self._change(replace(request, dry_run=True))

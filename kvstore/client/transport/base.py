@@ -615,7 +615,7 @@ class Failover(ABC, Generic[A]):
         return response
 
     async def _warn_if_message_ignored(self, endpoint: A, token: str) -> None:
-        """Warn once about etcd or an old member, which ignores the header without an error."""
+        """Warn once about etcd or version 0.1.0, which ignore the header without an error."""
         endpoint.is_message_checked = True
         try:
             await self._attempt(endpoint, *POLICY_PROBE, token, PROBE_SECONDS, safe=True)

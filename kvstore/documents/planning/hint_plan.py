@@ -160,7 +160,7 @@ class HintPlanner:
         return {key: hint._replace(rank=ranks.get(key, hint.rank)) for key, hint in wanted}
 
     def _is_missing(self, key: bytes, target: Hint) -> bool:
-        """Check whether a new hint only adds what earlier versions and plain puts do not record."""
+        """Check whether a new hint only adds what version 0.4.0 and plain puts do not record."""
         stored, mode = self._stored(key), self._options.first_hints
         if target._replace(dotted=stored.dotted) == stored:
             return mode is not FirstHints.IF_DIFFERENT

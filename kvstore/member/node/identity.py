@@ -56,7 +56,7 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
 
     Format 4, used by restored members, appends ``restored``: the index and term of the snapshot
     that the log starts after. Format 5 also appends ``root_hash``. ``LOCKED_ROOT`` is appended in
-    format 4, because older versions can safely ignore it. Format 2 lacked contacts, and format 1
+    format 4, because version 0.1.0 can safely ignore it. Format 2 lacked contacts, and format 1
     was only the array of founders.
     """
 

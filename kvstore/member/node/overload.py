@@ -97,7 +97,7 @@ class Overload:
             self._peers.call(view.leader, _REPORT, body, view.timeout_seconds, self._on_response)
 
     def _on_response(self, response: object) -> None:
-        # An older leader does not know the call. After any other failure, report again.
+        # A leader before 0.6.0 does not know the call. After any other failure, report again.
         if isinstance(response, KvError) and response.code != Code.UNIMPLEMENTED:
             self._is_reported = True
 

@@ -72,7 +72,7 @@ class StoredRollout(NamedTuple):
         rollout = self.rollout
         changes = [(each.key, each.base_revision, each.deleted) for each in rollout.changes]
         fields = (rollout.id, self.record.create_revision, changes, rollout.steps, rollout.bake_ms)
-        # Older members compute the same digest, unless it has a field that they would ignore.
+        # Members of 0.3.0 and 0.4.0 compute the same digest, unless they would ignore an option.
         options = []
         if rollout.no_health:
             options.append("no_health")

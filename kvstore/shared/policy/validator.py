@@ -198,7 +198,7 @@ class PolicyValidator:
         """Return the first valid reading of a value, or the violations of the likeliest one.
 
         If ``is_strict``, a file's null, list or mapping is read only as that. Readers are not
-        strict, because earlier versions accepted those values as strings.
+        strict, because versions before 0.6.0 accepted those values as strings.
         """
         if is_marker(key, data):
             return UNCHECKED, []

@@ -86,7 +86,7 @@ def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
 
 def _recency(report: ClusterHealth) -> tuple[int, int]:
     applied = {member.id: member.applied_index or 0 for member in report.members}
-    # An older version reports the alarms of its own state only.
+    # A member before 0.3.0 reports the alarms of its own state only.
     return max(applied.values(), default=0), applied.get(report.reporter_id, 0)
 
 

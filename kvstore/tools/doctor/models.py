@@ -153,10 +153,10 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
             started.
         started_unix_seconds: When its process started; distinguishes processes with one member ID.
         is_restored: Whether a restore or a recovery created its data directory.
-        settings: Empty for older versions.
+        settings: Empty for version 0.1.0.
         memory_capacity_bytes: The largest store that fits its memory limit; None without a limit.
-        history_policy_bytes: The usage of the prefixes whose policies keep history; None for older
-            versions.
+        history_policy_bytes: The usage of the prefixes whose policies keep history; None before
+            version 0.3.0.
         compacted_revision: The revision of its last compaction.
     """
 

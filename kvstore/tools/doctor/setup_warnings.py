@@ -101,6 +101,6 @@ def _different_settings(members: list[MemberHealth]) -> Iterator[Problem]:
 
 
 def _settings(member: MemberHealth) -> dict[str, str]:
-    # Older versions report the quota too.
+    # Version 0.1.0 reports no settings, but does report the quota.
     quota = {QUOTA_FLAG: str(member.db_quota_bytes or "unlimited")}
     return quota | {each.flag: each.value for each in member.settings}

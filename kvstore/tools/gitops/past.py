@@ -46,7 +46,7 @@ def requiring_prefix_history() -> Iterator[None]:
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
-            "this server has no history for a prefix: it is etcd or an old kvstore",
+            "this server has no history for a prefix: it is etcd or a kvstore before 0.3.0",
             hint="upgrade it, or use 'kvstore export --rev' and 'kvstore apply --prune'",
         ) from error
 

@@ -82,7 +82,7 @@ def plan_for(
 def default_message(store: Store, source: SourceKeys) -> str:
     """Return the commit's subject, unless a message would make an upgrade permanent."""
     subject = source.subject()[:SUBJECT_LENGTH_MAX]
-    # Earlier versions and etcd lack this call, and the write reports any other failure.
+    # etcd and versions before 0.3.0 lack this call, and the write reports any other failure.
     with suppress(KvError):
         if subject and Client.of(store.transport).upgrade().state_format < FORMAT_WITH_MESSAGES:
             return ""

@@ -129,7 +129,7 @@ class RolloutApi:
         try:
             response = await self._call(calls.ROLLOUT_UPDATE, request)
         except KvError as error:
-            # An old member reads an unknown action as DRIVE, which needs a driver.
+            # A member before 0.3.0 reads an unknown action as DRIVE, which needs a driver.
             is_new = request.action in (t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
             if is_new and error.code is Code.INVALID_ARGUMENT:
                 raise t.leader_unsupported() from error
@@ -143,7 +143,5 @@ class RolloutApi:
         except KvError as error:
             if not is_unsupported(error) or error.code is Code.FAILED_PRECONDITION:
                 raise
-            message = (
-                "this server has no instance reports or rollouts: it is etcd or an old kvstore"
-            )
+            message = "this server has no instance reports or rollouts: it is etcd or kvstore 0.1.0"
             raise KvError(Code.UNIMPLEMENTED, message) from error

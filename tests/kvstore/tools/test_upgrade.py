@@ -1,10 +1,13 @@
 """The advice of ``kvstore upgrade status``."""
 
 import itertools
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import LAG_ENTRIES_MAX
 from kvstore.tools.upgrade import next_step, other_programs, stop_obstacle
@@ -93,6 +96,12 @@ def started(seconds_ago: float, change: dict[str, Any] | None = None) -> dict[st
 )
 def test_next_step_follows_the_direction_of_the_restarts(changes, step):
     assert next_step(cluster(*changes), "0.10.0").startswith(step)
+
+
+def test_versions_page_names_the_same_oldest_version_for_each_format():
+    page = (Path(__file__).parents[3] / "docs/reference/versions.md").read_text()
+    rows = re.findall(r"^\| (\d+) \|.*\| (.+) \|$", page, re.MULTILINE)
+    assert {int(number): version for number, version in rows} == OLDEST_VERSIONS
 
 
 def test_finished_rollback_is_not_mistaken_for_an_upgrade():

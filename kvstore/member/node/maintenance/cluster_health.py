@@ -45,7 +45,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         health: The member's own statistics.
         unix_seconds: The member's wall-clock time.
         lags: On the leader, each follower's recent replication lag in entries, by member ID.
-        alarms: The alarms of all members in its applied state; None from older versions.
+        alarms: The alarms of all members in its applied state; None before version 0.3.0.
         check_seconds: How long the response waited for the readiness checks.
         diverged: The members that notified it that they stop because their state has diverged.
     """

@@ -8,7 +8,7 @@ The leader's verdict is one of:
   entries, which preserves its spare segment, and rejects clients. It still votes and responds to
   heartbeats. A leader transfers leadership first.
 - **needed**: the member keeps replicating and raises NOSPACE, so that the spare segment holds the
-  deletes and compactions that free space. A voter assumes this if the leader predates the call.
+  deletes and compactions that free space. A voter assumes this if the leader runs 0.1.0.
 
 The verdict does not affect safety: to Raft, a suspended member is simply losing appends.
 """
@@ -137,7 +137,7 @@ class QuorumSpace:
         if member == view.member_id:
             return not self._wal.disk_full
         age = view.now() - self._reported_at.get(member, -math.inf)
-        # Members of earlier versions do not report; they raise the alarm immediately.
+        # Members of version 0.1.0 do not report; they raise the alarm immediately.
         return age > REPORT_VALID_ELECTIONS * self._election_seconds and not any(
             (each.memberID, each.alarm) == (member, AlarmType.NOSPACE)
             for each in view.machine.alarms

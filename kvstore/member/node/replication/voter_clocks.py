@@ -53,7 +53,7 @@ class VoterClocks:
 
     Attributes:
         has_majority: Whether a majority of the voters has responded since this process started.
-            Members of older versions count, although they report no clock.
+            Members before 0.3.0 count, although they report no clock.
     """
 
     def __init__(

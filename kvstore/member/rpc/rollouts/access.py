@@ -79,7 +79,7 @@ class SystemAccess:
     async def require_support(self) -> None:
         """Raise UPGRADE_REQUIRED unless every member supports reports and rollouts.
 
-        Instances cannot report through an older member, so a list of them would be incomplete.
+        Instances cannot report through a 0.1.0 member, so a list of them would be incomplete.
         """
         if self.backend.machine.state_format < FORMAT_WITH_POLICIES:
             support: Support = await self.outcome(self._versions.survey)

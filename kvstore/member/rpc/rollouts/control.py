@@ -563,7 +563,7 @@ class RolloutControl:
         if backend.machine.state_format >= t.FORMAT_WITH_HINTS:
             ops_max = operations_max(txn, ops_max)
         elif (count := counted_keys([each.key for each in rollout.changes])) > ops_max:
-            # An older member could not drive it after a leader change or a rollback.
+            # A member before 0.5.0 could not drive it after a leader change or a rollback.
             error = ErrorKind.TOO_MANY_OPS.error()
             error.hint = (
                 f"a rollout is one transaction, and --max-txn-ops allows {ops_max} keys, not "

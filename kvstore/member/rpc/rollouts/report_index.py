@@ -20,7 +20,7 @@ _STEP: Final = 256
 class ReportIndex:
     """The keys of reports and exits. It is built on first use, and then follows a watch.
 
-    It is kept in memory rather than in keys, because older members store reports too.
+    It is kept in memory rather than in keys, because members before 0.4.0 store reports too.
     """
 
     def __init__(self, access: SystemAccess, hub: WatchHub) -> None:

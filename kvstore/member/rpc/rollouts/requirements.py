@@ -135,7 +135,7 @@ def check_canary_step(
 
 
 def check_driver(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
-    """Reject an unknown verdict, and an older command that would ignore the rollout's options."""
+    """Reject an unknown verdict, and a command before 0.5.0, which ignores newer options."""
     verdicts = [each.value for each in Verdict]
     if request.verdict and request.verdict not in verdicts:
         raise KvError(Code.INVALID_ARGUMENT, f"verdict must be one of {', '.join(verdicts)}")
@@ -149,7 +149,7 @@ def check_driver(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
 
 
 def check_review(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
-    """Reject an approval from an older command, which does not show the ignored signals."""
+    """Reject an approval from a command before 0.5.0, which does not show ignored signals."""
     if rollout.ignore and not request.reviewed_ignore:
         raise KvError(
             Code.FAILED_PRECONDITION,

@@ -194,7 +194,7 @@ class ServiceEvidence:
             always_fails = name in whole and 1 < whole[name].failures == whole[name].requests
             mostly_fails = always_fails or recent.figures([name]).canaries.share > 0.5
             keeps_failing = mostly_fails and period.began >= warm_at
-            # Old gateways do not tell whether an ejected canary has warmed up since.
+            # Gateways before 0.5.0 do not tell whether an ejected canary has warmed up since.
             is_unverifiable = not _is_counted(each) and each.record.leftover is None
             if is_expected or self._was_flapping(each) or name in recent.stood_out:
                 ejections[each.record.id] = Ejection.EXPLAINED

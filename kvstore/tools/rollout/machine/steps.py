@@ -167,7 +167,7 @@ def _write(
     verdict: Verdict = Verdict.INCONCLUSIVE,
     awaited: Sequence[Finding] = (),
 ) -> WriteStep:
-    # A canary may have registered since it was chosen, or an older command may have chosen it.
+    # A canary may have registered since it was chosen, or a 0.4.0 command may have chosen it.
     canaries = [
         replace(each.record, registration=each.report.registration or each.record.registration)
         for each in state.canaries.values()
