@@ -37,7 +37,7 @@ def pydantic_decoder(kind: Any) -> Callable[[bytes], Any]:
 
 
 def pydantic_schema(kind: Any) -> dict[str, Any]:
-    """Return a type's JSON Schema, in which a field that has none accepts any value."""
+    """Return a type's JSON Schema. A field that JSON cannot describe accepts any value."""
     if _is_v1_model(kind):
         return _v1_schema(kind, {})
     adapter = _cached(_adapter, kind)
@@ -59,7 +59,10 @@ def _is_v1_model(kind: Any) -> bool:
 
 
 def _v1_schema(model: Any, known: dict[Any, dict[str, Any]]) -> dict[str, Any]:
-    """Return the types of a JSON Schema. The model's own schema omits null from optional fields."""
+    """Build a JSON Schema with only the types of a pydantic 1 model.
+
+    ``model.schema()`` would describe ``port: int | None`` as an integer, and omit the null.
+    """
     if model not in known:
         # Registered first, because a model may contain itself.
         schema = known[model] = {"type": "object"}
@@ -69,7 +72,6 @@ def _v1_schema(model: Any, known: dict[Any, dict[str, Any]]) -> dict[str, Any]:
 
 
 def _v1_field_schema(field: Any, known: dict[Any, dict[str, Any]]) -> dict[str, Any]:
-    kind = field.type_
     inner = [_v1_field_schema(each, known) for each in field.sub_fields or ()]
     schema: dict[str, Any]
     if field.key_field is not None:
@@ -78,18 +80,26 @@ def _v1_field_schema(field: Any, known: dict[Any, dict[str, Any]]) -> dict[str, 
         schema = {"type": "array"}
     elif inner:
         schema = {"anyOf": inner}
-    elif _is_v1_model(kind := getattr(kind, "__pydantic_model__", kind)):
-        schema = _v1_schema(kind, known)
-    elif typing.get_origin(kind) is typing.Literal:
-        schema = {"enum": typing.get_args(kind)}
-    elif kind is Any or not isinstance(kind := typing.get_origin(kind) or kind, type):
-        return {}
-    elif issubclass(kind, enum.Enum):
-        schema = {"enum": [member.value for member in kind]}
     else:
-        names = (name for bases, name in _V1_TYPES if issubclass(kind, bases))
-        schema = {"type": "boolean" if kind.__name__ in _V1_BOOLEANS else next(names, "string")}
-    return {"anyOf": [schema, {"type": "null"}]} if field.allow_none else schema
+        schema = _v1_type_schema(field.type_, known)
+    # An empty schema already accepts null.
+    return {"anyOf": [schema, {"type": "null"}]} if schema and field.allow_none else schema
+
+
+def _v1_type_schema(kind: Any, known: dict[Any, dict[str, Any]]) -> dict[str, Any]:
+    # A pydantic dataclass keeps its model in this attribute.
+    kind = getattr(kind, "__pydantic_model__", kind)
+    if _is_v1_model(kind):
+        return _v1_schema(kind, known)
+    origin = typing.get_origin(kind) or kind
+    if origin is typing.Literal:
+        return {"enum": typing.get_args(kind)}
+    if origin is Any or not isinstance(origin, type):
+        return {}
+    if issubclass(origin, enum.Enum):
+        return {"enum": [member.value for member in origin]}
+    names = (name for bases, name in _V1_TYPES if issubclass(origin, bases))
+    return {"type": "boolean" if origin.__name__ in _V1_BOOLEANS else next(names, "string")}
 
 
 def _cached(function: functools._lru_cache_wrapper[Any], kind: Any) -> Any:

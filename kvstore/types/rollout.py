@@ -233,7 +233,7 @@ class Rollout(StoredRecord):
 
     @property
     def state_name(self) -> str:
-        """The state as users see it. ``RolloutState`` cannot grow, because 0.2.0 clients parse it."""
+        """The state as users see it. ``RolloutState`` cannot grow: 0.2.0 clients parse it."""
         return "awaiting_approval" if self.awaits_approval else self.state.name.lower()
 
     def described(self) -> dict[str, object]:

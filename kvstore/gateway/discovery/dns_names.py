@@ -85,13 +85,18 @@ class ServiceNames:
                 selection = self._selection((first[1:], *inner[1:]))
             if selection:
                 return {SRV: self._resolve(selection)[0][SRV]}
+            # _tcp and web._tcp have names below them, so they exist without records.
             if not inner or self._selection(inner) or self._is_parent(inner):
                 return {}
         # NXDOMAIN for eu.internal would also deny web.eu.internal (RFC 8020).
         return {} if self._is_parent(labels) else None
 
     def _resolve(self, selection: ServiceRecords) -> tuple[Records, list[str]]:
-        """Return a selection's records and, if it has no address, the hosts to refer to."""
+        """Return a selection's records, and the host names to respond with as CNAMEs instead.
+
+        CNAMEs are the last resort: a service whose only instance is ``db.example.com:5432`` is an
+        alias of that name until the gateway knows an address for it.
+        """
         resolved, unknown = {}, list[str]()
         for host in selection.host_names:
             resolved[host] = self._expand(host, unknown)
@@ -99,7 +104,10 @@ class ServiceNames:
         return selection.records(resolved), [] if has_address else unknown
 
     def _expand(self, name: str, unknown: list[str]) -> Addresses:
-        """Return a host name's addresses, and add the outside hosts without any to ``unknown``."""
+        """Return a host name's addresses, following names that are other services.
+
+        Unresolved names outside the zone are appended to ``unknown``.
+        """
         addresses: set[bytes] = set()
         visited: set[str] = set()
         pending: list[Host] = [name]
@@ -120,14 +128,14 @@ class ServiceNames:
                 return selection.hosts
             if address := self._target(labels):
                 return (address,)
-        # Others use the zone ``internal`` too, as in host.docker.internal.
+        # A name in the zone need not be a service: Docker defines host.docker.internal.
         addresses = self._addresses_of(host)
         if not addresses and not is_in_zone:
             unknown.append(host)
         return addresses
 
     def _selection(self, labels: Labels) -> ServiceRecords | None:
-        """Return the instances that a name selects, or None unless it ends with a service."""
+        """Return the instances that a name selects, or None if it names no service."""
         if labels in self._current:
             return self._selections[labels]
         conditions, name = ([], labels) if self._service(labels) else _split_selectors(labels)
@@ -178,7 +186,10 @@ class ServiceNames:
 
 
 def _split_selectors(labels: Labels) -> tuple[list[tuple[str, bytes]], Labels]:
-    """Return the fields and values that a name selects by, and the rest of the name."""
+    """Split a name into its conditions and its service.
+
+    For example, ``primary._tag.db`` selects the tag ``primary`` of the service ``db``.
+    """
     conditions, start = [], 0
     for index, label in enumerate(labels):
         if label in _SELECTOR_LABELS:

@@ -1,12 +1,15 @@
 """Console sessions, which last as long as their users are active.
 
-After a password login, the cookie holds a login token, which the session outlives. After a
-single sign-on it holds a random one, because an ID token may last only minutes and exceed a
-cookie's size. A JWT in the cookie is valid only with its session, except on older members.
+The cookie holds a token, and the session decides how long that token is accepted:
 
-Members keep a token's hash in memory and send each other every change, since a proxy may spread a
-page's requests. A member that has restarted or reconnected asks the others for what it missed.
-Nothing on disk or in a backup can create a session.
+- After a password login, it is the login token. It keeps working past its own expiry while the user
+  is active. A JWT is rejected without its session, except by members before 0.4.0.
+- After a single sign-on, it is a random token. The provider's ID token may expire within minutes,
+  and may be too large for a cookie.
+
+Members keep a token's hash in memory and send each other every change, because a proxy may send one
+page's requests to several members. After a restart or a reconnection, a member fetches the others'
+sessions. Nothing on disk or in a backup can create a session.
 """
 
 import math
@@ -47,7 +50,7 @@ _LIST: Final = "auth.sessions"
 _LOG_OUT: Final = "auth.logout"
 
 _Row: TypeAlias = tuple[bytes, str, float, float]
-"""A token's hash and its session, with durations, because the members' clocks differ."""
+"""A session on the wire: token hash, owner, and the seconds until ``idle_at`` and ``ends_at``."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_row: Final = msgspec.msgpack.Decoder(_Row).decode
 _decode_rows: Final = msgspec.msgpack.Decoder(list[_Row]).decode
@@ -136,13 +139,13 @@ class Sessions:
                 self._share(digest, session._replace(idle_at=idle_at))
 
     def end(self, token: str) -> None:
-        """Reject a token that is valid here on all reachable members."""
+        """Log out a token that this member accepts, and notify all reachable members."""
         self._share(_digest(token), _Session("", 0.0, 0.0))
 
     def end_unknown(self, token: str) -> None:
         """End a session that only other members may know.
 
-        It is not stored with the sessions, or invented cookies could evict them.
+        Such logouts have their own bounded queue, so that forged cookies cannot evict sessions.
         """
         others, digest = self._view.others, _digest(token)
         self._peers.call_each(others, _LOG_OUT, digest, PEER_SECONDS_MAX, lambda _: None)
@@ -208,6 +211,7 @@ class Sessions:
             for digest in self._unknown_logouts:
                 self._end_known(digest)
         elif response.code is not Code.UNIMPLEMENTED:
+            # Retry at the next tick. Members before 0.4.0 do not know the call.
             self._asked.pop(member, None)
 
     def _row(self, digest: bytes, session: _Session) -> _Row:
@@ -232,9 +236,10 @@ class Sessions:
 
 
 def _login(user: str, auth: AuthStore) -> str:
-    """Name a user together with their current password, or return "" if there is no such user.
+    """Return a session's owner: the user's name and password digest, or "" for an unknown user.
 
-    The hash is salted, so the result also differs after the user is deleted and added again.
+    A password change therefore ends the session. So does deleting and adding the user, because the
+    hash is salted.
     """
     account = auth.user(user)
     return "" if account is None else user + SEPARATOR + _digest(account.hashed_password).hex()

@@ -36,7 +36,7 @@ class ProcessTree:
     def __init__(self) -> None:
         self._known: set[ProcessId] = set()
         self._inherited: set[ProcessId] = set()
-        # A script that ends with `exec kvstore` leaves its background jobs as our children.
+        # Existing children are not ours to stop. In `helper & exec kvstore run`, helper is one.
         self._inherited = set(self.scan())
 
     def scan(self) -> dict[ProcessId, int]:
@@ -91,14 +91,22 @@ def _parents() -> dict[ProcessId, int]:
         return _parents_from_ps()
     pids = (int(entry.name) for entry in _PROC.glob("[0-9]*"))
     table = dict(status for pid in pids if (status := _status(pid)))
-    if (depth := len(_namespace_pids(own)) - 1) < 1:
-        return table
-    # /proc belongs to an outer PID namespace, as after `unshare --pid` without --mount-proc.
+    depth = len(_namespace_pids(own)) - 1
+    return table if depth < 1 else _in_own_namespace(table, own, depth)
+
+
+def _in_own_namespace(table: Mapping[ProcessId, int], own: int, depth: int) -> dict[ProcessId, int]:
+    """Translate our descendants' IDs from an outer PID namespace, which ``/proc`` belongs to.
+
+    After ``unshare --pid`` without ``--mount-proc``, for example, a child may be 4711 in ``/proc``,
+    but must be signaled as 2. Its ``NSpid`` is then ``4711 2``, and ``depth`` is 1.
+    """
     descendants = _descendants(table, [own])
     local = {own: os.getpid()}
-    local |= {
-        each.pid: pid for each in descendants for pid in _namespace_pids(each.pid)[depth:][:1]
-    }
+    for each in descendants:
+        pids = _namespace_pids(each.pid)
+        if len(pids) > depth:
+            local[each.pid] = pids[depth]
     return {
         ProcessId(local[each.pid], each.started): local.get(table[each], os.getpid())
         for each in descendants

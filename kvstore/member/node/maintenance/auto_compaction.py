@@ -75,7 +75,15 @@ class PeriodicRule(Rule):
     def _recall(self, now: float, store: Store) -> None:
         """Derive earlier samples from the first store that has timestamps.
 
-        Its last write counts as happening now, so downtime never ages the history.
+        Its last write counts as happening now, so downtime never ages the history. With a period of
+        an hour, a step is 6 minutes. A member that starts at 15:00, after steady writes until
+        12:00, recalls these samples::
+
+            revision as of      11:54   11:48   ...   10:54
+            counts as sampled   15:00   14:54   ...   14:00
+            is compacted at     16:00   15:54   ...   15:00
+
+        A longer gap between two writes counts as one step, because the clock may have leaped.
         """
         self._recalled = deque()
         step = max(self._sample_seconds, self._seconds / RECALLED_SAMPLES_MAX)

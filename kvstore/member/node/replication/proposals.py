@@ -40,7 +40,7 @@ RESEND_TICKS_MAX = 64
 """The maximum backoff, in ticks, before a proposal is resent."""
 
 FORMAT_WAIT_TIMEOUTS = 3
-"""The election timeouts for which a command waits for the state format that it needs.
+"""How long a command waits for the state format that it needs, in election timeouts.
 
 Raising the format takes a few round trips, and a member that is restarting delays it.
 """
@@ -96,9 +96,9 @@ class _Deferred(msgspec.Struct):
 _traits = attrgetter("joins", "kind", "identity", "metadata", "attempts", "resend_tick")
 """The attributes that all commands in a run must share.
 
-They include the attempt count and resend time. Otherwise, a late rejection of the first command's
-earlier attempt would be applied to the whole run, and a caller could receive a definite failure for
-a command that may still commit.
+Raft rejects a run as a whole, so a resent command never shares one with a new command. Suppose that
+5 were resent together with a new 6, under token 5. A late rejection of 5's first attempt would then
+also fail 6, which may still commit.
 """
 
 
@@ -127,9 +127,9 @@ class Proposals:
     Internal commands, such as lease expiry and alarms, are exempt: they are few, and must get
     through when clients saturate the limits.
 
-    ``state_format`` returns the cluster's format. A command that needs a later one is not proposed,
-    because older members would stop, or would drop part of it. For a client's command,
-    ``request_format`` tries to raise the format.
+    ``state_format`` returns the cluster's format. A command that needs a later one waits, because a
+    member without that format would stop, or drop part of it. For example, a client's ``put -m`` at
+    format 3 calls ``request_format``, and is proposed once the format is 4.
     """
 
     def __init__(
@@ -236,7 +236,8 @@ class Proposals:
                 self._defer(_Deferred(need, internal, size, again, reply, deadline, ticks))
                 return
             if state_format < commands.FORMAT_WITH_POLICIES:
-                # Clients add the Git commit unasked, so it must not prevent a rollback.
+                # Clients attach their Git commit automatically. Drop it, because raising the
+                # format for it would prevent a rollback to 0.1.0.
                 metadata = NO_METADATA
         self._sequence = sequence = self._sequence + 1
         pause = self._election_ticks
