@@ -65,7 +65,7 @@ class Access(enum.Enum):
 
 
 class Lane(enum.Enum):
-    """The queue in which a call waits for its client's turn (``kvstore/member/rpc/fairness``)."""
+    """The queue in which a call waits for admission (``kvstore/member/rpc/fairness``)."""
 
     READS = enum.auto()
     LISTS = enum.auto()

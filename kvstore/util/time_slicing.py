@@ -90,7 +90,7 @@ def finish(work: Sliced[T], budget: Budget) -> T:
             return result
 
 
-SLICES_PER_TURN: Final = 8
+SLICES_PER_ITERATION: Final = 8
 """Slices of client work per event loop iteration, a few milliseconds in total."""
 
 
@@ -103,14 +103,14 @@ class RoundRobin:
     Args:
         soon: Schedules a callback for the next event loop iteration.
         clock: Returns monotonic time in seconds.
-        slices_per_turn: The number of slices per iteration.
+        slices_per_iteration: The number of slices per iteration.
         slice_seconds: The length of a slice.
     """
 
     __slots__ = (
         "_is_scheduled",
         "_slice_seconds",
-        "_slices_per_turn",
+        "_slices_per_iteration",
         "_soon",
         "_waiting",
         "clock",
@@ -120,12 +120,12 @@ class RoundRobin:
         self,
         soon: Callable[[Callable[[], None]], object],
         clock: Callable[[], float],
-        slices_per_turn: int = SLICES_PER_TURN,
+        slices_per_iteration: int = SLICES_PER_ITERATION,
         slice_seconds: float = SLICE_SECONDS,
     ) -> None:
         self._soon = soon
         self.clock = clock
-        self._slices_per_turn = slices_per_turn
+        self._slices_per_iteration = slices_per_iteration
         self._slice_seconds = slice_seconds
         self._waiting: deque[Callable[[], None]] = deque()
         self._is_scheduled = False
@@ -133,7 +133,7 @@ class RoundRobin:
     @property
     def is_busy(self) -> bool:
         """Whether the backlog fills at least one iteration."""
-        return len(self._waiting) >= self._slices_per_turn
+        return len(self._waiting) >= self._slices_per_iteration
 
     def new_budget(self) -> ClockBudget:
         """Return a budget for new work, with a minimal first slice if the scheduler is busy."""
@@ -149,7 +149,7 @@ class RoundRobin:
     def _run_batch(self) -> None:
         waiting = self._waiting
         try:
-            for _ in range(min(len(waiting), self._slices_per_turn)):
+            for _ in range(min(len(waiting), self._slices_per_iteration)):
                 waiting.popleft()()
         finally:
             # A failing slice must not stall the others.

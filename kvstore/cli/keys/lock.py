@@ -147,9 +147,9 @@ def _acquired(
     with terminable(), client_log_on_stderr():
         # Wait for a leader. During later outages the waiter keeps its place.
         StatusReporter(client).retry(lambda: client.get(encoded(name) + b"/", count_only=True))
-        turn = Store(client.transport).elect(encoded(name), value, ttl=ttl, on_lost=lost.set)
-        with turn:
-            yield KeyValue(turn.key, create_revision=turn.fence, value=value)
+        leadership = Store(client.transport).elect(encoded(name), value, ttl=ttl, on_lost=lost.set)
+        with leadership:
+            yield KeyValue(leadership.key, create_revision=leadership.fence, value=value)
 
 
 def _hold(lost: threading.Event) -> None:

@@ -10,8 +10,8 @@ from kvstore.errors import KvError
 LOGINS_MAX: Final = 2048
 BATCH_MAX: Final = 128
 """The limit on logins that end together. Each of them then needs a proposal or a signature."""
-TURNS_PER_ROTATION: Final = 4
-"""While callers are giving up, one turn of this many still follows the rotation."""
+PICKS_PER_ROTATION: Final = 4
+"""While callers are giving up, one pick of this many still follows the rotation."""
 
 
 class Login(msgspec.Struct, eq=False, weakref=True):
@@ -40,22 +40,22 @@ class Login(msgspec.Struct, eq=False, weakref=True):
 class LoginQueue:
     """A round-robin queue over client addresses and, within an address, over user names.
 
-    When callers give up, the queue is longer than they wait, and the login whose turn has come is
+    When callers give up, the queue is longer than they wait, and the next login in the rotation is
     about to be abandoned too. The newest login then goes first, because its caller still has time
-    to use the result. The rotation keeps some turns, so abandoning logins cannot starve others.
+    to use the result. The rotation keeps some picks, so abandoning logins cannot starve others.
     """
 
     def __init__(self) -> None:
         self._logins: dict[str, dict[str, list[Login]]] = {}
-        """By address and name, both in the order of their turns."""
+        """By address and name, both in the order of the rotation."""
         self._counts: dict[str, int] = {}
         """The number of logins of each address."""
         self._arrivals: dict[Login, None] = {}
         """All logins, oldest first."""
-        self._turns_for_newest = 0
-        """The remaining turns of the newest login, before the rotation has the next one."""
+        self._picks_for_newest = 0
+        """The remaining picks of the newest login, before the rotation has the next one."""
         self._was_abandoned = False
-        """Whether a caller has given up since the rotation's last turn."""
+        """Whether a caller has given up since the rotation's last pick."""
 
     def __len__(self) -> int:
         return len(self._arrivals)
@@ -87,13 +87,13 @@ class LoginQueue:
         """Remove and return the next login, if any, and the overdue ones that preceded it."""
         overdue: list[Login] = []
         while self._arrivals:
-            login = next(reversed(self._arrivals)) if self._turns_for_newest else self._rotate()
+            login = next(reversed(self._arrivals)) if self._picks_for_newest else self._rotate()
             if now >= login.deadline:
                 self.abandon(login)
                 overdue.append(login)
                 continue
             self._remove(login)
-            self._end_turn()
+            self._end_pick()
             return login, overdue
         return None, overdue
 
@@ -109,18 +109,18 @@ class LoginQueue:
         return repeats
 
     def _rotate(self) -> Login:
-        """Return the login whose turn it is, and move its address and name to the end."""
+        """Return the next login in the rotation, and move its address and name to the end."""
         address = next(iter(self._logins))
         names = self._logins[address] = self._logins.pop(address)
         name = next(iter(names))
         logins = names[name] = names.pop(name)
         return logins[0]
 
-    def _end_turn(self) -> None:
-        if self._turns_for_newest:
-            self._turns_for_newest -= 1
+    def _end_pick(self) -> None:
+        if self._picks_for_newest:
+            self._picks_for_newest -= 1
         elif self._was_abandoned:
-            self._turns_for_newest = TURNS_PER_ROTATION - 1
+            self._picks_for_newest = PICKS_PER_ROTATION - 1
             self._was_abandoned = False
 
     def _remove(self, login: Login) -> None:

@@ -351,13 +351,13 @@ class Backend:
         budget: Budget,
         reply: Reply[Any],
         identity: Identity = ANONYMOUS,
-        turns: RoundRobin | None = None,
+        round_robin: RoundRobin | None = None,
     ) -> None:
         """Run a long read in time slices, and reply with its result or error.
 
         ``budget`` is the one that ``work`` checks, and is renewed for each slice. As in etcd, the
-        read fails at the end if users changed while it ran. ``turns`` overrides the default slice
-        scheduler.
+        read fails at the end if users changed while it ran. ``round_robin`` overrides the default
+        slice scheduler.
         """
         revision = self.machine.store.revision
 
@@ -372,7 +372,7 @@ class Backend:
                 result.header = self.header(revision)
                 reply(self.authorizer.stale_error(identity) or result)
 
-        SlicedTask(turns or self.round_robin, work, budget, done)
+        SlicedTask(round_robin or self.round_robin, work, budget, done)
 
 
 def _is_for_learners(request: Any) -> bool:

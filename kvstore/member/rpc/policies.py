@@ -340,7 +340,7 @@ class PolicyHandlers:
 
     async def _check_rollout_rules(self, policy: t.Policy | None, old: t.Policy | None) -> None:
         """Check that the rollout rules that a change turns on can be enforced."""
-        machine, turns = self._backend.machine, self._backend.round_robin
+        machine, round_robin = self._backend.machine, self._backend.round_robin
         policy, old = policy or t.Policy(), old or t.Policy()
         if policy.require_approval and not old.require_approval and not machine.auth.enabled:
             raise ErrorKind.INVALID_POLICY.detailed(
@@ -348,8 +348,8 @@ class PolicyHandlers:
             )
         if policy.require_rollout and not old.require_rollout:
             # The state machine checks this too, but not in a dry run.
-            budget = turns.new_budget()
-            await run_sliced(turns, check_no_leases(machine, policy.prefix, budget), budget)
+            budget = round_robin.new_budget()
+            await run_sliced(round_robin, check_no_leases(machine, policy.prefix, budget), budget)
 
     async def _existing_violations(
         self, policy: t.Policy, after: int, client: Hashable

@@ -26,7 +26,7 @@ class PolicyProposer:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     def preview(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
         """Return the outcome that a change would have now.
@@ -59,7 +59,7 @@ class PolicyProposer:
             KvError: The change failed, or overwrote a concurrent one.
         """
         prefix = _prefix_of(request)
-        async with self._turn:
+        async with self._lock:
             response, around = self.preview(request), self._around(prefix)
             policy, revision = response.policy, self._backend.machine.policies.revision + 1
             if checked and policy and _checks(checked) != _checks(policy):

@@ -50,14 +50,14 @@ class Searches:
         clock: Returns monotonic seconds.
 
     Attributes:
-        level_turns: Schedules listings, with a pause after each slice.
-        turns: Schedules searches, which share the CPU time of one listing.
+        level_round_robin: Schedules listings, with a pause after each slice.
+        round_robin: Schedules searches, which share the CPU time of one listing.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
         pause = partial(loop.call_later, PAUSE_SECONDS)
-        self.level_turns = RoundRobin(pause, clock, 1, SLICE_SECONDS)
-        self.turns = RoundRobin(self.level_turns.call_soon, clock, 1, SLICE_SECONDS)
+        self.level_round_robin = RoundRobin(pause, clock, 1, SLICE_SECONDS)
+        self.round_robin = RoundRobin(self.level_round_robin.call_soon, clock, 1, SLICE_SECONDS)
         self._open: dict[Pin, Store] = {}
 
     def begin(self, store: Store) -> Pin:
@@ -119,10 +119,10 @@ class SearchHandlers:
             except KvError as error:
                 reply(error)
                 return
-            turns = self._searches.level_turns
-            budget = turns.new_budget()
+            round_robin = self._searches.level_round_robin
+            budget = round_robin.new_budget()
             work = store.children(request, areas, budget, self._backend.config.max_request_bytes)
-            self._backend.run_sliced(work, budget, reply, identity, turns)
+            self._backend.run_sliced(work, budget, reply, identity, round_robin)
 
         self._backend.read_for(request, caller, reply, here)
 
@@ -166,9 +166,9 @@ class SearchHandlers:
         self, store: Store, pin: Pin, request: t.SearchRequest, areas: list[Area]
     ) -> AsyncGenerator[t.SearchResponse, None]:
         header = self._backend.header()
-        turns, now = self._searches.turns, self._backend.loop.time
-        budget = turns.new_budget()
-        search = await run_sliced(turns, store.search(request, areas, budget), budget)
+        round_robin, now = self._searches.round_robin, self._backend.loop.time
+        budget = round_robin.new_budget()
+        search = await run_sliced(round_robin, store.search(request, areas, budget), budget)
         revision, total = search.revision, search.total
         # A client that stops reading suspends this generator, but must not block sweeping.
         limit = self._backend.loop.call_later(SEARCH_SECONDS_MAX, self._searches.end, pin)
@@ -179,7 +179,7 @@ class SearchHandlers:
             is_done = False
             while not is_done:
                 is_done = await run_sliced(
-                    turns, self._advance(pin, search, run, report_at), budget
+                    round_robin, self._advance(pin, search, run, report_at), budget
                 )
                 searched = 0
                 if is_done or now() >= report_at:
@@ -194,7 +194,7 @@ class SearchHandlers:
         self, pin: Pin, search: Search, run: Sliced[None], report_at: float
     ) -> Sliced[bool]:
         """Search until there are hits or progress is due, and return whether the search is done."""
-        # The first slice waits for its turn too.
+        # The first slice is queued too.
         yield
         self._searches.check(pin)
         for _ in run:

@@ -36,13 +36,13 @@ async def chunks(
     backend: Backend, prefix: bytes, revision: int = 0
 ) -> AsyncGenerator[list[t.KeyValue], None]:
     """Read a prefix, except for its locks, in chunks at a revision or else at the latest."""
-    turns = backend.round_robin
+    round_robin = backend.round_robin
     first, range_end = range_of(prefix)
     while True:
-        budget = turns.new_budget()
+        budget = round_robin.new_budget()
         request = t.RangeRequest(first, range_end, revision=revision)
         work = backend.machine.store.range_chunk(request, budget, _CHUNK_KEYS, _CHUNK_BYTES)
-        records, last = await run_sliced(turns, work, budget)
+        records, last = await run_sliced(round_robin, work, budget)
         yield [each for each in records if not is_lock_key(each.key, each.lease)]
         if last is None:
             return
@@ -70,7 +70,7 @@ class SpanningCheck:
     Every coroutine raises ``KvError`` if the validation threads are overloaded.
 
     Args:
-        client: Identifies whose turn the validation takes.
+        client: Identifies the client that the validation counts against.
         puts: The writes, which apply after ``deletes``.
         hints: The hints that the puts set.
         revision: The revision, or 0 for the current one.

@@ -326,7 +326,7 @@ class InflightRequest(ABC, Generic[Endpoint_co]):
         return self._exchange
 
     async def _write(self, chunk: bytes) -> None:
-        """Write a chunk, and wait until the client and other requests have had their turn."""
+        """Write a chunk, and wait until the client and other requests have caught up."""
         self._open_exchange().write(chunk)
         await self._drain()
         await asyncio.sleep(0)

@@ -1,4 +1,4 @@
-"""The input of a TLS handshake, which takes its turn in the intake.
+"""The input of a TLS handshake, which goes through the intake.
 
 Limiting the rate of opens does not limit this work. A busy host may connect hundreds of sockets
 first, and then send all of their handshakes together.
@@ -33,7 +33,7 @@ class HandshakeReader(asyncio.Protocol):
         self._tls.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
-        """Process input now or in its turn."""
+        """Process input now or in a later pass."""
         if not self._intake.postpones_handshake(self, data):
             self.read(data, 0.0)
 
@@ -44,7 +44,7 @@ class HandshakeReader(asyncio.Protocol):
             self._plain.set_protocol(self._tls)
 
     def has_input(self) -> bool:
-        """Return whether the client's input waits for its turn."""
+        """Return whether the client's input waits in the intake."""
         return self._intake.has_input(self)
 
     def is_renewal(self, data: bytes) -> bool:  # noqa: ARG002

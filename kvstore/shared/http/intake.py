@@ -1,11 +1,11 @@
 """The order in which an overloaded server takes in its clients' work.
 
 An event loop handles every readable socket in one iteration. With thousands of clients that takes
-seconds, during which timers and peers wait. So clients get one *turn* of a few milliseconds per
+seconds, during which timers and peers wait. So clients get one *pass* of a few milliseconds per
 iteration. Work that does not fit waits here, in one queue per ``Priority``. Connections that do not
 go through the intake, such as those of peers, are read in every iteration.
 
-For example, 8,000 clients connect together. A few connections are opened per turn. When their calls
+For example, 8,000 clients connect together. A few connections are opened per pass. When their calls
 begin to wait, the rest are held back, so that admitted clients finish before their deadlines. That
 helps only a busy server, so one with time to spare keeps opening connections.
 
@@ -28,14 +28,14 @@ from kvstore.shared.http.open_rate import OpenRate
 
 log = logging.getLogger("kvstore.http")
 
-TURN_SECONDS: Final = 0.01
+PASS_SECONDS: Final = 0.01
 """The time for clients in one loop iteration, a tenth of the default heartbeat interval."""
 CHECK_EVERY: Final = 16
 """The number of reads between two checks of the clock, which a lone caller should not pay for."""
 OVERLOAD_SECONDS: Final = 0.1
 """The server is overloaded while input has waited this long."""
 SPARE_OPENS: Final = 4
-"""The opens that each turn's worth of time earns in which no input had to wait."""
+"""The opens that each pass's worth of time earns in which no input had to wait."""
 NEWEST_FIRST_SECONDS: Final = 1.0
 """After this wait, every other call, handshake or connection comes from the back of its queue.
 
@@ -63,8 +63,8 @@ class Priority(IntEnum):
     OPEN = 4
 
 
-_TURN_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.025, 0.025), strict=True))
-"""The part of a turn that is reserved for each kind. Later kinds inherit unused time."""
+_PASS_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.025, 0.025), strict=True))
+"""The part of a pass that is reserved for each kind. Later kinds inherit unused time."""
 
 Open: TypeAlias = Callable[[float], bool]
 """Opens a connection that has waited for some seconds, or returns False if its client has left."""
@@ -106,11 +106,11 @@ class _Input:
 
 
 class Intake:
-    """The clients' turn in each loop iteration, and the work that waits for one.
+    """The clients' pass in each loop iteration, and the work that waits for one.
 
     Args:
         loop: The event loop, whose clock measures waits.
-        clock: A finer clock, which measures turns.
+        clock: A finer clock, which measures passes.
 
     Attributes:
         postponed_total: The work that had to wait, by ``Priority``.
@@ -131,8 +131,8 @@ class Intake:
         self._inputs: dict[Reader, _Input] = {}
         self._credit = CHECK_EVERY
         """The reads left until the next check. It is not positive while any input waits."""
-        self._turn_end: float | None = None
-        """When this iteration's turn ends. If set, the next turn is scheduled."""
+        self._pass_end: float | None = None
+        """When this iteration's pass ends. If set, the next pass is scheduled."""
         self._open_rate = OpenRate(loop.time())
         self._handshakes = HandshakeWindow()
         self._is_sleeping = False
@@ -217,7 +217,7 @@ class Intake:
         return data
 
     def close(self, reader: Reader, clean_up: Callable[[], None]) -> None:
-        """Drop a closed connection's waiting input, and call ``clean_up`` now or in its turn."""
+        """Drop a closed connection's waiting input, and ``clean_up`` now or in a later pass."""
         self._handshakes.remove(reader.address, reader)
         if self.take(reader):
             self.dropped_total += 1
@@ -228,9 +228,9 @@ class Intake:
             self._enqueue(Priority.CLOSE, self._loop.time(), clean_up, reader.address)
 
     def open(self, address: str, open_connection: Open) -> None:
-        """Open an accepted connection now or in its turn."""
-        if self._turn_end is None:
-            self._begin_turn()
+        """Open an accepted connection now or in a later pass."""
+        if self._pass_end is None:
+            self._begin_pass()
         now = self._loop.time()
         is_next = not self._queues[Priority.OPEN] and address not in self._held
         if is_next and self._may_open(now) and not self._handshakes.is_full_for(address, now):
@@ -259,9 +259,9 @@ class Intake:
         """Return whether work may skip the queues, and if so, renew the credit."""
         if self._inputs:
             return False
-        if self._turn_end is None:
-            self._begin_turn()
-        elif self._clock() >= self._turn_end:
+        if self._pass_end is None:
+            self._begin_pass()
+        elif self._clock() >= self._pass_end:
             return False
         self._credit = CHECK_EVERY
         return True
@@ -274,41 +274,41 @@ class Intake:
         if len(self.addresses) < ADDRESSES_MAX or address in self.addresses:
             self.addresses[address] += 1
 
-    # --- Turns ------------------------------------------------------------------------------------
+    # --- Passes -----------------------------------------------------------------------------------
 
-    def _begin_turn(self) -> float:
+    def _begin_pass(self) -> float:
         """Start the clients' time in this iteration, and return when it began."""
         now = self._loop.time()
         renewals, calls, _, handshakes, _ = self._queues
         waited = _waited(now, renewals, calls, handshakes) if self._inputs else 0.0
-        self._open_rate.begin_turn(now, is_overloaded=waited >= OVERLOAD_SECONDS)
+        self._open_rate.begin_pass(now, is_overloaded=waited >= OVERLOAD_SECONDS)
         began = self._clock()
-        self._turn_end = began + TURN_SECONDS
-        self._loop.call_soon(self._next_turn)
+        self._pass_end = began + PASS_SECONDS
+        self._loop.call_soon(self._next_pass)
         return began
 
-    def _next_turn(self) -> None:
-        self._turn_end = None
+    def _next_pass(self) -> None:
+        self._pass_end = None
         renewals, calls, closes, handshakes, opens = self._queues
         if renewals or calls or closes or handshakes or self._ready(Priority.OPEN):
             self._serve_all()
         elif (opens or self._held) and not self._is_sleeping:
             self._is_sleeping = self._has_time_to_spare = True
-            self._loop.call_later(TURN_SECONDS, self._wake)
+            self._loop.call_later(PASS_SECONDS, self._wake)
 
     def _wake(self) -> None:
         self._is_sleeping = False
         if self._has_time_to_spare:
             self._spare_opens = SPARE_OPENS
-        if self._turn_end is None:
-            self._begin_turn()
+        if self._pass_end is None:
+            self._begin_pass()
 
     def _serve_all(self) -> None:
-        """Take a turn. Each queue gets to do one job, however late it is."""
-        until = self._begin_turn()
+        """Run a pass. Each queue gets to do one job, however late it is."""
+        until = self._begin_pass()
         now = self._loop.time()
-        for priority, share in _TURN_SHARES:
-            until += share * TURN_SECONDS
+        for priority, share in _PASS_SHARES:
+            until += share * PASS_SECONDS
             while queues := self._ready(priority):
                 self._serve(priority, queues, now)
                 if self._clock() >= until:

@@ -249,7 +249,7 @@ class Listener:
             self._open(accepted, address)
         else:
             self._unopened.add(accepted)
-            intake.open(address, partial(self._open_in_turn, intake, accepted, address))
+            intake.open(address, partial(self._open_admitted, intake, accepted, address))
             if accepted in self._unopened and self.has_plain:
                 self._loop.add_reader(accepted, self._greet, accepted)
 
@@ -263,7 +263,7 @@ class Listener:
             with contextlib.suppress(OSError):
                 accepted.send(settings({}))
 
-    def _open_in_turn(
+    def _open_admitted(
         self, intake: Intake, accepted: socket.socket, address: str, waited_seconds: float
     ) -> bool:
         """Open a connection and return True, unless its client or this listener has gone."""

@@ -11,7 +11,7 @@ second of overload lowers it to 100 per second, and it is unlimited again five s
 
 from typing import Final
 
-OPENS_PER_TURN: Final = 8
+OPENS_PER_PASS: Final = 8
 """Opening a connection costs time only in later iterations, so it is counted instead of timed."""
 RATE_MAX: Final = 3200.0
 """The opens per second from which the rate falls. Without any recent overload, it has no limit."""
@@ -28,7 +28,7 @@ class OpenRate:
     def __init__(self, now: float) -> None:
         self._updated_at = now
         self._halvings = 0.0
-        self._tokens = float(OPENS_PER_TURN)
+        self._tokens = float(OPENS_PER_PASS)
 
     @property
     def may_open(self) -> bool:
@@ -40,8 +40,8 @@ class OpenRate:
         """The time between two opens."""
         return float(2**self._halvings / RATE_MAX)
 
-    def begin_turn(self, now: float, *, is_overloaded: bool) -> None:
-        """Adjust the rate, and add the tokens for the time since the last turn."""
+    def begin_pass(self, now: float, *, is_overloaded: bool) -> None:
+        """Adjust the rate, and add the tokens for the time since the last pass."""
         elapsed, self._updated_at = now - self._updated_at, now
         if is_overloaded:
             # One long pause of the process is not a lasting overload.
@@ -49,8 +49,8 @@ class OpenRate:
             self._halvings = min(halvings, HALVINGS_MAX)
         else:
             self._halvings = max(self._halvings - elapsed / DOUBLING_SECONDS, 0.0)
-        gain = elapsed / self.interval_seconds if self._halvings else OPENS_PER_TURN
-        self._tokens = min(self._tokens + gain, OPENS_PER_TURN)
+        gain = elapsed / self.interval_seconds if self._halvings else OPENS_PER_PASS
+        self._tokens = min(self._tokens + gain, OPENS_PER_PASS)
 
     def on_read(self) -> None:
         """Record that waiting input was served."""

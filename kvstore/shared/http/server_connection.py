@@ -83,7 +83,7 @@ class ServerConnection(asyncio.Protocol):
         self._timer.since = self._server.deadlines.now
 
     def data_received(self, data: bytes) -> None:
-        """Process input now or in its turn."""
+        """Process input now or in a later pass."""
         if self._intake is None or not self._intake.postpones(self, data):
             self.read(data, 0.0)
 
@@ -105,7 +105,7 @@ class ServerConnection(asyncio.Protocol):
             self._intake.on_eof(self)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Clean up now or in this connection's turn."""
+        """Clean up now or in a later pass."""
         self.transport = None
         if self._intake is None:
             self._clean_up()

@@ -38,7 +38,7 @@ class Batching:
         """Send data soon. Call ``flush`` before any other use of the transport."""
         if not self._is_due:
             self._is_due = True
-            self._call_soon(self._on_turn)
+            self._call_soon(self._on_next_iteration)
             if self._was_single:
                 self._sent = 1
                 transport.write(data)
@@ -58,7 +58,7 @@ class Batching:
             if not transport.is_closing():
                 transport.write(data)
 
-    def _on_turn(self) -> None:
+    def _on_next_iteration(self) -> None:
         # Reset this first, so that later responses are still scheduled if a write fails.
         self._is_due = False
         self._was_single = self._sent + len(self._held) == 1

@@ -1,7 +1,7 @@
 """The threads that run validation, so that it never stalls the event loop.
 
 Every step first gets a few milliseconds on one thread. A step that needs longer starts over on a
-second thread, so slow values delay only other slow values. Clients take turns on both.
+second thread, so slow values delay only other slow values. Both serve clients round-robin.
 """
 
 import asyncio
@@ -93,7 +93,7 @@ class Workers:
         """Run at least the first of some steps, and return the results of those that ran.
 
         Args:
-            client: Identifies whose turn this is.
+            client: Identifies the client that the work counts against.
             steps: The steps.
             seconds: The CPU time limit for one step.
 

@@ -1,4 +1,4 @@
-"""Catch-up reads for lagging watchers: one block per turn, each event once and in order.
+"""Catch-up reads for lagging watchers: one block per visit, each event once and in order.
 
 When a revision spans blocks, its events are buffered in ``watcher.gathered`` so that they are sent
 in one response. A watcher that accepts fragments gets them earlier, except for the last event,
@@ -58,7 +58,7 @@ class CatchUp:
             if revisions[position] != revision:
                 revision = revisions[position]
                 if events and size >= bytes_max:
-                    # Keep the ordinal: the next turn skips the part of this block already read.
+                    # Keep the ordinal: the next visit skips the part of this block already read.
                     watcher.move(revision)
                     return events, size, False
                 complete = len(events)
@@ -134,7 +134,7 @@ def _buffer_incomplete(
         watcher.gathered_bytes = size_of(watcher.gathered[0])
         watcher.sent += len(events) - complete
         return events, size - watcher.gathered_bytes, len(events) > complete
-    # Reuse the list when possible, because copying it on every turn would be quadratic.
+    # Reuse the list when possible, because copying it on every visit would be quadratic.
     watcher.gathered = events[complete:] if complete else events
     watcher.gathered_bytes = buffered_bytes
     return events[:complete], complete_bytes, False

@@ -16,7 +16,7 @@ class WatchLimits(msgspec.Struct, frozen=True, kw_only=True):
         pending_bytes_max: The same limit in bytes. One event may exceed it.
         response_bytes_max: The size at which a response is split: between revisions, or within one
             if the watcher accepts fragments.
-        block_records: Records read per turn by a lagging watcher. This also bounds the revisions
+        block_records: Records read per visit by a lagging watcher. This also bounds the revisions
             per response, of which etcd clients expect at most 1,000.
         blocks_max: Log blocks cached for lagging watchers.
     """

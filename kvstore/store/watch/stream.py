@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from kvstore.util.time_slicing import Budget
 
 RESPONSE_OVERHEAD_BYTES: Final = 128
-TURNS_BETWEEN_CHECKS: Final = 16
+VISITS_BETWEEN_CHECKS: Final = 16
 WATCHERS_BETWEEN_CHECKS: Final = 64
 SEPARATE_RESPONSES_MAX: Final = 4096
 """Pending revisions share a response if sending them separately to every watcher would exceed this.
@@ -324,7 +324,7 @@ class WatchStream:
             return responses
         self._start_progress(budget)
         queue = self.queue
-        turns = 0
+        visits = 0
         while queue and size < bytes_max and not self._outbox:
             watcher = queue.popleft()
             if watcher.closed:
@@ -341,9 +341,9 @@ class WatchStream:
                 watcher.queued = False
             elif not watcher.closed:
                 queue.append(watcher)
-            turns += 1
+            visits += 1
             # Reading from the log costs much more than delivering pending events.
-            if (read or not turns % TURNS_BETWEEN_CHECKS) and budget.spent():
+            if (read or not visits % VISITS_BETWEEN_CHECKS) and budget.spent():
                 break
         if self._progress_requested and not queue and not self._outbox:
             self._send_progress(responses)

@@ -173,7 +173,7 @@ def _tally(tally: Tally) -> str:
         parts.append(f"{warm_up.failures} of {warm_up.requests} during their warm-up")
     if stable.requests:
         parts.append(f"{stable.failures} of {stable.requests} on stable instances")
-    note = " (only errors were judged during its outage)" if tally.had_outage else ""
+    note = " (only errors were judged during its outage)" if tally.judged_only_errors else ""
     return f"{tally.service}: {', '.join(parts)}{note}"
 
 

@@ -44,7 +44,7 @@ class Session(abc.ABC):
         self._token = secrets.token_hex(8)
         self._renew_at = -math.inf
         self._unjudged = ""
-        self._had_outage = self._is_checking = False
+        self._cluster_was_unavailable = self._is_checking = False
 
     async def drive(self) -> t.Rollout:
         """Stay with the rollout to its end, and return its final record.
@@ -75,8 +75,11 @@ class Session(abc.ABC):
         result = None
         if self._check is not None and self._is_checking:
             result = self._check.poll()
-        had_outage, self._had_outage = self._had_outage, False
-        return Observation(self._rollout, status, result, had_outage)
+        cluster_was_unavailable, self._cluster_was_unavailable = (
+            self._cluster_was_unavailable,
+            False,
+        )
+        return Observation(self._rollout, status, result, cluster_was_unavailable)
 
     def _start_check(self, effect: StartCheck) -> None:
         assert self._check is not None, "this session has no check"
@@ -114,5 +117,5 @@ class Session(abc.ABC):
 
     async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
         result, was_unavailable = await through_outage(self._api, call, self._say)
-        self._had_outage |= was_unavailable
+        self._cluster_was_unavailable |= was_unavailable
         return result

@@ -143,10 +143,10 @@ class DocumentCall(UnaryCall):
             return super().begin(body, caller, reply)
         self.counts.received_bytes += len(body)
         self._sliced_count += 1
-        turns = self._service.handlers.backend.round_robin
-        budget = turns.new_budget()
+        round_robin = self._service.handlers.backend.round_robin
+        budget = round_robin.new_budget()
         work = self._call(body, caller, reply, budget)
-        SlicedTask(turns, work, budget, partial(self._called, reply))
+        SlicedTask(round_robin, work, budget, partial(self._called, reply))
         return None
 
     def _call(self, body: bytes, caller: CallContext, reply: Reply, budget: Budget) -> Sliced[None]:

@@ -35,7 +35,7 @@ CHECK_EVERY = 16
 """The number of commands applied between clock reads."""
 
 
-TURN_SECONDS_MAX = 0.02
+SHARE_SECONDS_MAX = 0.02
 """The time limit for a huge command in one loop iteration, a fifth of a heartbeat interval."""
 
 
@@ -61,7 +61,7 @@ def with_equal_share(
                 continue
             yield
             resumed = clock()
-            until = resumed + min(resumed - paused, TURN_SECONDS_MAX)
+            until = resumed + min(resumed - paused, SHARE_SECONDS_MAX)
 
 
 class Applier:

@@ -85,7 +85,7 @@ class DocumentEditor:
         _check_format(text_format, TEXT_FORMATS)
         reader = PrefixReader(rpc, self._workers, prefix, caller)
         await self._access.admit(t.PrefixStateRequest(prefix), caller)
-        async with self._turn(prefix):
+        async with self._exclusive(prefix):
             listing, policies = await reader.listing(), await reader.policies()
 
             def render() -> StoredText:
@@ -96,7 +96,7 @@ class DocumentEditor:
             return await reader.compute(render)
 
     @asynccontextmanager
-    async def _turn(self, prefix: bytes) -> AsyncIterator[None]:
+    async def _exclusive(self, prefix: bytes) -> AsyncIterator[None]:
         """Wait for this member's other requests for a prefix, which would invalidate the plan."""
         if self._pending >= PENDING_MAX:
             error = ErrorKind.TOO_MANY_REQUESTS.error()
@@ -127,7 +127,7 @@ class DocumentEditor:
                 "'kvstore upgrade finalize', or use 'kvstore apply' until then"
             )
         parse = partial(parse_body, request.document, request.format, request.profile)
-        async with self._turn(request.prefix):
+        async with self._exclusive(request.prefix):
             if self._backend.loop.time() >= deadline:
                 raise _contended()
             body = await reader.compute(parse)

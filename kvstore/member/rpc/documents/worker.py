@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> T:
-    """Run pure work in a client's turn. Size limits bound it, because parsers cannot be paused.
+    """Run pure work in a client's queue. Size limits bound it, because parsers cannot be paused.
 
     Raises:
         KvError: The document or the stored keys are invalid.

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 QUANTUM_SECONDS: Final = 0.0005
 """How far a client may run ahead of the others without waiting: about a dozen small calls."""
-TURN_SECONDS: Final = 0.004
+ITERATION_SECONDS_MAX: Final = 0.004
 """The maximum cost of the waiting jobs that start in one event loop iteration."""
 _ROUNDING: Final = 1e-9
 """Ensures that the window counts as full whenever one client has filled it."""
@@ -33,7 +33,7 @@ One client may hold half of it.
 
 
 class Job(Protocol):
-    """A call that waits for its turn."""
+    """A call that waits for admission."""
 
     cost: float
     size_bytes: int
@@ -97,7 +97,7 @@ class FairQueue:
         self.window = inf
         self._in_flight = 0.0
         self._floor = self._horizon = 0.0
-        """The start and end tags of the last job that started in turn."""
+        """The start and end tags of the last job that started in fair order."""
         self._has_advanced = False
         self._backlogged: dict[Share, None] = {}
         self._ready: list[tuple[float, int, Share]] = []
@@ -233,7 +233,7 @@ class FairQueue:
         ready, spent = self._ready, 0.0
         while ready:
             tag, _, share = ready[0]
-            if spent >= TURN_SECONDS:
+            if spent >= ITERATION_SECONDS_MAX:
                 self._wake(share)
                 return
             job = None

@@ -45,7 +45,7 @@ class FairInterceptor:
         self._scheduler = scheduler
 
     def wrap(self, row: Row, handler: Handler) -> Handler:
-        """Return a handler that waits for its client's turn, unless the RPC is exempt."""
+        """Return a handler that waits for admission, unless the RPC is exempt."""
         if row.lane is Lane.EXEMPT:
             return handler
         if row.lane is not Lane.BY_REQUEST:
@@ -61,7 +61,7 @@ class FairInterceptor:
         return partial(by_request[row], handler)
 
     def wrap_get(self, get: GetHandler) -> GetHandler:
-        """Return a single-key read handler that waits for its client's turn."""
+        """Return a single-key read handler that waits for admission."""
         scheduler = self._scheduler
         by_token, by_address = scheduler.clients.by_token, scheduler.clients.by_address
 
@@ -172,7 +172,7 @@ class FairInterceptor:
         """Schedule each chunk as a list of its own."""
         async with aclosing(handler(request, caller)) as chunks:
             while True:
-                done = await self._turn(request, caller)
+                done = await self._admission(request, caller)
                 chunk = None
                 try:
                     chunk = await anext(chunks)
@@ -184,30 +184,30 @@ class FairInterceptor:
                 if chunk.range_response.header is not None:
                     return
 
-    async def _turn(self, request: t.RangeRequest, caller: CallContext) -> Reply[Any]:
-        """Wait for a turn in the list lane, and return the function that ends it.
+    async def _admission(self, request: t.RangeRequest, caller: CallContext) -> Reply[Any]:
+        """Wait for admission to the list lane, and return the function that ends it.
 
         Raises:
             KvError: The queue is full, or the wait timed out.
         """
-        turn: asyncio.Future[KvError | None] = self._backend.loop.create_future()
+        admitted: asyncio.Future[KvError | None] = self._backend.loop.create_future()
         # The call refers to the future, so the future must not keep the call.
         granted: list[Reply[Any]] = []
 
         def begin(_request: t.RangeRequest, _caller: CallContext, done: Reply[Any]) -> None:
-            if turn.cancelled():
+            if admitted.cancelled():
                 done(None)
             else:
                 granted.append(done)
-                turn.set_result(None)
+                admitted.set_result(None)
 
         def end(outcome: object) -> None:
-            if isinstance(outcome, KvError) and not turn.done():
-                turn.set_result(outcome)
+            if isinstance(outcome, KvError) and not admitted.done():
+                admitted.set_result(outcome)
 
         self._scheduler.submit(LISTS, READ_SECONDS, 0, begin, request, caller, end)
         try:
-            error = await turn
+            error = await admitted
         except asyncio.CancelledError:
             if granted:
                 granted.pop()(None)

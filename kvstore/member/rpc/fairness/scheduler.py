@@ -142,7 +142,7 @@ class Call(msgspec.Struct):
         self.lane.occupy(self.share, 0.0)
 
     def resume(self, then: Callable[[], None], deadline: float) -> None:
-        """Continue a paused call in its client's next turn, or fail it at the deadline."""
+        """Continue a paused call when it is admitted again, or fail it at the deadline."""
         self.lane.finish(self.share, self.cost, self.cost)
         self.cost = self.own_cost
         self.handler = lambda *_: then()
@@ -213,7 +213,7 @@ class Scheduler:
         caller: CallContext,
         reply: Reply[Any],
     ) -> Callable[[], None] | None:
-        """Call ``handler(request, caller, reply)`` now, or when it is the client's turn.
+        """Call ``handler(request, caller, reply)`` now, or when it is admitted.
 
         Args:
             kind: The lane.
@@ -259,7 +259,7 @@ class Scheduler:
         return call.cancel
 
     def enqueue(self, call: Call) -> None:
-        """Queue a call that its lane did not admit, until its turn or its deadline."""
+        """Queue a call that its lane did not admit, until its admission or its deadline."""
         call.lane.enqueue(call.share, call)
         if self._timer is None:
             self._timer = self._loop.call_later(TICK_SECONDS, self._tick)

@@ -99,7 +99,7 @@ class StreamingCall(CallStream):
                 room = self._shared.scheduler.has_room(
                     len(message.body), is_compressed=message.is_compressed
                 )
-                if not room and not await self._has_turn(assembly):
+                if not room and not await self._await_slice(assembly):
                     continue
                 assembly.messages.popleft()
                 self.unconsumed_bytes -= PREFIX_BYTES + len(message.body)
@@ -120,18 +120,18 @@ class StreamingCall(CallStream):
             finally:
                 self._reader = self._shortcut = None
 
-    async def _has_turn(self, assembly: MessageBuffer) -> bool:
-        """Wait for a turn to read a message, and return whether it is still buffered."""
-        turn = self._shared.new_future()
-        self._shared.scheduler.call_soon(partial(self._grant_turn, turn))
-        await turn
+    async def _await_slice(self, assembly: MessageBuffer) -> bool:
+        """Wait for a time slice to read a message, and return whether it is still buffered."""
+        granted = self._shared.new_future()
+        self._shared.scheduler.call_soon(partial(self._grant_slice, granted))
+        await granted
         return self._assembly is assembly
 
-    def _grant_turn(self, turn: "asyncio.Future[None]") -> None:
-        if not turn.done():
-            # The read happens in a later iteration and may be slow, so end this turn.
+    def _grant_slice(self, granted: "asyncio.Future[None]") -> None:
+        if not granted.done():
+            # The read happens in a later iteration and may be slow, so end this slice.
             self._shared.scheduler.end()
-            turn.set_result(None)
+            granted.set_result(None)
 
     async def send(self, messages: list[bytes]) -> None:
         """Write small messages, and wait until there is room for more.

@@ -119,7 +119,7 @@ class UnaryStream(CallStream):
         except KvError as error:
             self.fail(error)
 
-    def on_turn(self) -> None:
+    def on_dequeued(self) -> None:
         """Process the deferred message."""
         if not self.is_responded:
             try:

@@ -456,7 +456,7 @@ class Connection(ABC):
             return
         self.now = now
         if stream is not None and not stream.is_over:
-            stream.on_turn()
+            stream.on_dequeued()
             if data and self._is_spent():
                 self._kept = data
                 self.is_behind = True
@@ -820,7 +820,7 @@ class Stream:
     def on_data(self, data: bytes, start: int, end: int, is_last: bool) -> None:
         """Handle ``data[start:end]``, which ends the peer's side if ``is_last``."""
 
-    def on_turn(self) -> None:
+    def on_dequeued(self) -> None:
         """Process the backlog after ``defer``."""
 
     def on_abort(self) -> None:

@@ -80,7 +80,7 @@ class Http2Protocol(asyncio.Protocol):
         return not self._connection.is_in_handshake
 
     def data_received(self, data: bytes) -> None:
-        """Process input now or in its turn."""
+        """Process input now or in a later pass."""
         if self._intake is None or not self._intake.postpones(self, data):
             self.read(data, 0.0)
 
@@ -109,7 +109,7 @@ class Http2Protocol(asyncio.Protocol):
             self._intake.on_eof(self)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Stop the timer, and close all streams now or in this connection's turn."""
+        """Stop the timer, and close all streams now or in a later pass."""
         self._transport = None
         if self._timer is not None:
             self._timer.cancel()

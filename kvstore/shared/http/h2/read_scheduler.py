@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from kvstore.util.time_slicing import SLICES_PER_TURN, Budget
+from kvstore.util.time_slicing import SLICES_PER_ITERATION, Budget
 
 BUDGET_CHECK_BYTES: Final = 8 * 1024
 """The bytes processed between checks of the budget. Ordinary clients send less at a time.
@@ -92,7 +92,7 @@ class ReadScheduler:
             self._soon(self._next)
             return
         self._begin()
-        for _ in range(min(len(waiting), SLICES_PER_TURN)):
+        for _ in range(min(len(waiting), SLICES_PER_ITERATION)):
             waiting.popleft()()
             if self.is_spent():
                 self._pauses_left = PAUSE_ITERATIONS

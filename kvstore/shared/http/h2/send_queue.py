@@ -1,7 +1,7 @@
 """The send side of a connection, with outbound flow control (RFC 9113 §5.2).
 
 Headers, trailers and control frames are sent immediately. DATA waits for the stream window, the
-connection window and the socket. Ready streams take turns, one frame each.
+connection window and the socket. Ready streams alternate, one frame each.
 """
 
 from collections import OrderedDict, deque
@@ -139,7 +139,7 @@ class FrameOutbox:
         """Reserve room for DATA that a streaming call is about to produce.
 
         The call gets what the client can receive, plus a small margin. A busy connection allows no
-        margin, and a full one makes the stream wait its turn.
+        margin, and a full one makes the stream wait in line.
 
         Args:
             stream: The producing stream.
@@ -178,7 +178,7 @@ class FrameOutbox:
             stream.on_room()
 
     def remove_waiter(self, stream: Sender) -> None:
-        """Remove a stream from the waiters, and pass on its turn if it had one."""
+        """Remove a stream from the waiters, and wake the next one if there is room."""
         self._waiters.pop(stream.id, None)
         self._woken.discard(stream.id)
         self.call_next()

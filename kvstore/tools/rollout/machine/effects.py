@@ -21,13 +21,13 @@ class Observation(msgspec.Struct, frozen=True, gc=False):
         rollout: The current record, which includes every ``WriteStep`` so far.
         status: The listing. It marks the affected instances if ``State.is_choosing`` was set.
         check: The result of ``Check.poll``, or None if no run has finished.
-        had_outage: Whether the cluster was unavailable since the last observation.
+        cluster_was_unavailable: Whether the cluster was unavailable since the last observation.
     """
 
     rollout: t.Rollout
     status: t.RolloutStatusResponse
     check: str | None = None
-    had_outage: bool = False
+    cluster_was_unavailable: bool = False
 
 
 class WriteStep(msgspec.Struct, frozen=True, gc=False):

@@ -106,7 +106,7 @@ class ServiceEvidence:
 
     def end_bake(self) -> None:
         """Note whether the step's verdict rests on errors alone."""
-        self.tally.had_outage |= self._outage.is_ongoing
+        self.tally.judged_only_errors |= self._outage.is_ongoing
 
     def judge(
         self, canaries: Sequence[CanaryState], tick: Tick, *, is_final: bool

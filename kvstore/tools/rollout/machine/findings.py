@@ -85,14 +85,14 @@ class Tally(msgspec.Struct, gc=False):
 
     Attributes:
         warm_up: Those of canaries that were warming up, which ``canaries`` omits.
-        had_outage: Whether a step ended in an outage, so that it judged only errors.
+        judged_only_errors: Whether a step ended during an outage of the service.
     """
 
     service: str
     canaries: ErrorCount = ErrorCount()
     stable: ErrorCount = ErrorCount()
     warm_up: ErrorCount = ErrorCount()
-    had_outage: bool = False
+    judged_only_errors: bool = False
 
 
 class Finding(msgspec.Struct, frozen=True, gc=False):

@@ -97,7 +97,7 @@ class State:
             self._observed_at = now
         else:
             was_disrupted = term != self._term
-        if was_disrupted or observation.had_outage:
+        if was_disrupted or observation.cluster_was_unavailable:
             self.recovering_until = now + timing.RECOVERY_SECONDS
             self._observed_at = now
         seconds, self._observed_at, self._term = now - self._observed_at, now, term

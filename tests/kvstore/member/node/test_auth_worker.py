@@ -10,7 +10,7 @@ import pytest
 from kvstore.errors import ErrorKind
 from kvstore.member.node import auth_worker
 from kvstore.member.node.auth_worker import HASHES_MAX, AuthWorker
-from kvstore.member.node.login_queue import BATCH_MAX, LOGINS_MAX, TURNS_PER_ROTATION, Login
+from kvstore.member.node.login_queue import BATCH_MAX, LOGINS_MAX, PICKS_PER_ROTATION, Login
 from kvstore.store.auth.passwords import SALT_BYTES, hash_password
 from wal.interfaces import Lane
 
@@ -224,7 +224,7 @@ def test_abandoning_logins_cannot_starve_other_clients() -> None:
     rig = Rig()
     rig.log_in("there", "bob", "guess")
     others = [rig.log_in(f"host{number}", "alice", f"right{number}") for number in range(5)]
-    for number in range(len(others) * TURNS_PER_ROTATION):
+    for number in range(len(others) * PICKS_PER_ROTATION):
         abandoned = Login("there", "bob", "guess", HASHED, 5.0, lambda _: None)
         rig.worker.check(abandoned)
         rig.worker.abandon(abandoned)

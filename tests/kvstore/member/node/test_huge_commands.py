@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvstore.member.node.replication.applier import TURN_SECONDS_MAX, with_equal_share
+from kvstore.member.node.replication.applier import SHARE_SECONDS_MAX, with_equal_share
 from kvstore.types import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -222,7 +222,7 @@ async def test_watchers_see_a_huge_delete_as_one_revision(cluster: Cluster) -> N
 
 @pytest.mark.parametrize(("other_slices", "slices"), [(0, 1), (3, 3), (1000, 8)])
 def test_huge_command_gets_as_much_time_as_other_work(other_slices: int, slices: int) -> None:
-    slice_seconds = TURN_SECONDS_MAX / 7.5
+    slice_seconds = SHARE_SECONDS_MAX / 7.5
     elapsed = 0.0
     done: list[None] = []
 

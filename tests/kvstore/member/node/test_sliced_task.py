@@ -7,7 +7,7 @@ import pytest
 
 from kvstore.member.node.sliced_task import DELIVERIES_MAX, SlicedTask, deliver_all, in_lane
 from kvstore.util.time_slicing import (
-    SLICES_PER_TURN,
+    SLICES_PER_ITERATION,
     ClockBudget,
     CountedBudget,
     RoundRobin,
@@ -89,11 +89,11 @@ def test_iteration_time_is_independent_of_the_task_count() -> None:
         assert not round_robin.is_busy
         for count in range(100):
             SlicedTask(round_robin, work(3, log), CountedBudget(1), results.append)
-            assert round_robin.is_busy == (count + 1 >= SLICES_PER_TURN)
+            assert round_robin.is_busy == (count + 1 >= SLICES_PER_ITERATION)
         for _ in range(38):
             before = len(log) + len(results)
             await asyncio.sleep(0)
-            assert 0 < len(log) + len(results) - before <= SLICES_PER_TURN
+            assert 0 < len(log) + len(results) - before <= SLICES_PER_ITERATION
         assert results == ["done"] * 100
         assert sorted(log) == log, "all tasks make progress"
 

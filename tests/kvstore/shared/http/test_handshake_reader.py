@@ -1,4 +1,4 @@
-"""TLS handshakes take turns, and their timeout counts only the time that the client takes."""
+"""TLS handshakes go through the intake, and their timeout counts only the client's time."""
 
 import asyncio
 import contextlib
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.shared.http.handshake_reader import HandshakeReader
-from kvstore.shared.http.intake import TURN_SECONDS, Intake, Priority
+from kvstore.shared.http.intake import PASS_SECONDS, Intake, Priority
 from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX, TlsTransport
 from tests.support.certificates import Authority
 from tests.support.virtual_loop import VirtualLoop, run_virtual
@@ -27,7 +27,7 @@ def contexts(tmp_path: Path) -> Contexts:
 class Connection(asyncio.Transport, asyncio.Protocol):
     """A client, its socket on the server, and the protocol that receives its request.
 
-    Each write of the server uses up a turn.
+    Each write of the server uses up a pass.
     """
 
     def __init__(self, loop: VirtualLoop, intake: Intake, contexts: Contexts) -> None:
@@ -54,7 +54,7 @@ class Connection(asyncio.Transport, asyncio.Protocol):
         self.protocol.data_received(self._outgoing.read())
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        self._loop.now += TURN_SECONDS
+        self._loop.now += PASS_SECONDS
         self._incoming.write(data)
         if not self.has_response:
             self.has_response = True
@@ -74,7 +74,7 @@ class Connection(asyncio.Transport, asyncio.Protocol):
 
 
 def test_handshakes_take_turns_and_do_not_time_out_while_they_wait(contexts, monkeypatch):
-    timeout_seconds = 20 * TURN_SECONDS
+    timeout_seconds = 20 * PASS_SECONDS
     monkeypatch.setattr("kvstore.shared.http.tls.transport.HANDSHAKE_SECONDS_MAX", timeout_seconds)
 
     async def main(loop: VirtualLoop) -> None:

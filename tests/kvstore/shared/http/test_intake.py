@@ -14,13 +14,13 @@ from kvstore.shared.http.intake import (
     CHECK_EVERY,
     DEPARTED_SECONDS,
     NEWEST_FIRST_SECONDS,
+    PASS_SECONDS,
     SPARE_OPENS,
-    TURN_SECONDS,
     WAITING_BYTES_MAX,
     Intake,
     Priority,
 )
-from kvstore.shared.http.open_rate import OPENS_PER_TURN, READS_PER_OPEN, OpenRate
+from kvstore.shared.http.open_rate import OPENS_PER_PASS, READS_PER_OPEN, OpenRate
 from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 READ_SECONDS = 0.001
@@ -57,7 +57,7 @@ class Server:
         return [name for name in self.done if name != b"filler"]
 
     def keep_busy(self, seconds: float) -> None:
-        """Make some input wait in every turn, but not long enough for an overload."""
+        """Make some input wait in every pass, but not long enough for an overload."""
         until = self.loop.now + seconds
 
         def send() -> None:
@@ -68,7 +68,7 @@ class Server:
 
         send()
 
-    def use_up_turn(self) -> None:
+    def use_up_pass(self) -> None:
         while not self.intake.waiting(Priority.CALL):
             self.send(b"filler")
         self.done.clear()
@@ -117,13 +117,13 @@ async def test_burst_is_spread_over_short_iterations(server):
     while len(server.done) < 1000:
         began = server.loop.now
         await asyncio.sleep(0)
-        assert server.loop.now - began <= TURN_SECONDS + READ_SECONDS
+        assert server.loop.now - began <= PASS_SECONDS + READ_SECONDS
     assert server.intake.delay_seconds(server.loop.now) == 0
 
 
 @with_server
-async def test_renewals_come_first_but_every_kind_advances_in_each_turn(server):
-    server.use_up_turn()
+async def test_renewals_come_first_but_every_kind_advances_in_each_pass(server):
+    server.use_up_pass()
     for _ in range(100):
         server.open(b"open")
         server.intake.close(Client(server), partial(server.work, b"close"))
@@ -139,7 +139,7 @@ async def test_renewals_come_first_but_every_kind_advances_in_each_turn(server):
 
 @with_server
 async def test_renewal_takes_earlier_input_of_its_connection_along(server):
-    server.use_up_turn()
+    server.use_up_pass()
     client = server.send(b"ping")
     server.loop.now += 0.05
     client.send(b"renewal")
@@ -150,7 +150,7 @@ async def test_renewal_takes_earlier_input_of_its_connection_along(server):
 
 @with_server
 async def test_long_queue_alternates_between_its_oldest_and_newest(server):
-    server.use_up_turn()
+    server.use_up_pass()
     for name in (b"1", b"2", b"3", b"4"):
         server.send(name)
     server.loop.now += NEWEST_FIRST_SECONDS + 0.001
@@ -160,7 +160,7 @@ async def test_long_queue_alternates_between_its_oldest_and_newest(server):
 
 @with_server
 async def test_connection_is_not_read_while_too_much_of_its_input_waits(server):
-    server.use_up_turn()
+    server.use_up_pass()
     client = server.send(bytes(WAITING_BYTES_MAX // 2))
     held = [client.is_held]
     client.send(bytes(WAITING_BYTES_MAX // 2))
@@ -171,7 +171,7 @@ async def test_connection_is_not_read_while_too_much_of_its_input_waits(server):
 
 @with_server
 async def test_input_of_departed_client_is_dropped_unless_it_is_fresh_or_a_renewal(server):
-    server.use_up_turn()
+    server.use_up_pass()
     clients = [server.send(b"old"), server.send(b"renewal")]
     server.loop.now += DEPARTED_SECONDS + 0.001
     for client in (*clients, server.send(b"fresh")):
@@ -184,7 +184,7 @@ async def test_input_of_departed_client_is_dropped_unless_it_is_fresh_or_a_renew
 
 @with_server
 async def test_successor_takes_the_waiting_input(server):
-    server.use_up_turn()
+    server.use_up_pass()
     client = server.send(b"one")
     client.send(b"two")
     assert server.intake.take(client) == b"onetwo"
@@ -194,7 +194,7 @@ async def test_successor_takes_the_waiting_input(server):
 
 @with_server
 async def test_failing_connection_does_not_stop_the_others(server):
-    server.use_up_turn()
+    server.use_up_pass()
     server.send(b"bug")
     server.send(b"call")
     await asyncio.sleep(1)
@@ -203,7 +203,7 @@ async def test_failing_connection_does_not_stop_the_others(server):
 
 @with_server
 async def test_overload_holds_back_new_connections_until_it_is_over(server):
-    server.use_up_turn()
+    server.use_up_pass()
     for _ in range(3000):
         server.send(b"call")
     await asyncio.sleep(1)
@@ -217,14 +217,14 @@ async def test_overload_holds_back_new_connections_until_it_is_over(server):
 
 @with_server
 async def test_server_with_time_to_spare_opens_connections_although_it_was_overloaded(server):
-    server.use_up_turn()
+    server.use_up_pass()
     for _ in range(1500):
         server.send(b"call")
     await asyncio.sleep(1.6)
     for _ in range(2500):
         server.open(b"open")
     await asyncio.sleep(1)
-    assert server.done.count(b"open") >= SPARE_OPENS / TURN_SECONDS
+    assert server.done.count(b"open") >= SPARE_OPENS / PASS_SECONDS
 
 
 @with_server
@@ -234,7 +234,7 @@ async def test_server_with_time_to_spare_does_not_wait_for_silent_clients(server
     for _ in range(1000):
         server.open(b"open")
     await asyncio.sleep(1)
-    assert server.done.count(b"open") == pytest.approx(SPARE_OPENS / TURN_SECONDS, abs=SPARE_OPENS)
+    assert server.done.count(b"open") == pytest.approx(SPARE_OPENS / PASS_SECONDS, abs=SPARE_OPENS)
 
 
 @with_server
@@ -306,7 +306,7 @@ def test_every_connection_is_opened_although_no_handshake_ends(bursts):
 def test_every_connection_gets_all_its_input_in_order(steps):
     async def run(loop):
         server = Server(loop)
-        server.use_up_turn()
+        server.use_up_pass()
         clients = [Client(server) for _ in range(61)]
         for number, data in steps:
             if data is None:
@@ -332,18 +332,18 @@ def opens(rate: OpenRate) -> int:
 
 def test_one_pause_halves_the_open_rate_only_once():
     rate = OpenRate(0.0)
-    rate.begin_turn(60.0, is_overloaded=True)
+    rate.begin_pass(60.0, is_overloaded=True)
     assert 1 / rate.interval_seconds == 1600
-    rate.begin_turn(61.0, is_overloaded=False)
-    assert opens(rate) == OPENS_PER_TURN
-    rate.begin_turn(61.0, is_overloaded=False)
-    assert opens(rate) == OPENS_PER_TURN
+    rate.begin_pass(61.0, is_overloaded=False)
+    assert opens(rate) == OPENS_PER_PASS
+    rate.begin_pass(61.0, is_overloaded=False)
+    assert opens(rate) == OPENS_PER_PASS
 
 
 def test_served_input_earns_opens_during_lasting_overload():
     rate = OpenRate(0.0)
-    for turn in range(100):
-        rate.begin_turn(turn / 10, is_overloaded=True)
+    for number in range(100):
+        rate.begin_pass(number / 10, is_overloaded=True)
         opens(rate)
     assert 1 / rate.interval_seconds == 12.5
     for _ in range(3 * READS_PER_OPEN + 1):

@@ -25,7 +25,7 @@ from kvstore.shared.http.h2.read_scheduler import (
     PAUSE_ITERATIONS,
     ReadScheduler,
 )
-from kvstore.util.time_slicing import SLICES_PER_TURN, CountedBudget
+from kvstore.util.time_slicing import SLICES_PER_ITERATION, CountedBudget
 from tests.kvstore.member.server.grpc.peers import Response, Rig, in_virtual_time, prefixed
 from tests.kvstore.shared.http.h2.raw import REQUEST, Wire, data, last_data, reset, update
 
@@ -232,10 +232,10 @@ def test_turn_is_bounded_even_with_an_unlimited_budget():
     soon = Soon()
     done: list[int] = []
     scheduler = ReadScheduler(lambda work: soon.due.append(work), CountedBudget(10**6))
-    for n in range(SLICES_PER_TURN + 1):
+    for n in range(SLICES_PER_ITERATION + 1):
         scheduler.call_soon(partial(done.append, n))
     soon.turn()
-    assert len(done) == SLICES_PER_TURN
+    assert len(done) == SLICES_PER_ITERATION
 
 
 def test_failing_job_does_not_block_later_ones():
