@@ -17,8 +17,8 @@ from kvstore.cli.gateway.commands import gateway
 from kvstore.member.config.sources import load
 from kvstore.version import KVSTORE_VERSION
 from tests.e2e.pods import container_env, container_from_compose, mounts_of
-from tests.kvstore.member.config.test_config import read_nothing
 from tests.support import chart
+from tests.support.etcd_config import read_nothing
 
 ROOT = Path(__file__).resolve().parent.parent
 PEER_PORT = 2380

@@ -15,8 +15,8 @@ import pytest
 
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import KVSTORE, START_SECONDS, STOP_SECONDS
+from tests.e2e.namespaces import isolate_network
 from tests.e2e.processes import environment, read_url, wait_for
-from tests.e2e.test_etcd_config_files import isolate_network
 
 UNITS = sorted((Path(__file__).resolve().parent.parent / "deploy/systemd").glob("*.service"))
 UNIT = next(unit for unit in UNITS if unit.name == "kvstore.service")

@@ -13,7 +13,7 @@ from kvstore.util.time_slicing import CountedBudget, finish
 from tests.checking.model import LeaseEnd, Request, execute, plain
 from tests.checking.past import Past
 from tests.kvstore.store.apply.support import Rig
-from tests.kvstore.store.apply.test_model import EVERYTHING, commands
+from tests.support.machine_state import EVERYTHING, commands
 
 if TYPE_CHECKING:
     from kvstore.store.commands import Body

@@ -23,12 +23,12 @@ import yaml
 from kvstore import connect
 from kvstore.errors import KvError
 from tests.clients.spring import spring_jar
-from tests.clients.test_typescript import SOURCE
+from tests.clients.typescript_client import SOURCE
 from tests.e2e.agent import ConsulApi
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE
+from tests.e2e.init_site import NAMES, Site
 from tests.e2e.processes import Program, wait_for
-from tests.e2e.test_init import NAMES, Site
 from tests.support.tools import require_go, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 
 from kvstore import connect
 from kvstore.documents.output import encode_document
-from tests.clients.test_typescript import MODULES, OPTIONS, node
+from tests.clients.typescript_client import MODULES, OPTIONS, node
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Program, read_url, wait_for
-from tests.kvstore.documents import test_yaml_output
-from tests.kvstore.shared.policy.test_document import TRICKY, documents, strings
+from tests.support import yaml_documents
+from tests.support.documents import TRICKY, documents, strings
 from tests.support.tools import require_java, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -72,7 +72,7 @@ def samples(strategy: st.SearchStrategy[Any], count: int = 100) -> list[Any]:
 
 def test_yaml_1_2_parser_reads_the_same_document() -> None:
     require_node("js-yaml")
-    generated = samples(documents | test_yaml_output.documents)
+    generated = samples(documents | yaml_documents.documents)
     document = {"samples": generated} | {text: text for text in TRICKY}
     parsed = output_of(["node", "-e", READ_YAML], MODULES.parent, encode_document(document, "yaml"))
     # JavaScript has only floating-point numbers.
@@ -82,7 +82,7 @@ def test_yaml_1_2_parser_reads_the_same_document() -> None:
 @pytest.mark.parametrize("version", ["1.1", "1.2"])
 def test_strict_yaml_parser_reads_the_same_document(version: str) -> None:
     require_node("yaml")
-    document = {"samples": samples(test_yaml_output.documents, 500)}
+    document = {"samples": samples(yaml_documents.documents, 500)}
     command = ["node", "-e", READ_STRICT_YAML, version]
     parsed = output_of(command, MODULES.parent, encode_document(document, "yaml"))
     assert json.loads(parsed, parse_int=float) == json.loads(json.dumps(document), parse_int=float)

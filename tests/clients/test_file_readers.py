@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.clients.curl import SECONDS, curl
 from tests.clients.spring import spring_jar
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
@@ -18,7 +19,6 @@ from tests.e2e.processes import Program, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-SECONDS = 180.0
 ROUTES = """
 http:
   routers:
@@ -38,11 +38,6 @@ rules:
   orders: customers
   default: anyone
 """
-
-
-def curl(*arguments: str | Path) -> str:
-    command = ["curl", "-fsg", "--noproxy", "*", "--max-time", "60", *map(str, arguments)]
-    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
 @pytest.fixture

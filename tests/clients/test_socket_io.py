@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvstore import connect
-from tests.clients.test_typescript import SOURCE, node
+from tests.clients.typescript_client import SOURCE, node
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, read_url, wait_for

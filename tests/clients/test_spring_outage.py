@@ -11,8 +11,8 @@ from kvstore import connect
 from tests.clients.spring import spring_jar
 from tests.e2e.agent import Agent
 from tests.e2e.cluster import HOST, free_ports
+from tests.e2e.init_site import NAMES, Site
 from tests.e2e.processes import Program, read_url, wait_for
-from tests.e2e.test_init import NAMES, Site
 from tests.support.tools import require_java
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.clients.curl import SECONDS, curl
 from tests.clients.spring import spring_jar
-from tests.clients.test_file_readers import SECONDS, curl
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.processes import Program, wait_for
 from tests.support.tools import needs

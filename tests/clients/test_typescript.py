@@ -2,28 +2,18 @@
 
 import json
 import shutil
-import subprocess
 import urllib.request
 from pathlib import Path
 
 import pytest
 
+from tests.clients.typescript_client import MODULES, OPTIONS, SOURCE, node
 from tests.e2e.cluster import Cluster
 from tests.support.tools import require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-SOURCE = Path(__file__).with_name("typescript")
-MODULES = SOURCE / "node_modules"
-OPTIONS = ("--strict", "--target", "es2022", "--module", "nodenext")
 MAIN = "import { run } from './client.js'; console.log(JSON.stringify(await run(process.argv[1])))"
-
-
-def node(directory: Path, *arguments: str | Path) -> str:
-    command = ["node", *map(str, arguments)]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 def test_generated_client_compiles_and_works(tmp_path: Path) -> None:

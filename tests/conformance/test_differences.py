@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import http.client
 import json
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.conformance import test_differences_auth, test_differences_json
 from tests.conformance.calls import Call, Revision
 from tests.conformance.differences import TABLE
 from tests.conformance.responses import Response
@@ -21,10 +22,9 @@ pytestmark = pytest.mark.e2e
 
 def test_every_row_has_a_test() -> None:
     tests = {
-        name.removeprefix("test_")
-        for module in (globals(), vars(test_differences_json), vars(test_differences_auth))
-        for name in module
-        if name.startswith("test_")
+        name
+        for path in Path(__file__).parent.glob("test_differences*.py")
+        for name in re.findall(r"^(?:async )?def test_(\w+)", path.read_text("utf-8"), re.MULTILINE)
     }
     assert {row.__name__ for row in TABLE} <= tests
 

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 from kvstore.agent.cluster import Cluster
 from kvstore.agent.instances import Node
 from kvstore.agent.server import AgentSettings, running_agent
+from kvstore.client import Client, prefix_end
+from kvstore.types import PermissionType
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import Program
 
@@ -134,3 +136,11 @@ def agent_thread(
         finally:
             stop.set_result(None)
             done.result(SECONDS)
+
+
+def token_for(root: Client, name: str, *, write: str = "", read: str = "") -> str:
+    root.role_add(name)
+    for kind, prefix in ((PermissionType.READWRITE, write), (PermissionType.READ, read)):
+        if prefix:
+            root.role_grant_permission(name, kind, prefix, prefix_end(prefix.encode()))
+    return root.token_create(name, [name]).token

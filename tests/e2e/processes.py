@@ -256,3 +256,11 @@ def start_all(members: Sequence[Member]) -> None:
             member.start()
     for member in members:
         member.wait_ready()
+
+
+def is_alive(pid: int) -> bool:
+    """Return whether a process exists and is not a zombie."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False

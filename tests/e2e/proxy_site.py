@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Final
 
 from tests.chaos import sandbox
+from tests.e2e.init_site import NAMES, Site, repeating
 from tests.e2e.processes import READY_SECONDS, Program, wait_for
-from tests.e2e.test_init import NAMES, Site, repeating
-from tests.e2e.test_rolling_deploy import GATEWAY_PORT, arguments_of, create_client, nginx
+from tests.e2e.rolling_deploy import GATEWAY_PORT, arguments_of, create_client, nginx
 from tests.support.chart import DEPLOY
 
 GUIDE: Final = (DEPLOY.parent / "docs/guides/proxies.md").read_text("utf-8")

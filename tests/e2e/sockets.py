@@ -30,6 +30,7 @@ from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.fake_service import FakeService
 from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 KIB = 1024
 SECONDS = 10.0
@@ -38,13 +39,6 @@ TEST_SECONDS = 60.0
 """Timeout for a whole test."""
 NO_CALLS: Any = SimpleNamespace(calls={}, drain=lambda: None)
 """Enables HTTP/2, without any gRPC method."""
-
-
-async def until(condition):
-    """Poll until a condition holds."""
-    async with asyncio.timeout(SECONDS):
-        while not condition():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.002)
 
 
 # --- The client-facing server, backed by a dict ---------------------------------------------------

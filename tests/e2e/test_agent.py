@@ -21,9 +21,9 @@ from kvstore.agent import checks, cluster, queries, registry, server, watches
 from kvstore.agent.definitions import CHECKS_MAX, DEFINITION_BYTES_MAX
 from kvstore.client import Client, prefix_end
 from kvstore.errors import ConfigError
-from kvstore.types import PermissionType, Policy
+from kvstore.types import Policy
 from kvstore.types.service_drain import clear_draining, mark_draining
-from tests.e2e.agent import SECONDS, ConsulApi, agent_thread, finish
+from tests.e2e.agent import SECONDS, ConsulApi, agent_thread, finish, token_for
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
@@ -72,14 +72,6 @@ def root(secured: Cluster) -> Iterator[Client]:
 def anonymous(secured: Cluster, tmp_path: Path) -> Iterator[ConsulApi]:
     with agent_thread(tmp_path, secured.urls) as api:
         yield api
-
-
-def token_for(root: Client, name: str, *, write: str = "", read: str = "") -> str:
-    root.role_add(name)
-    for kind, prefix in ((PermissionType.READWRITE, write), (PermissionType.READ, read)):
-        if prefix:
-            root.role_grant_permission(name, kind, prefix, prefix_end(prefix.encode()))
-    return root.token_create(name, [name]).token
 
 
 def wait_watchers(store: Cluster, count: int) -> None:

@@ -16,11 +16,10 @@ from kvstore.agent.config_url import endpoints, keeper, members
 from kvstore.client import Client
 from kvstore.tools.doctor.diagnose import diagnose
 from kvstore.tools.doctor.models import Problem
-from tests.e2e.agent import SECONDS, Agent, ConsulApi, Reply, agent_thread, finish
+from tests.e2e.agent import SECONDS, Agent, ConsulApi, Reply, agent_thread, finish, token_for
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import Member, Program, read_url, wait_for
-from tests.e2e.test_agent import token_for
 
 pytestmark = pytest.mark.long
 

@@ -12,13 +12,12 @@ import pytest
 
 from kvstore.agent import registry
 from kvstore.client import Client
-from tests.e2e.agent import SECONDS, Agent, ConsulApi, agent_thread, finish
+from tests.e2e.agent import SECONDS, Agent, ConsulApi, agent_thread, finish, token_for
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.gateway_requests import get
 from tests.e2e.processes import Program, wait_for
-from tests.e2e.test_agent import token_for
-from tests.e2e.test_gateway_failover import get
 
 pytestmark = pytest.mark.long
 

@@ -8,9 +8,9 @@ from typing import Final
 
 import pytest
 
+from tests.e2e.pod_members import SECONDS, end, members_of, voters
 from tests.e2e.pods import Namespace, in_namespaces
 from tests.e2e.processes import wait_for
-from tests.e2e.test_containers import SECONDS, end, members_of, voters
 from tests.support import chart
 from tests.support.chart_upgrades import DEFAULTS, ONE, ROOT, confirmed, rejection
 from tests.support.fake_release import FakeRelease

@@ -11,7 +11,8 @@ from kvstore.errors import ErrorKind
 from kvstore.member.api.limits import ApiLimits
 from kvstore.shared.http.head_parser import HEAD_BYTES_MAX
 from kvstore.types import KeyValue
-from tests.e2e.sockets import KIB, SECONDS, post, request, serving, until
+from tests.e2e.sockets import KIB, SECONDS, post, request, serving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

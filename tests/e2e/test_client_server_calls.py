@@ -9,7 +9,8 @@ import pytest
 
 from kvstore.member.server.cors import AccessRules
 from kvstore.types import KeyValue
-from tests.e2e.sockets import SECONDS, post, request, serving, until
+from tests.e2e.sockets import SECONDS, post, request, serving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

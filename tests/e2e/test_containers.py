@@ -11,11 +11,10 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.e2e.pods import Compose, Namespace, Pod, in_namespaces
+from tests.e2e.pod_members import SECONDS, end, log_in_as_root, members_of, succeeds, voters
+from tests.e2e.pods import Compose, Namespace, in_namespaces
 from tests.e2e.processes import wait_for
 from tests.support import chart
-
-SECONDS = 60.0
 
 
 def bootstrap_cluster(directory: Path, variant: str = "kvstore") -> Namespace:
@@ -26,23 +25,6 @@ def bootstrap_cluster(directory: Path, variant: str = "kvstore") -> Namespace:
         log_in_as_root(space)
     space.members[0].execute("kvstore", "put", "a", "before")
     return space
-
-
-def log_in_as_root(space: Namespace) -> None:
-    """Make the commands in the members' pods run as root."""
-    for pod in space.members:
-        pod.environ["KVSTORE_USER"] = f"root:{space.secrets['kvstore-root']}"
-        wait_for("root can log in", partial(succeeds, pod, "kvstore", "user", "list"), SECONDS)
-
-
-def members_of(pod: Pod) -> dict[str, dict[str, Any]]:
-    """Return the cluster's members by name."""
-    listed = json.loads(pod.execute("kvstore", "member", "list", "-w", "json"))
-    return {member.get("name", ""): member for member in listed["members"]}
-
-
-def voters(pod: Pod) -> set[str]:
-    return {name for name, member in members_of(pod).items() if not member.get("isLearner")}
 
 
 def lose_a_disk(space: Namespace, directory: Path) -> None:
@@ -89,20 +71,6 @@ def take_backup(space: Namespace, directory: Path) -> None:
     space.job("CronJob", "backup").execute()
     (taken,) = (directory / "backups-backup").glob("*.backup")
     assert taken.stat().st_size
-
-
-def succeeds(pod: Pod, *command: str) -> bool:
-    try:
-        pod.execute(*command)
-    except AssertionError:
-        return False
-    return True
-
-
-def end(pods: list[Pod]) -> None:
-    """Shut down all pods gracefully."""
-    for pod in pods:
-        pod.delete()
 
 
 @in_namespaces

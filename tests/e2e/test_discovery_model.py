@@ -42,13 +42,15 @@ from tests.e2e import processes
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker
-from tests.e2e.test_restore import restore
+from tests.e2e.members import restore
 from tests.kvstore.gateway.support import FakeInstance
-from tests.kvstore.gateway.workers import Gateways, RunningWorker, until
+from tests.kvstore.gateway.workers import Gateways, RunningWorker
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.long
 
 TTL_SECONDS = 2
+STEP_SECONDS = 60.0
 CONVERGE_SECONDS = 40.0
 STEPS = (
     *("register", "drain", "undo", "fail", "recover", "expire", "leave", "return", "maintain"),
@@ -264,7 +266,7 @@ class World:
             self._links[2].cut()
             await self._stay_served(self._lacks("gateway/members/"))
             self._links[2].is_up = True
-            await _eventually(self._lacks("gateway/members/", expected=False))
+            await until(self._lacks("gateway/members/", expected=False), STEP_SECONDS, interval=0.1)
         elif name == "cut off programs":
             self._links[1].cut()
             await self._stay_served(self._lacks("services/web/"))
@@ -293,7 +295,7 @@ class World:
                     assert view <= self.expected, f"{name} uses {view - self.expected}"
             return has_ended
 
-        await _eventually(holds)
+        await until(holds, STEP_SECONDS, interval=0.1)
 
     async def _reconnect_programs(self) -> None:
         """Check what is kept while no program can register, and then let them return."""
@@ -309,7 +311,7 @@ class World:
             await self._stay_served(are_kept, "DNS", "agent", "render")
         finally:
             self._links[1].is_up = True
-        await _eventually(self._have_returned)
+        await until(self._have_returned, STEP_SECONDS, interval=0.1)
 
     async def _restore(self) -> None:
         """Back up, replace all programs, and restore before they can register again."""
@@ -345,7 +347,7 @@ class World:
                     return response.ok or (method == "DELETE" and response.status == 404)
             return False
 
-        await _eventually(succeeds)
+        await until(succeeds, STEP_SECONDS, interval=0.1)
 
     async def _register(self, program: Program) -> None:
         port, address = program.server.port, f"127.0.0.1:{program.server.port}"
@@ -402,7 +404,7 @@ class World:
         """
         for link in self._links:
             link.cut()
-        await _eventually(self._lacks("services/web/"))
+        await until(self._lacks("services/web/"), STEP_SECONDS, interval=0.1)
         await (self._deregister(leaving) if leaving else self._restart_agent())
         revision = await self._operator.put("services/other/1", "127.0.0.1:1")
         if self._has_gateway:
@@ -417,7 +419,7 @@ class World:
         else:
             # Nobody knows that the program left until its link is back.
             self._links[1].is_up = True
-            await _eventually(self._have_returned)
+            await until(self._have_returned, STEP_SECONDS, interval=0.1)
 
     async def _have_returned(self) -> bool:
         return len(await self._operator.instances("web")) >= len(self.programs)
@@ -487,12 +489,6 @@ class World:
 
 def _port(address: str) -> int:
     return int(address.rpartition(":")[2])
-
-
-async def _eventually(condition: Callable[[], Awaitable[bool]], seconds: float = 60.0) -> None:
-    async with asyncio.timeout(seconds):
-        while not await condition():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.1)
 
 
 @pytest.fixture

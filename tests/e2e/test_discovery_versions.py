@@ -13,7 +13,7 @@ from kvstore import connect
 from tests.e2e.cluster import free_ports
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import Program, read_url, wait_for
-from tests.e2e.test_upgrade import source_of
+from tests.e2e.versions import source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import csv
 import json
-import re
 import shutil
 import socket
 import subprocess
@@ -23,6 +22,7 @@ from kvstore import connect
 from kvstore.client import Store
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import KVSTORE
+from tests.e2e.dns_guide import block_with
 from tests.e2e.pods import in_namespaces
 from tests.e2e.processes import Program, wait_for
 
@@ -33,7 +33,6 @@ pytestmark = [
 ]
 
 WAIT_SECONDS: Final = 60.0
-GUIDE: Final = (Path(__file__).parents[2] / "docs/guides/dns.md").read_text("utf-8")
 MANY: Final = {f"127.0.1.{number}" for number in range(1, 201)}
 REGISTRATIONS: Final = {
     "web": ["127.0.0.2:80", "https://127.0.0.3"],
@@ -68,12 +67,6 @@ ADDRESSES: Final = {
 class Site(NamedTuple):
     db: Store
     start: Callable[..., None]
-
-
-def block_with(text: str) -> str:
-    """Return the guide's code block that contains a text."""
-    (block,) = (each for each in re.findall(r"(?s)```\w+\n(.*?)```", GUIDE) if text in each)
-    return str(block)
 
 
 def output_of(*command: str) -> str:

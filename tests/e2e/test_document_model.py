@@ -28,9 +28,9 @@ from kvstore.cli.main import main
 from kvstore.client import Store
 from kvstore.types import DOCUMENT_LEAVES_MAX
 from tests.e2e.cluster import Cluster
+from tests.e2e.members import restore
 from tests.e2e.processes import wait_for
-from tests.e2e.test_restore import restore
-from tests.kvstore.documents.test_write_plan import DOCUMENTS, merge_patch
+from tests.support.write_plans import DOCUMENTS, merge_patch
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -30,9 +30,9 @@ from kvstore.types import calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.members import add_replica
 from tests.e2e.processes import read_url, wait_for
 from tests.e2e.prometheus import Prometheus, needs_prometheus
-from tests.e2e.test_replicas import add_replica
 from tests.support.certificates import Authority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_prometheus]

@@ -9,8 +9,8 @@ import pytest
 
 from kvstore import connect
 from tests.e2e.commands import kvstore
+from tests.e2e.init_site import NAMES, Site, repeating
 from tests.e2e.processes import READY_SECONDS, wait_for
-from tests.e2e.test_init import NAMES, Site, repeating
 
 pytestmark = pytest.mark.long
 MARKER = "must-not-reach-the-disk"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -11,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import free_ports
 from tests.e2e.commands import KVSTORE, START_SECONDS, STOP_SECONDS
+from tests.e2e.namespaces import isolate_network
 from tests.e2e.processes import environment
-from tests.kvstore.member.config.test_config import SAMPLE
+from tests.support.etcd_config import SAMPLE
 from tests.support.length import only_long
 
 # The relevant parts of Debian's unit and of the upstream etcd unit.
@@ -54,17 +53,6 @@ def started_by(unit: str, data: Path) -> tuple[list[str], dict[str, str]]:
             name, _, text = assignment.partition("=")
             environ[name] = text
     raise AssertionError("no ExecStart")
-
-
-def isolate_network() -> tuple[list[str], dict[str, str]]:
-    """Return a command prefix that frees the default ports, or variables that select others."""
-    own = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
-    if shutil.which("unshare") and subprocess.run([*own, "true"], check=False).returncode == 0:
-        return own, {}
-    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-    names = ("LISTEN_CLIENT", "ADVERTISE_CLIENT", "LISTEN_PEER", "INITIAL_ADVERTISE_PEER")
-    urls = (client, client, peer, peer)
-    return [], {f"KVSTORE_{name}_URLS": url for name, url in zip(names, urls, strict=True)}
 
 
 @pytest.mark.parametrize("unit", [DEBIAN_UNIT, *only_long([ETCDS_UNIT])])

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from kvstore.member.server.cors import AccessRules
 from kvstore.shared.http.server_connection import AHEAD_BYTES_MAX
 from kvstore.types import KeyValue
-from tests.e2e.sockets import KIB, post, request, serving, until
+from tests.e2e.fast_path import PUT, STREAM, UNARY
+from tests.e2e.sockets import KIB, post, request, serving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 
-STREAM = post("/v3/lease/keepalive", b'{"ID":"5"}{"ID":"6"}')
 
-PUT = post("/v3/kv/put", b'{"key":"YQ==","value":"Yg=="}')
 GET = post("/v3/kv/range", b'{"key":"YQ=="}')
 REQUESTS = [
     PUT,
@@ -96,37 +96,6 @@ def test_responses_do_not_depend_on_how_requests_are_split(requests, cuts):
     assert actual[3] == expected[3]
     # The remaining deadline depends on timing.
     assert [caller.token for caller in actual[2]] == [caller.token for caller in expected[2]]
-
-
-UNARY = {
-    "get": (request("GET", "/v1/kv/a"), 200),
-    "put": (request("PUT", "/v1/kv/a", b"v"), 200),
-    "large put": (request("PUT", "/v1/kv/a", bytes(1024 * KIB)), 200),
-    "chunked": (
-        request("PUT", "/v1/kv/a", None, "Transfer-Encoding: chunked") + b"1\r\nv\r\n0\r\n\r\n",
-        200,
-    ),
-    "delete": (request("DELETE", "/v1/kv/a"), 204),
-    "query": (request("GET", "/v1/kv/?prefix&limit=1"), 200),
-    "long poll": (request("GET", "/v1/kv/a?wait=1ms"), 304),
-    "conditional": (request("GET", "/v1/kv/a", None, "If-None-Match: *"), 304),
-    "token": (request("GET", "/v1/kv/a", None, "Authorization: Bearer t"), 200),
-    "origin": (request("PUT", "/v1/kv/a", b"v", "Origin: http://other"), 200),
-    "forged": (
-        request("PUT", "/v1/kv/a", b"v", "Origin: http://x", "Authorization: Basic Og=="),
-        403,
-    ),
-    "preflight": (request("OPTIONS", "/v1/kv/a", None, "Origin: http://other"), 200),
-    "close": (request("GET", "/v1/kv/a", None, "Connection: close"), 200),
-    "HTTP/1.0": (b"GET /v1/kv/a HTTP/1.0\r\nHost: localhost\r\n\r\n", 200),
-    "other host": (b"GET /v1/kv/a HTTP/1.1\r\nHost: other\r\n\r\n", 421),
-    "unknown": (request("PUT", "/v1/nothing", b"v"), 404),
-    "health": (request("GET", "/livez"), 200),
-    "v3": (post("/v3/kv/range?a", b'{"key":"YQ=="}', "traceparent: 00-1-2-00"), 200),
-    "v3 timeout": (post("/v3/kv/range", b'{"key":"YQ=="}', "Grpc-Timeout: 5S"), 200),
-    "v3 bad timeout": (post("/v3/kv/range", b'{"key":"YQ=="}', "Grpc-Timeout: x"), 400),
-    "keep-alive": (post("/v3/lease/keepalive", b'{"ID":"7"}'), 200),
-}
 
 
 async def test_unary_requests_are_served_without_aiohttp():

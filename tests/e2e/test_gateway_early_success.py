@@ -9,7 +9,7 @@ import pytest
 
 from tests.kvstore.gateway.messages import Message, call, read_message
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
-from tests.kvstore.gateway.workers import until
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.both_loops]
 

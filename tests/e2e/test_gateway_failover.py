@@ -6,14 +6,13 @@ import json
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from urllib.error import HTTPError
-from urllib.request import urlopen
 
 import pytest
 
 from kvstore import connect
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE, kvstore
+from tests.e2e.gateway_requests import get
 from tests.e2e.processes import Program, wait_for
 
 pytestmark = pytest.mark.long
@@ -45,17 +44,6 @@ def start(store: Cluster, tmp_path: Path) -> Iterator[Start]:
     yield start
     for program in programs:
         program.discard()
-
-
-def get(port: int, path: str) -> str:
-    try:
-        with urlopen(f"http://{HOST}:{port}{path}", timeout=10) as response:
-            return str(response.read().decode())
-    except HTTPError as error:
-        with error:
-            return error.read().decode()
-    except OSError:
-        return ""
 
 
 class Followers:

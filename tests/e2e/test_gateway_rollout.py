@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
 
@@ -143,10 +143,6 @@ class Load:
         writer.close()
 
 
-async def wait_until(what: str, condition: Callable[[], bool]) -> None:
-    await asyncio.to_thread(wait_for, what, condition, WAIT_SECONDS)
-
-
 @pytest.fixture
 def started(tmp_path: Path) -> Iterator[list[Foreground]]:
     programs: list[Foreground] = []
@@ -181,7 +177,7 @@ async def test_rollout_fails_no_request(
             addresses = {each.address for each in db.instances(SERVICE)}
             return addresses >= {f"127.0.0.1:{port}" for port in ports}
 
-        await wait_until("instances are listed", are_listed)
+        await asyncio.to_thread(wait_for, "instances are listed", are_listed, WAIT_SECONDS)
 
     # Gateways pick instances at random, so run only the first until it has every stream.
     running = [start_instance(ports[2])]
@@ -191,9 +187,14 @@ async def test_rollout_fails_no_request(
         for port in ports[:2]:
             start(f"gateway{port}", "gateway", "--workers=1", f"--listen=127.0.0.1:{port}")
         load = Load(ports[:2])
-        await wait_until("gateways listen", load.is_listening)
+        await asyncio.to_thread(wait_for, "gateways listen", load.is_listening, WAIT_SECONDS)
         load_task = asyncio.create_task(load.run())
-        await wait_until("all streams are open", lambda: load.opened == 2 * load.of_each_kind)
+        await asyncio.to_thread(
+            wait_for,
+            "all streams are open",
+            lambda: load.opened == 2 * load.of_each_kind,
+            WAIT_SECONDS,
+        )
         running.append(start_instance(ports[3]))
         for kept, port in pairwise(ports[3:]):
             former = running.pop(0)

@@ -9,9 +9,10 @@ import pytest
 
 from kvstore.member.rpc.context import CallContext
 from kvstore.shared.http.h2.frames import PREFACE, SETTINGS, frame
-from tests.e2e.sockets import post, serving, until
+from tests.e2e.sockets import post, serving
 from tests.kvstore.member.server.grpc.peers import Table, prefixed
 from tests.support.tools import needs
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

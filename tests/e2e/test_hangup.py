@@ -11,8 +11,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import KVSTORE
-from tests.e2e.processes import Program, read_url, wait_for
-from tests.e2e.test_workers import is_alive
+from tests.e2e.processes import Program, is_alive, read_url, wait_for
 
 pytestmark = pytest.mark.long
 

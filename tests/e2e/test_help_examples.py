@@ -11,8 +11,8 @@ from typing import Final
 import pytest
 
 from kvstore.cli.common.examples import EXAMPLES
+from tests.e2e.namespaces import may_unshare
 from tests.e2e.processes import environment
-from tests.e2e.test_readme import may_unshare
 from tests.kvstore.gateway.auth.support import public_jwk
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

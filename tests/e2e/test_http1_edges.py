@@ -7,7 +7,8 @@ import pytest
 
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.server import NO_RULES
-from tests.e2e.sockets import post, request, serving, until
+from tests.e2e.sockets import post, request, serving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

@@ -12,6 +12,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.kvstore.member.api.json_schema import faults
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -72,32 +73,26 @@ async def test_disconnected_lock_waiter_leaves_no_key(shared_cluster: Cluster, o
         api = Api(shared_cluster, session)
         held = await api.call("/v3/lock/lock", name=name)
 
-        async def keys() -> int:
+        async def has_keys(count: int) -> bool:
             prefix = base64.b64encode(f"hung-up/{over}0".encode()).decode()
             response = await api.call("/v3/kv/range", key=name, range_end=prefix, count_only=True)
-            return int(response.get("count", 0))
+            return int(response.get("count", 0)) == count
 
         async with aiohttp.ClientSession() as other:
             waiting = Api(shared_cluster, other)
             if over == "http":
                 task = asyncio.create_task(waiting.call("/v3/lock/lock", 1, name=name))
-                await until(keys, 2)
+                await until(lambda: has_keys(2), interval=0.02)
                 task.cancel()
                 await asyncio.wait([task])
             else:
                 async with waiting.socket("/v3/lock/lock", 1) as socket:
                     await socket.send_json({"name": name})
-                    await until(keys, 2)
-        await until(keys, 1)
+                    await until(lambda: has_keys(2), interval=0.02)
+        await until(lambda: has_keys(1), interval=0.02)
         await api.call("/v3/lock/unlock", key=held["key"])
         again = await api.call("/v3/lock/lock", 2, name=name)
         await api.call("/v3/lock/unlock", key=again["key"])
-
-
-async def until(count: Any, expected: int) -> None:
-    async with asyncio.timeout(SECONDS):
-        while await count() != expected:  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.02)
 
 
 async def test_responses_match_openapi_document(shared_cluster: Cluster) -> None:

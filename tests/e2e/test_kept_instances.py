@@ -16,8 +16,8 @@ from kvstore.client import Client
 from kvstore.types import LeaseGrantRequest, PermissionType, PutRequest, TokenRotateRequest, calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.members import restore
 from tests.e2e.processes import Program, read_url, wait_for
-from tests.e2e.test_restore import restore
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

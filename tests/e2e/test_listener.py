@@ -33,9 +33,10 @@ from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.util.time_slicing import CountedBudget
 from tests.e2e.cluster import free_ports
-from tests.e2e.sockets import SECONDS, RecordingLimit, listening, until
+from tests.e2e.sockets import SECONDS, RecordingLimit, listening
 from tests.kvstore.member.api.fake_service import FakeService
 from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

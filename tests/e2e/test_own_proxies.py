@@ -14,10 +14,10 @@ import pytest
 
 from kvstore import connect
 from kvstore.errors import KvError
+from tests.e2e.init_site import NAMES
 from tests.e2e.pods import in_namespaces
 from tests.e2e.processes import READY_SECONDS, wait_for
 from tests.e2e.proxy_site import PORTS, TTL_SECONDS, ProxySite, blocks
-from tests.e2e.test_init import NAMES
 from tests.support.chart import DEPLOY
 
 needs_proxies = pytest.mark.skipif(

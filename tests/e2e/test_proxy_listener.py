@@ -12,7 +12,8 @@ from kvstore.shared.http.listener import Listener
 from kvstore.shared.http.peer import peer_of
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.settings import TlsSettings
-from tests.e2e.sockets import SECONDS, Echo, until
+from tests.e2e.sockets import SECONDS, Echo
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

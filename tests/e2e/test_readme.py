@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from tests.e2e.namespaces import may_unshare
 from tests.e2e.processes import environment, wait_for
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
@@ -165,14 +166,6 @@ class Network:
         """Stop the cluster."""
         self._process.terminate()
         self._process.wait(START_SECONDS)
-
-
-def may_unshare(user: Sequence[str]) -> bool:
-    """Return whether this user can create a network namespace and bring up its loopback."""
-    if not all(map(shutil.which, ("unshare", "nsenter", "ip"))):
-        return False
-    command = ["unshare", "--net", *user, "ip", "link", "set", "lo", "up"]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
 @pytest.fixture(scope="module")

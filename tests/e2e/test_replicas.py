@@ -6,30 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.cli.serve.cluster_nodes import plan
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
-from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker
-from tests.e2e.processes import Member, start_all, wait_for
+from tests.e2e.members import add_replica
+from tests.e2e.processes import start_all, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
-
-
-def add_replica(cluster: Cluster, directory: Path) -> Member:
-    """Add and start a replica, which the cluster then stops with its other members."""
-    client_port, peer_port = free_ports(2)
-    [node] = plan(directory / "replica", [client_port], [peer_port])
-    endpoints = f"--endpoints={','.join(cluster.urls)}"
-    added = kvstore("member", "add", "r1", f"--peer-urls={node.peer_url}", "--replica", endpoints)
-    printed = [
-        word for word in added.stdout.decode().split() if word.startswith(("--name", "--initial"))
-    ]
-    replica = Member(node, [node], printed)
-    cluster.members.append(replica)
-    start_all([replica])
-    return replica
 
 
 def is_stale(client: Client) -> bool:

@@ -7,7 +7,8 @@ import pytest
 from kvstore.errors import ErrorKind
 from kvstore.member.server.inflight import InflightRequests
 from kvstore.types import KeyValue
-from tests.e2e.sockets import CONNECTIONS, request, serving, until
+from tests.e2e.sockets import CONNECTIONS, request, serving
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.both_loops, pytest.mark.parametrize("version", CONNECTIONS)]
 

@@ -17,6 +17,7 @@ from kvstore.errors import KvError
 from kvstore.types import PermissionType, ResponseHeader
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
+from tests.e2e.members import restore
 from tests.e2e.processes import wait_for
 
 pytestmark = pytest.mark.e2e
@@ -86,18 +87,6 @@ def check_populated(cluster: Cluster) -> None:
         assert client.get(b"config/db").kvs[0].value == b"second"
         with pytest.raises(KvError, match="permission denied"):
             client.put(b"config/db", b"by ann")
-
-
-def restore(file: Path, cluster: Cluster, number: int, *more: str) -> tuple[int, str]:
-    """Restore a member's data directory and return the exit code and output."""
-    member = cluster.members[number]
-    founders = ",".join(f"{one.name}={one.node.peer_url}" for one in cluster.members)
-    done = kvstore(
-        "snapshot", "restore", str(file), f"--data-dir={member.data_dir}", f"--name={member.name}",
-        f"--initial-cluster={founders}", "--initial-cluster-token=second-life",
-        f"--initial-advertise-peer-urls={member.node.peer_url}", *more,
-    )  # fmt: skip
-    return done.returncode, (done.stdout + done.stderr).decode()
 
 
 def saved_by_etcdctl(cluster: Cluster, file: Path) -> None:

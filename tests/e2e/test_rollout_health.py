@@ -21,7 +21,7 @@ from tests.e2e.cluster import free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
-from tests.e2e.test_upgrade import source_of
+from tests.e2e.versions import source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

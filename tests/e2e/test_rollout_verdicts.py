@@ -14,7 +14,7 @@ import secrets
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import aiohttp
 import pytest
@@ -33,6 +33,7 @@ from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.conftest import ClusterMaker
 from tests.sim.fleet.gateways import CLIENTS
 from tests.sim.traffic.plan import BAD, HARMFUL, KINDS, NEW, OLD, Behavior, plan_of
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -43,11 +44,6 @@ REASONS = {
     "slow": "--ignore latency",
     "unhealthy": "health check",
 }
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110  # the test as a whole has a timeout
-        await asyncio.sleep(0.1)
 
 
 class Server:
@@ -84,7 +80,7 @@ class Server:
             async for view in feed:
                 is_restart = bool(turns and self.value)
                 if turns and is_restart:
-                    await until(turns.request)
+                    await until(turns.request, SECONDS_MAX, interval=0.1)
                     await db.delete(key)
                     await asyncio.sleep(1)
                 must_register = turns or not self.value
@@ -145,9 +141,9 @@ class Service:
         await self.db.put(f"{self.name}/mode", OLD)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(each.run()) for each in self.servers]
-            await until(lambda: all(each.value for each in self.servers))
+            await until(lambda: all(each.value for each in self.servers), SECONDS_MAX, interval=0.1)
             tasks.append(group.create_task(self._send()))
-            await until(lambda: self.requests >= PAST_REQUESTS)
+            await until(lambda: self.requests >= PAST_REQUESTS, SECONDS_MAX, interval=0.1)
             if self.plan.is_retry:
                 assert (await self._roll_out(BAD, "100%")).is_withdrawn
             self.started_at = time.monotonic() + self.plan.outage_seconds
@@ -196,7 +192,11 @@ async def run_kinds(cluster: Cluster, kinds: list[str]) -> dict[str, t.Rollout]:
             services = [Service(kind, db, gateway) for kind in kinds]
             runs = {each.name: group.create_task(each.run()) for each in services}
             if kinds == ["during-outage"]:
-                await until(lambda: any("baking" in line for line in services[0].lines))
+                await until(
+                    lambda: any("baking" in line for line in services[0].lines),
+                    SECONDS_MAX,
+                    interval=0.1,
+                )
                 cluster.members[0].pause()
                 await asyncio.sleep(services[0].plan.bake_seconds + 3)
                 cluster.members[0].resume()

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.commands import Foreground
+from tests.e2e.init_site import repeating
+from tests.e2e.pod_members import SECONDS, end, log_in_as_root, succeeds
 from tests.e2e.pods import Compose, Namespace, Pod, in_namespaces
 from tests.e2e.processes import Program, wait_for
-from tests.e2e.test_containers import SECONDS, end, log_in_as_root, succeeds
-from tests.e2e.test_init import repeating
-from tests.e2e.test_rolling_deploy import GATEWAY_PORT, Load, nginx, wait_for_all_workers
+from tests.e2e.rolling_deploy import GATEWAY_PORT, Load, nginx, wait_for_all_workers
 from tests.support import chart
 from tests.support.tools import needs
 

@@ -18,8 +18,9 @@ from kvstore.shared.http import listener as listener_module
 from kvstore.shared.http.listener import Listener
 from kvstore.shared.http.tls import server
 from kvstore.shared.http.tls import transport as tls_transport
-from tests.e2e.sockets import SECONDS, RecordingLimit, listening_with_tls, until
+from tests.e2e.sockets import SECONDS, RecordingLimit, listening_with_tls
 from tests.support.certificates import DAY, Authority
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

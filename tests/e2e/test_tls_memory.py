@@ -20,8 +20,9 @@ from kvstore.member.node.transport.handshake import Handshake
 from kvstore.shared.http.tls import transport as tls_transport
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.settings import TlsSettings
-from tests.e2e.sockets import SECONDS, RecordingLimit, listening_with_tls, until
+from tests.e2e.sockets import SECONDS, RecordingLimit, listening_with_tls
 from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

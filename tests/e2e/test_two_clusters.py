@@ -10,8 +10,8 @@ import pytest
 
 from kvstore import connect
 from tests.e2e.commands import kvstore
+from tests.e2e.init_site import NAMES, Site
 from tests.e2e.processes import READY_SECONDS, wait_for
-from tests.e2e.test_init import NAMES, Site
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

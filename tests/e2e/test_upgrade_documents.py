@@ -23,7 +23,7 @@ from kvstore.types import DOCUMENT_LEAVES_MAX
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import Member, environment
 from tests.e2e.recorder import check_everywhere
-from tests.e2e.test_upgrade import Versions, run
+from tests.e2e.versions import Versions, run
 from wal.disk import OsDisk
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

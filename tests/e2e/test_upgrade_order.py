@@ -17,7 +17,7 @@ from kvstore import connect
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import Member, Program, read_url, wait_for
 from tests.e2e.recorder import check_everywhere
-from tests.e2e.test_upgrade import START_SECONDS, Versions
+from tests.e2e.versions import START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

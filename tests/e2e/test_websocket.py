@@ -10,7 +10,8 @@ import pytest
 from kvstore.errors import ErrorKind
 from kvstore.member.server.cors import AccessRules
 from kvstore.types import Event, EventType, KeyValue, WatchResponse
-from tests.e2e.sockets import KIB, SECONDS, request, serving, until
+from tests.e2e.sockets import KIB, SECONDS, request, serving
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.both_loops
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes import wait_for
+from tests.e2e.processes import is_alive, wait_for
 
 pytestmark = pytest.mark.e2e
 
@@ -42,14 +42,6 @@ def pids(directory: Path, count: int) -> list[int]:
     path = directory / "pids"
     wait_for(f"{count} workers", lambda: path.read_bytes().count(b"\n") == count, SECONDS)
     return [int(line) for line in path.read_text().split()]
-
-
-def is_alive(pid: int) -> bool:
-    """Return whether a process exists and is not a zombie."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])

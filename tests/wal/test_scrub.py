@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from raft.types import Seq
 from tests.support.memory_disk import MemoryDisk
+from tests.wal.damage import WriteSequence, allow_gaps, over_segments, reopen
 from tests.wal.support import DIRECTORY, Node, entries, mark, segments, state
-from tests.wal.test_damage_before_tail import WriteSequence, allow_gaps, over_segments, reopen
 from wal.errors import CorruptError
 from wal.options import WalOptions
 from wal.scrub import CHUNK_BYTES, Written, scrub_segment, scrub_snapshot

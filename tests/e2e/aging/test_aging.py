@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.aging import clock, years
 from tests.e2e.drills.machine import ROOT
-from tests.e2e.drills.test_drills import NAMESPACES
+from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
 from tests.support.length import only_long, only_search
 

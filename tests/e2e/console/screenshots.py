@@ -19,7 +19,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import add_users
 from tests.e2e.console.conftest import CHROMIUM, go, launch
 from tests.e2e.console.editor import set_text, text_of
-from tests.e2e.console.test_login import log_in
+from tests.e2e.console.support import log_in
 from tests.e2e.processes import wait_for
 
 GUIDES: Final = Path(__file__).parents[3] / "docs" / "guides"

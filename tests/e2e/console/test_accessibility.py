@@ -6,16 +6,14 @@ from collections.abc import Iterator
 from typing import Literal
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import Page
 
 from kvstore.client import connect
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
+from tests.e2e.console.support import faults
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-SERIOUS = ("serious", "critical")
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 PLACES = (
     *("cluster/", "keys/", "keys/axe/", "key/axe/value", "search/?text=axe", "changes/"),
@@ -51,17 +49,6 @@ def stored(shared_cluster_of_module: Cluster) -> Iterator[Cluster]:
         client.user_delete("axe")
         client.role_delete("axe")
         db.delete("gateway/routes/axe")
-
-
-def faults(page: Page) -> list[str]:
-    """Return axe's serious violations and their locations."""
-    violations = Axe().run(page).response["violations"]
-    return [
-        f"{fault['id']}: {fault['help']}: {node['html'][:200]}"
-        for fault in violations
-        if fault["impact"] in SERIOUS
-        for node in fault["nodes"]
-    ]
 
 
 @pytest.mark.parametrize("place", PLACES)

@@ -16,11 +16,10 @@ from kvstore.documents.parsing.key_file import Document, read_document, write_do
 from kvstore.member.console.convert import FILE_BYTES_MAX
 from kvstore.tools.gitops.tree import files_of, is_key_file, read_tree
 from tests.e2e.cluster import Cluster
+from tests.e2e.console.bulk import LONG_MS, choose_file, confirm_action, export_as, values
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-LONG_MS = 60_000
-"""The timeout for actions that take several transactions."""
 PRUNE = "Delete other keys under this prefix"
 MARKUP = "<img src=x onerror=alert(1)>"
 LARGE = b"x" * 5_000
@@ -59,16 +58,6 @@ def open_action(page: Page, action: str, prefix: str = "bulk/", more: str = "") 
 
 def plan(page: Page) -> Locator:
     return page.get_by_role("list", name="Planned changes").get_by_role("listitem")
-
-
-def confirm_action(page: Page, label: str) -> None:
-    """Click a button and confirm its dialog."""
-    page.get_by_role("button", name=f"{label}…").click()
-    page.get_by_role("dialog").get_by_role("button").first.click()
-
-
-def values(db: Store, prefix: str) -> dict[bytes, bytes]:
-    return {item.key_bytes[len(prefix) :]: item.value for item in db.items(prefix)}
 
 
 def put_all(db: Store, prefix: str, entries: dict[bytes, bytes]) -> None:
@@ -176,14 +165,6 @@ def test_large_copy_stops_at_a_conflict_and_reports_progress(page: Page, db: Sto
     assert len(values(db, "copy/")) == 400
 
 
-def export_as(page: Page, form: str) -> bytes:
-    """Export in the given format and return the file."""
-    page.get_by_label("Format").select_option(form)
-    with page.expect_download() as download:
-        page.get_by_role("button", name="Save", exact=True).click()
-    return Path(download.value.path()).read_bytes()
-
-
 def test_exports_match_the_cli(page: Page, db: Store) -> None:
     put_all(db, "bulk/", UNUSUAL)
     document = Document(b"bulk/", UNUSUAL)
@@ -276,11 +257,6 @@ def test_import_normalizes_text_files(page: Page, db: Store, tmp_path: Path) -> 
     confirm_action(page, "Import 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "bulk/")[b"only"] == b"x"
-
-
-def choose_file(page: Page, name: str, content: bytes) -> None:
-    file = FilePayload(name=name, mimeType="application/octet-stream", buffer=content)
-    page.get_by_label("Choose files").set_input_files(file)
 
 
 def test_import_reports_the_line_of_an_invalid_document(page: Page, db: Store) -> None:

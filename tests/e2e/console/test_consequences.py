@@ -14,7 +14,7 @@ from kvstore.types import PermissionType
 from tests.e2e.browser import Browser
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage, go
-from tests.e2e.console.test_users import log_in
+from tests.e2e.console.support import log_in_with_password
 from tests.e2e.processes import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -134,7 +134,7 @@ def secured(new_cluster) -> str:
 
 def test_access_actions_give_the_same_warnings(open_page: OpenPage, secured: str, cli: Cli) -> None:
     page = open_page(secured, "#/users/")
-    log_in(page, "root", "root")
+    log_in_with_password(page, "root", "root")
     for button, command in (
         ("Delete the user ann", "user delete ann"),
         ("Revoke the role ann from ann", "user revoke-role ann ann"),
@@ -153,7 +153,7 @@ def test_least_privilege_user_sees_which_check_was_skipped(
     open_page: OpenPage, secured: str, cli: Cli
 ) -> None:
     page = open_page(secured, f"#/key/{ROUTE}")
-    log_in(page, "ann", "ann")
+    log_in_with_password(page, "ann", "ann")
     page.get_by_role("button", name="Delete").first.click()
     warnings = cli(secured, f"--user=ann:ann del {ROUTE} --dry-run")
     assert [warning.startswith("cannot check") for warning in warnings] == [True]

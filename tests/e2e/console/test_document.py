@@ -6,14 +6,14 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from kvstore import types as t
-from tests.e2e.console import test_rollouts
+from tests.e2e.console import rollouts
 from tests.e2e.console.editor import editor, set_text, text_of
-from tests.e2e.console.test_accessibility import faults
-from tests.e2e.console.test_rollouts import MARKUP, Shop, button
+from tests.e2e.console.rollouts import MARKUP, Shop, button
+from tests.e2e.console.support import faults
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-node, shop = test_rollouts.node, test_rollouts.shop
+node, shop = rollouts.node, rollouts.shop
 
 
 def replace(page: Page, old: str, new: str) -> None:

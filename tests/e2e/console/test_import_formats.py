@@ -8,8 +8,8 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from kvstore.client import Store
+from tests.e2e.console.bulk import LONG_MS, confirm_action, values
 from tests.e2e.console.conftest import choose_file, document, go
-from tests.e2e.console.test_bulk import LONG_MS, confirm_action, values
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

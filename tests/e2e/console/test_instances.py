@@ -12,7 +12,7 @@ from tests.e2e.browser import Browser
 from tests.e2e.commands import Foreground
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage
-from tests.e2e.console.test_accessibility import faults
+from tests.e2e.console.support import faults
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

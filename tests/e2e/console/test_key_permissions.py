@@ -14,7 +14,7 @@ from kvstore.types import PermissionType
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.console.conftest import OpenPage
-from tests.e2e.console.test_login import log_in
+from tests.e2e.console.support import log_in
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

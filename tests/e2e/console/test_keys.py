@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import re
 from typing import TYPE_CHECKING
-from urllib.parse import quote
 
 import pytest
 
 from kvstore.client import Client
 from kvstore.types import PutRequest, RequestOp
 from tests.e2e.cluster import Cluster
+from tests.e2e.console.support import open_level, row
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Locator, Page
+    from playwright.sync_api import Page
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -28,15 +28,6 @@ def put_many(client: Client, names: list[str]) -> None:
         some = names[start : start + 100]
         puts = [RequestOp(request_put=PutRequest(name.encode(), b"")) for name in some]
         client.txn([], puts)
-
-
-def open_level(page: Page, prefix: str = "", query: str = "") -> None:
-    page.evaluate("target => { location.hash = target }", f"#/keys/{quote(prefix)}{query}")
-
-
-def row(page: Page, name: str) -> Locator:
-    """Locate the row of a key or prefix by its full name."""
-    return page.locator(f".tree .row[title={name!r}]")
 
 
 def names(page: Page) -> list[str]:

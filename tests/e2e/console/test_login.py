@@ -7,12 +7,13 @@ import urllib.request
 from typing import Any
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from kvstore.client import Client
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.console.conftest import OpenPage, wait_for_preload
+from tests.e2e.console.support import log_in
 from tests.e2e.processes import wait_for
 from tests.support.certificates import Authority
 
@@ -41,14 +42,6 @@ def count(client: Client) -> int:
     """Return the version of a/b."""
     items = client.get(b"a/b").kvs
     return items[0].version if items else 0
-
-
-def log_in(page: Page, name: str = "ann") -> None:
-    dialog = page.get_by_role("dialog", name="Log in")
-    dialog.get_by_label("Name").fill(name)
-    dialog.get_by_label("Password").fill(f"{name}-secret")
-    dialog.get_by_role("button", name="Log in").click()
-    expect(page.get_by_role("button", name=f"Log out {name}")).to_be_visible()
 
 
 def test_login_and_logout_keep_the_cookie_from_scripts(

@@ -12,10 +12,9 @@ from kvstore.client import Client, Store, connect
 from kvstore.types import PermissionType, Policy
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.console.bulk import values
 from tests.e2e.console.conftest import OpenPage, choose_file, go
-from tests.e2e.console.test_accessibility import faults
-from tests.e2e.console.test_bulk import values
-from tests.e2e.console.test_login import log_in
+from tests.e2e.console.support import faults, log_in
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

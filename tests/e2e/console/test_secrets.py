@@ -12,9 +12,9 @@ from kvstore.client import Store, connect
 from kvstore.types import Policy
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker
+from tests.e2e.console.bulk import confirm_action, values
 from tests.e2e.console.conftest import OpenPage, choose_file, go
-from tests.e2e.console.test_accessibility import faults
-from tests.e2e.console.test_bulk import confirm_action, values
+from tests.e2e.console.support import faults
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

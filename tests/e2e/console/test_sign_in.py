@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.clients.test_typescript import SOURCE
+from tests.clients.typescript_client import SOURCE
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.console.conftest import OpenPage, go

@@ -13,7 +13,7 @@ from kvstore.types import PermissionType
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage
-from tests.e2e.console.test_users import log_in, press
+from tests.e2e.console.support import log_in_with_password, press
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -53,7 +53,7 @@ def test_token_is_created_rotated_and_revoked(open_page: OpenPage, secured: Clus
             client.put("web/a", "1")
 
     page = open_page(secured.urls[0], "#/tokens/")
-    log_in(page, "root", "top")
+    log_in_with_password(page, "root", "top")
     expect(page.get_by_text("There are no tokens.")).to_be_visible()
     page.get_by_role("button", name="Create a token…").click()
     dialog = page.get_by_role("dialog", name="Create a token")
@@ -88,7 +88,7 @@ def test_user_changes_their_password_and_stays_logged_in(
     open_page: OpenPage, secured: Cluster
 ) -> None:
     page = open_page(secured.urls[0], "#/tokens/")
-    log_in(page, "ann", "first")
+    log_in_with_password(page, "ann", "first")
     expect(
         page.get_by_text("Only users with the root role can view and manage tok")
     ).to_be_visible()

@@ -6,10 +6,10 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from kvstore.client import Store, op
+from tests.e2e.console.bulk import choose_file, confirm_action, export_as, values
 from tests.e2e.console.conftest import document, go
-from tests.e2e.console.test_bulk import choose_file, confirm_action, export_as, values
-from tests.e2e.console.test_keys import open_level, row
-from tests.e2e.console.test_rollouts import button, save
+from tests.e2e.console.rollouts import button, save
+from tests.e2e.console.support import open_level, row
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

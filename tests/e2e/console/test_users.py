@@ -6,12 +6,13 @@ import re
 from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from kvstore.client import Client
 from kvstore.types import PermissionType
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
+from tests.e2e.console.support import log_in_with_password, press
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -28,24 +29,6 @@ def one(new_cluster) -> Cluster:
 def client(one: Cluster) -> Iterator[Client]:
     with one.client() as client:
         yield client
-
-
-def log_in(page: Page, name: str, password: str) -> None:
-    dialog = page.get_by_role("dialog", name="Log in")
-    dialog.get_by_label("Name").fill(name)
-    dialog.get_by_label("Password").fill(password)
-    dialog.get_by_role("button", name="Log in").click()
-    expect(dialog).to_be_hidden()
-
-
-def press(page: Page, button: str, *fields: tuple[str, str], done: str) -> None:
-    """Click a button, fill in its dialog, and confirm. The request may still be in flight."""
-    page.get_by_role("button", name=button).click()
-    dialog = page.get_by_role("dialog")
-    for label, text in fields:
-        dialog.get_by_label(label, exact=True).fill(text)
-    dialog.get_by_role("button", name=done, exact=True).click()
-    expect(dialog).to_be_hidden()
 
 
 def test_enabling_authentication_creates_root(
@@ -123,7 +106,7 @@ def test_non_root_user_sees_only_their_own_permissions(
     client.put("secret", "", lease=client.lease_grant(600).ID)
     client.auth_enable()
     page = open_page(one.urls[0], "#/users/")
-    log_in(page, "ada", "pw")
+    log_in_with_password(page, "ada", "pw")
     expect(page.get_by_role("heading", level=1)).to_have_text("Permissions of ada")
     expect(page.get_by_text("read keys with prefix app/")).to_be_visible()
     expect(page.get_by_role("button", name=re.compile("^(Add|Delete|Disable)"))).to_have_count(0)

@@ -9,17 +9,14 @@ import pytest
 
 from tests.e2e.drills import scenarios
 from tests.e2e.drills.machine import ROOT
+from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
-from tests.e2e.test_upgrade import source_of
+from tests.e2e.versions import source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PREVIOUS_RELEASE = "9e9facf2"
 DRILL_SECONDS = 280.0
-NAMESPACES = (
-    *("setpriv", "--pdeathsig=KILL", "unshare", "--map-root-user", "--net", "--mount"),
-    *("--pid", "--kill-child", "--mount-proc"),
-)
 
 
 @pytest.mark.parametrize("name", scenarios.DRILLS)

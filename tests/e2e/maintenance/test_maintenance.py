@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.drills.machine import ROOT
-from tests.e2e.drills.test_drills import NAMESPACES
 from tests.e2e.maintenance import runbooks
+from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
-from tests.e2e.test_upgrade import source_of
+from tests.e2e.versions import source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 

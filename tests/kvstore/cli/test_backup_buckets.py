@@ -10,7 +10,7 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from kvstore.types import RangeResponse, ResponseHeader
-from tests.kvstore.member.node.test_backup import SENT
+from tests.support.backups import SENT
 
 URL = "s3://backups/kvstore"
 

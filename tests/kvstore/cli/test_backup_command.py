@@ -13,7 +13,7 @@ from kvstore.errors import Code, ErrorKind
 from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth
 from kvstore.tools.doctor.probe import EndpointHealth
 from kvstore.types import Member, MemberListResponse, RangeResponse, ResponseHeader, StatusResponse
-from tests.kvstore.member.node.test_backup import SENT
+from tests.support.backups import SENT
 
 HEADER_RESPONSE = RangeResponse(ResponseHeader(0xAB, 1, 3, 1))
 UNREACHABLE = UnreachableError(Code.UNAVAILABLE, "no endpoint could be reached", retryable=True)

@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.client import attributed
 from kvstore.tools.gitops import drift
-from tests.kvstore.cli.test_safe_changes import set_policy
+from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import commit, isolate, write
 
 pytest_plugins = ["kvstore.testing.fixtures"]

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from kvstore.errors import Code, KvError
 from kvstore.types import RangeResponse, ResponseHeader
-from tests.kvstore.member.node.test_backup import SENT
+from tests.support.backups import SENT
 from wal.interfaces import OsFile
 
 pyrage = pytest.importorskip("pyrage")

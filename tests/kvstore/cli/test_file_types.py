@@ -31,8 +31,9 @@ from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import merged_keys
 from kvstore.tools.rollout.api import RolloutApi
 from tests.kvstore.cli.conftest import ask_in_memory
-from tests.kvstore.cli.test_safe_changes import set_policy
-from tests.kvstore.shared.policy.test_document import (
+from tests.kvstore.cli.support import set_policy
+from tests.support.batches import without_batches
+from tests.support.documents import (
     as_bytes,
     built,
     check_flat,
@@ -40,7 +41,6 @@ from tests.kvstore.shared.policy.test_document import (
     sourced,
     strings,
 )
-from tests.kvstore.tools.gitops.test_plan_writer import without_batches
 from tests.support.upgrades import created_at
 
 pytest_plugins = ["kvstore.testing.fixtures"]

@@ -12,7 +12,7 @@ import pytest
 from kvstore.client import op
 from kvstore.types import calls
 from tests.kvstore.tools.gitops.keys import MARKUP, NASTY
-from tests.kvstore.tools.gitops.test_plan_writer import without_batches
+from tests.support.batches import without_batches
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 

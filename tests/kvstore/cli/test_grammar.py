@@ -5,7 +5,7 @@ import pytest
 
 from kvstore.cli.common.examples import EXAMPLES
 from kvstore.client import Client
-from tests.kvstore.cli.test_typing_mistakes import COMMANDS
+from tests.kvstore.cli.support import COMMANDS
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 

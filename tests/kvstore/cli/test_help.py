@@ -7,6 +7,7 @@ import pytest
 
 from kvstore.cli.command_table import COMMANDS, SECTIONS
 from kvstore.cli.main import cli
+from tests.kvstore.cli.support import commands_of
 
 
 def groups(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
@@ -14,12 +15,6 @@ def groups(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[str
     for name, command in commands_of(group).items():
         if isinstance(command, click.Group):
             yield from groups(command, (*path, name))
-
-
-def commands_of(group: click.Group) -> dict[str, click.Command]:
-    context = click.Context(group)
-    commands = {name: group.get_command(context, name) for name in group.list_commands(context)}
-    return {name: command for name, command in commands.items() if command and not command.hidden}
 
 
 def test_every_command_is_listed_once_under_its_heading(run):

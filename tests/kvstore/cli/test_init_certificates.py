@@ -30,7 +30,7 @@ from kvstore.types import (
     MemberAddResponse,
     MemberListResponse,
 )
-from tests.kvstore.cli.test_init_command import config_of, contents
+from tests.kvstore.cli.support import config_of, contents
 
 DAY = 86_400
 

@@ -14,7 +14,6 @@ from kvstore.cli.backup.restore import no_loop
 from kvstore.cli.init import commands
 from kvstore.client.config import from_file
 from kvstore.errors import ConfigError
-from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.sources import load
 from kvstore.member.node.backup.file import Backup, new_machine
 from kvstore.member.node.backup.restore import restore_state
@@ -24,7 +23,8 @@ from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.store.apply.new_cluster import enable_initial_auth
 from kvstore.store.auth.passwords import check_password, hash_password
 from kvstore.types import AuthDisableRequest, Member, MemberAddResponse, MemberListResponse
-from tests.kvstore.member.node.test_backup import SENT
+from tests.kvstore.cli.support import config_of, contents
+from tests.support.backups import SENT
 from wal.disk import OsDisk
 
 MEMBERS = ("n1=10.0.0.1", "n2=[fd00::2]:4001", "nö3=N3.example.com:1:2", "n4=fd00::4")
@@ -35,17 +35,6 @@ def prod(run, tmp_path, monkeypatch):
     monkeypatch.setattr(commands, "BCRYPT_COST", 4)
     assert run("init", str(tmp_path / "prod"), *MEMBERS)[0] == 0
     return tmp_path / "prod"
-
-
-def config_of(folder: Path) -> ServerConfig:
-    flags, environ = {"config-file": str(folder / "kvstore.yaml")}, {"KVSTORE_CONFIG": "admin.yaml"}
-    config, warnings = load(flags, environ, lambda path: Path(path).read_bytes())
-    assert warnings == []
-    return config
-
-
-def contents(directory: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 def test_member_folder_is_self_contained_and_relocatable(prod, tmp_path):

@@ -15,8 +15,8 @@ from kvstore.errors import ErrorKind
 from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.tools.authority import certificates_in
 from kvstore.types import Member
-from tests.kvstore.cli.test_init_command import config_of, contents
-from tests.kvstore.tools.membership.test_replace import FakeCluster
+from tests.kvstore.cli.support import config_of, contents
+from tests.support.fake_membership import FakeCluster
 
 NEW_ID = 32
 

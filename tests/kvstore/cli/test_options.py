@@ -9,7 +9,7 @@ import pytest
 from kvstore.cli.common.global_options import OPTIONS, ClientCommand, DurationType, GlobalOptions
 from kvstore.cli.common.pflag import options_of
 from kvstore.cli.main import cli
-from tests.kvstore.cli.test_help import commands_of
+from tests.kvstore.cli.support import commands_of
 
 DURATION_NAME = re.compile(r"ttl|timeout|wait|interval|delay|every|bake|splay|uptime|seconds|grace")
 DURATION_HELP = re.compile(r"\b(seconds|how long|time until|time limit)\b", re.IGNORECASE)

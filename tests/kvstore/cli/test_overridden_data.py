@@ -11,7 +11,7 @@ from kvstore.errors import ConfigError
 from kvstore.member.config.sources import data_directories, load
 from kvstore.member.node.node import Environment
 from kvstore.member.node.overridden_data import check_overridden_data
-from tests.kvstore.member.node.test_backup import SENT
+from tests.support.backups import SENT
 from wal.disk import OsDisk
 
 

@@ -10,7 +10,7 @@ import pytest
 from kvstore.client import UnreachableError
 from kvstore.errors import Code, ErrorKind
 from kvstore.types import StatusResponse
-from tests.kvstore.member.node.test_backup import SAVED
+from tests.support.backups import SAVED
 from wal.lock import OsLock
 
 MEMBERS = "n1=http://a:2380,n2=http://b:2380,n3=http://c:2380"

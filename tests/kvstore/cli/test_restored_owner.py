@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.kvstore.member.node.test_backup import SENT
+from tests.support.backups import SENT
 
 OWNER = (1234, 5678)
 

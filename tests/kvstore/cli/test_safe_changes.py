@@ -15,16 +15,13 @@ from kvstore.client.transport import json_codec
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller
-from kvstore.types import ConfigReportRequest, Policy, Reporter, calls
+from kvstore.types import ConfigReportRequest, Reporter, calls
+from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import commit, isolate, write
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 SETTINGS = {".kvstore.yaml": "prefix: app/\n"}
-
-
-def set_policy(db, prefix=b"app/", **rules):
-    PolicyMethods(db.transport).policy_set(Policy(prefix, **rules))
 
 
 def stored(db) -> dict[str, str]:

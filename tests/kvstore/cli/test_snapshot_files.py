@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kvstore.types import AlarmAction, AlarmRequest, AlarmType
-from tests.kvstore.member.node.test_backup import PLAIN, SAVED, SENT, rig, snapshot_file
 from tests.kvstore.store.apply.support import captured
+from tests.support.backups import PLAIN, SAVED, SENT, rig, snapshot_file
 
 
 @pytest.fixture

@@ -9,26 +9,16 @@ import pytest
 
 from kvstore.cli.common import rollback
 from kvstore.cli.keys import kv
-from kvstore.cli.main import cli
 from kvstore.errors import Code, KvError
 from kvstore.testing import MemoryServer
 from kvstore.types import calls
 from tests.kvstore.cli.conftest import ask_in_memory
+from tests.kvstore.cli.support import COMMANDS
 from tests.support.upgrades import created_at
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 
-def leaves(command=cli, path=()):
-    if not isinstance(command, click.Group):
-        yield " ".join(path), command
-        return
-    context = click.Context(command)
-    for name in command.list_commands(context):
-        yield from leaves(command.get_command(context, name), (*path, name))
-
-
-COMMANDS = dict(leaves())
 VARIABLE_ARGUMENTS = {
     # They only read.
     *("get", "watch", "tree", "search", "diff", "help", "policy list", "rollout status"),

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from kvstore.client import Change, Client, ClusterChangedError, Resynced
-from tests.kvstore.client.recipes.test_mirror import Seen
+from tests.kvstore.client.mirror_changes import Seen
 from tests.support.async_adapter import bare
 
 A = "http://a:1"

@@ -23,7 +23,7 @@ from kvstore.shared.policy.validator import PolicyValidator
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.types import ConfigApplyRequest, Policy
-from tests.kvstore.documents.test_write_plan import PREFIX, Prefix
+from tests.support.write_plans import PREFIX, Prefix
 
 NAMES = st.sampled_from(
     ["a", "b", "a.b", "b.a", "a.b.a", "x-y", "xY", "x_y", "a[0]", "a[1]", "b[0].a"]

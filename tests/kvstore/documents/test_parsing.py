@@ -16,6 +16,7 @@ from kvstore.documents.parsing.nested import DEPTH_MAX
 from kvstore.documents.parsing.reader import SMALL_FILE_BYTES_MAX, read_file
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.errors import ConfigError
+from tests.kvstore.documents.support import keys_in
 
 SAMPLES = {
     "a.yaml": "db:\n  host: café\n  port: 5432\nmotd: |-\n  x\n  y\n",
@@ -34,12 +35,6 @@ ETCD = (
 BOMB = "a0: &a0 [x]\n" + "".join(
     f"a{n + 1}: &a{n + 1} [{', '.join([f'*a{n}'] * 9)}]\n" for n in range(12)
 )
-
-
-def keys_in(name: str, text: str | bytes, prefix: bytes | None = b"", **options) -> dict[str, str]:
-    data = text.encode() if isinstance(text, str) else text
-    document = read_file(data, name, prefix=prefix, **options).document
-    return {(document.prefix + key).decode(): val.decode() for key, val in document.values.items()}
 
 
 @pytest.mark.parametrize("name", SAMPLES)

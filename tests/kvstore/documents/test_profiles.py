@@ -4,7 +4,7 @@ import pytest
 
 from kvstore.documents.parsing.profiles import DOCUMENTS_MAX, EXPRESSION_TOKENS_MAX
 from kvstore.documents.parsing.reader import FileSyntaxError, read_file
-from tests.kvstore.documents.test_parsing import keys_in
+from tests.kvstore.documents.support import keys_in
 
 APPLICATION = """\
 server: {port: 80, max-threads: 4}

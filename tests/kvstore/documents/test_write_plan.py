@@ -8,74 +8,18 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.client import Item
 from kvstore.documents.editing.body import parse_body, source_of
 from kvstore.documents.editing.stored import (
     TEXT_FORMATS,
     ShapeError,
-    document_keys,
-    stored_text,
-    stored_tree,
 )
 from kvstore.documents.planning.hint_plan import PlanOptions
-from kvstore.documents.planning.listing import Listing
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.member.rpc.documents.write_plan import plan_write
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.types import ConfigApplyRequest, Rollout, RolloutChange
-
-PREFIX = b"p/"
-NAMES = st.sampled_from(["c", "a", "b", "x.io/y", "/api/", "no", "f.json"])
-LEAVES = st.sampled_from([1, 2.5, True, None, "", "1", "true", "text", "a: b", "ü\n", [], [1, "1"]])
-DOCUMENTS = st.dictionaries(
-    NAMES,
-    st.recursive(LEAVES, lambda inner: st.dictionaries(NAMES, inner, max_size=3), max_leaves=5),
-    min_size=1,
-    max_size=4,
-)
-
-
-def merge_patch(target: Any, patch: Any) -> Any:
-    """The reference for RFC 7396."""
-    if not isinstance(patch, dict):
-        return patch
-    old = target if isinstance(target, dict) else {}
-    merged = old | {name: merge_patch(old.get(name), value) for name, value in patch.items()}
-    return {name: value for name, value in merged.items() if patch.get(name, 0) is not None}
-
-
-class Prefix:
-    """The keys of a prefix, to which plans are applied."""
-
-    def __init__(self, values: dict[str, str] | None = None) -> None:
-        self.values = {PREFIX + k.encode(): v.encode() for k, v in (values or {}).items()}
-        self.hints: dict[bytes, str] = {}
-
-    def listing(self) -> Listing:
-        items = {key: Item(key, value, 1, 1, 1) for key, value in self.values.items()}
-        return Listing(1, items, (), {key: hint for key, hint in self.hints.items() if hint})
-
-    def text(self, name: str = "json") -> str:
-        tree = stored_tree(PREFIX, document_keys(PREFIX, self.listing()))
-        return stored_text(PREFIX, tree, Policies(), name).decode()
-
-    def equals(self, document: Any) -> bool:
-        return json.dumps(json.loads(self.text())) == json.dumps(document)
-
-    def write(self, document: Any, name: str = "json", **options: Any) -> list[str]:
-        data = (document if isinstance(document, str) else json.dumps(document)).encode()
-        request = ConfigApplyRequest(PREFIX, data, name, **options)
-        state = self.listing(), Policies(), PrefixActivity()
-        plan = plan_write(request, parse_body(data, name), *state, lambda _: False).plan
-        for key, _, value, hint, _ in plan.changes:
-            if value is None:
-                del self.values[key]
-                self.hints[key] = ""
-            else:
-                self.values[key] = value
-                self.hints |= {} if hint is None else {key: hint}
-        return [f"{each.kind} {each.key.removeprefix(PREFIX).decode()}" for each in plan.changes]
+from tests.support.write_plans import DOCUMENTS, PREFIX, Prefix, merge_patch
 
 
 @settings(max_examples=60)

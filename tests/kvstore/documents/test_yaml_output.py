@@ -12,24 +12,7 @@ from kvstore.documents.output import encode_document
 from kvstore.documents.parsing.leaves import with_digits
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.values import parse_document
-from tests.kvstore.shared.policy.test_document import TRICKY, numbers
-
-FRAGMENTS = (
-    *TRICKY,
-    *"-?:,[]{}#&*!|>'\"%@`~=<. _+eExob019yYnN\\\t\n\r\0\xa0\u200d\u3000",
-    *("---", "...", "\n\n", "\n ", " \n", ".inf", ".NaN", "True", "Off", "1:30", "2001-1-1"),
-    *(" 1:02:03", "0x1F", "<<<<<<< ", "word", "a line of ordinary text, forty characters\n"),
-)
-strings = st.lists(
-    st.sampled_from(FRAGMENTS) | st.text(st.characters(codec="utf-8"), max_size=2), max_size=6
-).map("".join)
-names = strings.filter(lambda name: not name.startswith("\xa0")) | st.just("k" * 1001)
-values = st.recursive(
-    strings | st.none() | st.booleans() | st.integers() | numbers,
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(names, inner, max_size=3),
-    max_leaves=8,
-)
-documents = st.dictionaries(names, values, max_size=3)
+from tests.support.yaml_documents import documents, strings
 
 
 def written(document: dict[str, Any]) -> str:

@@ -13,7 +13,8 @@ from kvstore.gateway.shared_memory import SharedBuffers
 from kvstore.gateway.worker import Worker, WorkerSettings
 from kvstore.shared.tracing.settings import read_environment
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
-from tests.kvstore.gateway.workers import Gateways, RunningWorker, running_gateways, until
+from tests.kvstore.gateway.workers import Gateways, RunningWorker, running_gateways
+from tests.support.waiting import until
 
 
 class Checked(FakeInstance):

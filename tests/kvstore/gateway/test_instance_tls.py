@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import ssl
 from pathlib import Path
 
@@ -11,49 +10,28 @@ import grpc
 import grpc.aio
 import pytest
 
-from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.gateway.proxy.health_checks import check_health
-from kvstore.shared.http.tls.client import OutgoingTls
-from kvstore.shared.http.tls.settings import TlsSettings
+from tests.kvstore.gateway.instance_tls import (
+    register_tls_instance,
+    server_context,
+    trust_instances,
+)
 from tests.kvstore.gateway.support import (
     FakeInstance,
-    Gateway,
     Reader,
     Writer,
     echo_request,
     gateway,
 )
-from tests.kvstore.gateway.test_grpc_status import GrpcInstance
 from tests.support.certificates import Authority
+from tests.support.grpc_instance import GrpcInstance
 
 GET = b"GET /web/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
-
-
-def _server(authority: Authority, host: str = "127.0.0.1") -> ssl.SSLContext:
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.load_cert_chain(*authority.pair("server", hosts=[host]))
-    return context
 
 
 def _credentials(authority: Authority) -> grpc.ServerCredentials:
     cert, key = (Path(file).read_bytes() for file in authority.pair("server"))
     return grpc.ssl_server_credentials([(key, cert)])
-
-
-def _register(front: Gateway, port: int, **more: str) -> ServiceInstance:
-    """Register the only instance of ``web`` with a TLS address."""
-    value = {"address": f"https://127.0.0.1:{port}"} | more
-    entry = read_instance(b"services/web/0", json.dumps(value).encode())
-    assert isinstance(entry, ServiceInstance), entry
-    front.proxy.table = front.proxy.table.with_instances({b"services/web/0": entry})
-    return entry
-
-
-def _trust(front: Gateway, authority: Authority, cert: str = "", key: str = "") -> None:
-    settings = TlsSettings(
-        port="instance", trusted_ca_file=authority.file, dial_cert_file=cert, dial_key_file=key
-    )
-    front.dispatcher.balancer.tls = OutgoingTls(settings)
 
 
 @pytest.mark.parametrize(
@@ -70,11 +48,13 @@ async def test_certificate_must_be_trusted_and_match_the_instance(
     tmp_path: Path, trusted: str, name: str, cause: str
 ) -> None:
     authorities = {each: Authority(tmp_path, each) for each in ("ca", "other")}
-    fake = await FakeInstance(echo_request, _server(authorities["ca"], "shop.internal")).start()
+    fake = await FakeInstance(
+        echo_request, server_context(authorities["ca"], "shop.internal")
+    ).start()
     async with gateway(fake) as front:
         if trusted in authorities:
-            _trust(front, authorities[trusted])
-        instance = _register(front, fake.port, server_name=name)
+            trust_instances(front, authorities[trusted])
+        instance = register_tls_instance(front, fake.port, server_name=name)
         response = await front.send(GET)
         assert response.startswith(b"HTTP/1.1 502" if cause else b"HTTP/1.1 200")
         assert cause in response.decode()
@@ -86,14 +66,14 @@ async def test_certificate_must_be_trusted_and_match_the_instance(
 
 async def test_gateway_presents_a_client_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    context = _server(authority)
+    context = server_context(authority)
     context.load_verify_locations(authority.file)
     context.verify_mode = ssl.CERT_REQUIRED
     for pair, status in (((), b"502"), (authority.pair("gateway"), b"200")):
         fake = await FakeInstance(echo_request, context).start()
         async with gateway(fake) as front:
-            _trust(front, authority, *pair)
-            _register(front, fake.port)
+            trust_instances(front, authority, *pair)
+            register_tls_instance(front, fake.port)
             assert (await front.send(GET)).startswith(b"HTTP/1.1 " + status)
 
 
@@ -105,8 +85,8 @@ async def test_plaintext_instance_gets_a_clear_error(tmp_path: Path) -> None:
 
     plain = await asyncio.start_server(reject, "127.0.0.1", 0)
     async with plain, gateway() as front:
-        _trust(front, Authority(tmp_path))
-        _register(front, plain.sockets[0].getsockname()[1])
+        trust_instances(front, Authority(tmp_path))
+        register_tls_instance(front, plain.sockets[0].getsockname()[1])
         response = await front.send(GET)
     assert response.startswith(b"HTTP/1.1 502")
     assert b"does not speak TLS" in response
@@ -118,8 +98,8 @@ async def test_grpc_works_over_tls(tmp_path: Path, protocol: str) -> None:
     fake = GrpcInstance(_credentials(authority))
     await fake.start()
     async with gateway(fake) as front:
-        _trust(front, authority)
-        _register(front, fake.port, protocol=protocol)
+        trust_instances(front, authority)
+        register_tls_instance(front, fake.port, protocol=protocol)
         async with grpc.aio.insecure_channel(
             f"127.0.0.1:{front.port}", options=[("grpc.default_authority", "web")]
         ) as channel:

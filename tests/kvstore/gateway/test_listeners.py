@@ -17,8 +17,8 @@ from kvstore.shared.http.server import Server
 from kvstore.shared.http.tls.settings import TlsSettings
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway
 from tests.kvstore.gateway.workers import running_gateways
-from tests.kvstore.shared.http.test_proxy_protocol import v2
 from tests.support.certificates import Authority
+from tests.support.proxy_protocol import v2
 
 CONSUMER = b"certificates:\n- dns: shop.internal\n"
 GET = b"GET /web/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX-Consumer: forged\r\n\r\n"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
@@ -20,13 +20,7 @@ from kvstore.shared.tracing.settings import read_environment
 from kvstore.testing import MemoryServer
 from kvstore.types import CompactionRequest
 from tests.kvstore.gateway.support import FakeInstance, echo_request
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until a condition holds."""
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.002)
+from tests.support.waiting import until
 
 
 async def _get(port: int, url: str) -> tuple[int, str]:

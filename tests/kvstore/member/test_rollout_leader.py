@@ -21,9 +21,9 @@ from tests.kvstore.member.rpc.rollouts.support import (
     update,
     upgraded,
 )
-from tests.kvstore.tools.rollout.test_driver import Fleet, ScriptedCheck, running
 from tests.support.cluster import Cluster
 from tests.support.host import Host
+from tests.support.rollout_fleet import Fleet, ScriptedCheck, running
 from tests.support.scenario import scenario
 from tests.support.upgrades import formats, run_upgraded
 

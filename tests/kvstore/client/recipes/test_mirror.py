@@ -15,6 +15,7 @@ from kvstore.client.recipes import mirror as mirror_module
 from kvstore.client.recipes.mirror import MirrorFile
 from kvstore.client.transport.json_codec import encode
 from kvstore.types import KeyValue, RangeResponse, ResponseHeader
+from tests.kvstore.client.mirror_changes import Seen
 
 A = "http://a:1"
 
@@ -45,27 +46,6 @@ def events(revision, **values):
 
 CREATED = line(created=True)
 OLD = item(b"a", b"1", 5)
-
-
-class Seen:
-    """A recorder for a mirror's changes. ``wait`` waits for a number of them."""
-
-    def __init__(self):
-        self.changes = []
-        self._loop = asyncio.get_running_loop()
-        self._changed = asyncio.Event()
-
-    def __call__(self, change):
-        self.changes.append(change)
-        self._loop.call_soon_threadsafe(self._changed.set)
-        raise RuntimeError("the program's own mistake")
-
-    async def wait(self, count):
-        async with asyncio.timeout(10):
-            while len(self.changes) < count:
-                self._changed.clear()
-                await self._changed.wait()
-        return self.changes
 
 
 async def test_mirror_loads_all_keys_then_applies_changes(db, script, http_response, stream):

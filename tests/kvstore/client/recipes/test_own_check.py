@@ -22,10 +22,10 @@ from kvstore.types.health_check import CheckOptions, HealthState
 from kvstore.types.service_drain import draining
 from kvstore.types.service_instance import ServiceInstance
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request
-from tests.kvstore.gateway.test_grpc_status import GrpcInstance
-from tests.kvstore.gateway.workers import until
 from tests.support.certificates import Authority
 from tests.support.expiry import expire
+from tests.support.grpc_instance import GrpcInstance
+from tests.support.waiting import until
 
 OK, BUSY = b"HTTP/1.1 200 OK\r\n\r\n", b"HTTP/1.1 503 Busy\r\n\r\n"
 

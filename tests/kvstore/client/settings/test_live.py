@@ -17,6 +17,7 @@ from kvstore.client.recipes import config_feed
 from kvstore.client.transport import json_codec
 from kvstore.testing import MemoryServer
 from tests.support.async_adapter import AsyncAdapter
+from tests.support.waiting import until
 
 SECRET = "hunter2-swordfish"
 
@@ -70,13 +71,6 @@ def _long_start_timeout(monkeypatch):
 def reports(admin) -> list[t.InstanceReport]:
     body = admin.transport.call("/v3/rollout/status", b"{}", safe=True)
     return json_codec.decode(t.RolloutStatusResponse, body).instances
-
-
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not (result := condition()):  # noqa: ASYNC110  # other threads change the state
-            await asyncio.sleep(0.002)
-    return result
 
 
 async def verdict(admin, revision) -> str:

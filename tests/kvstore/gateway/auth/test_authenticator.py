@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from functools import cache
 from itertools import product
 
 import pytest
@@ -22,19 +21,13 @@ from kvstore.gateway.auth.consumer import Consumer, ConsumerDocument, read_consu
 from kvstore.gateway.auth.passwords import (
     PasswordCache,
     PasswordCheck,
-    hash_of_password,
 )
 from kvstore.gateway.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
+from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.auth.support import NOW, issuer, token
 
-KEY = new_key(b"k" * RANDOM_BYTES)
 OTHER_KEY = new_key(b"o" * RANDOM_BYTES)
-
-
-@cache
-def hashed(password: str) -> str:
-    return hash_of_password(password, 4)
 
 
 def document(name: str, **fields: object) -> ConsumerDocument:

@@ -10,12 +10,10 @@ from collections.abc import AsyncIterator
 import pytest
 
 from kvstore.gateway.auth import consumer_registry
-from kvstore.gateway.auth.authenticator import KeyRefresh
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.consumer_registry import (
     CHECKS_MAX,
     CHECKS_PER_NAME_MAX,
-    ConsumerRegistry,
     PasswordWait,
 )
 from kvstore.gateway.auth.passwords import PasswordCheck, hash_of_password
@@ -24,62 +22,16 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.jwks import KEYS_MAX
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS, REFRESH_SECONDS, RETRY_SECONDS
 from kvstore.util.password_gate import WINDOW_SECONDS
-from tests.kvstore.gateway.auth.support import NOW, public_jwk, token
-
-URL = "https://id.test/jwks"
-
-
-class World:
-    """A consumer registry with a manual clock and scripted issuer responses."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-        self.responses: dict[str, bytes | OSError] = {URL: jwks(0)}
-        self.fetched: list[str] = []
-        self.registry = ConsumerRegistry(self.fetch, lambda: self.now, lambda: NOW)
-
-    async def fetch(self, url: str) -> bytes:
-        self.fetched.append(url)
-        await asyncio.sleep(0)
-        response = self.responses[url]
-        if isinstance(response, OSError):
-            raise response
-        return response
-
-    async def authenticate(self, authorization: bytes) -> object:
-        head = RequestHead(b"GET", b"/", ((b"authorization", authorization),))
-        result = self.registry.consumers.identify(head, (), NOW)
-        if isinstance(result, PasswordCheck | KeyRefresh):
-            result = await self.registry.complete(head, (), result)
-        return Consumer(result.name, result.groups) if isinstance(result, Consumer) else result
+from tests.kvstore.gateway.auth.consumers import URL, World, bearer, jwks, staff, status_of
+from tests.kvstore.gateway.auth.support import NOW, public_jwk
 
 
 def consumer(name: str, **fields: object) -> dict[bytes, bytes]:
     return {b"gateway/consumers/" + name.encode(): json.dumps(fields).encode()}
 
 
-def staff(keys: object) -> dict[bytes, bytes]:
-    fields = {"issuer": "https://id.test/", "audience": "shop", "keys": keys}
-    return {b"gateway/issuers/staff": json.dumps(fields).encode()}
-
-
-def jwks(*numbers: int) -> bytes:
-    return json.dumps({"keys": [public_jwk("ES256", number) for number in numbers]}).encode()
-
-
-def bearer(number: int = 0) -> bytes:
-    return b"Bearer " + token(number=number)
-
-
 def basic(name: str, password: str) -> bytes:
     return b"Basic " + b64encode(f"{name}:{password}".encode())
-
-
-def status_of(result: object) -> int:
-    if isinstance(result, GatewayError):
-        return result.status
-    assert isinstance(result, Consumer)
-    return 200
 
 
 @pytest.fixture

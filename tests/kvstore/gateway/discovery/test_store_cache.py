@@ -22,7 +22,7 @@ from kvstore.gateway.discovery.store_cache import (
     confirm,
 )
 from kvstore.testing import MemoryServer
-from tests.kvstore.gateway.workers import until
+from tests.support.waiting import until
 
 
 def test_saved_state_has_the_last_valid_version_of_a_document() -> None:

@@ -16,7 +16,7 @@ from kvstore.shared.http.client import Pool
 from kvstore.shared.http.h2.limits import Http2Limits
 from kvstore.shared.http.server_http2 import ServerProtocol
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
-from tests.kvstore.gateway.workers import until
+from tests.support.waiting import until
 
 UNREAD_BYTES = 60_000
 

@@ -18,7 +18,7 @@ from kvstore.gateway.proxy import buffering
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, READ_BYTES, SMALL_BYTES_MAX
 from tests.kvstore.gateway.messages import Message, RecordingInstance, call, read_message
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
-from tests.kvstore.gateway.workers import until
+from tests.support.waiting import until
 
 HEAD = b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: %d\r\n\r\n"
 LARGE = SMALL_BYTES_MAX + 1

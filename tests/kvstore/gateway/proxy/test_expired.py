@@ -13,8 +13,9 @@ from kvstore.gateway.proxy import expired
 from kvstore.types import LeaseGrantRequest, LeaseRevokeRequest, PutRequest, calls
 from kvstore.types.service_drain import mark_draining
 from tests.kvstore.gateway.support import FakeInstance, echo_request
-from tests.kvstore.gateway.workers import Gateways, running_gateways, until
+from tests.kvstore.gateway.workers import Gateways, running_gateways
 from tests.support.expiry import expire
+from tests.support.waiting import until
 
 KEY = "services/api/1"
 

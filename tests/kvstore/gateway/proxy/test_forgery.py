@@ -11,7 +11,7 @@ from kvstore.gateway.auth.api_keys import hash_of_key
 from kvstore.gateway.auth.certificates import names_of_certificate
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import handler
-from tests.kvstore.gateway.auth.test_authenticator import KEY, hashed
+from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.routing.support import ALLOW
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
 

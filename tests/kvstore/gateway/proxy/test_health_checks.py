@@ -21,9 +21,9 @@ from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS, CheckOptions, HealthState
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
-from tests.kvstore.gateway.test_grpc_status import GrpcInstance
-from tests.kvstore.gateway.workers import until
+from tests.support.grpc_instance import GrpcInstance
 from tests.support.virtual_loop import run_virtual
+from tests.support.waiting import until
 
 ONE = ServiceInstance("web", "1", "10.0.0.1:80", health="/healthz")
 

@@ -23,8 +23,9 @@ from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.shared_memory import SharedBuffers
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
-from tests.kvstore.gateway.workers import running_gateways, until
+from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers
+from tests.support.waiting import until
 
 
 class Request:

@@ -17,8 +17,9 @@ from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
-from tests.kvstore.gateway.workers import running_gateways, until
+from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers
+from tests.support.waiting import until
 
 HANGS = 0
 """The status of a request that gets no response before its client leaves."""

@@ -19,7 +19,7 @@ from tests.kvstore.gateway.messages import (
     read_message,
 )
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
-from tests.kvstore.gateway.workers import until
+from tests.support.waiting import until
 
 
 class ClosingInstance(FakeInstance):

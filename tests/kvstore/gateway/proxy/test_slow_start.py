@@ -12,7 +12,8 @@ from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.proxy.load_balancer import LoadBalancer
 from kvstore.gateway.routing.table import RoutingTable
-from tests.kvstore.gateway.workers import running_gateways, until
+from tests.kvstore.gateway.workers import running_gateways
+from tests.support.waiting import until
 
 OLD = ServiceInstance("web", "old", "host:1")
 NEW = ServiceInstance("web", "new", "host:2", metadata={"slow_start": "900s"})

@@ -11,11 +11,15 @@ from pathlib import Path
 import pytest
 
 from kvstore.gateway.proxy.relay import Relay
+from tests.kvstore.gateway.instance_tls import (
+    register_tls_instance,
+    server_context,
+    trust_instances,
+)
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call, read_message
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
-from tests.kvstore.gateway.test_instance_tls import _register, _server, _trust
-from tests.kvstore.gateway.workers import until
 from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 EVENTS = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
 
@@ -67,11 +71,11 @@ async def test_close_delimited_body_needs_an_orderly_close(
             writer.transport.abort()
 
     authority = Authority(tmp_path)
-    fake = await FakeInstance(respond, _server(authority) if is_tls else None).start()
+    fake = await FakeInstance(respond, server_context(authority) if is_tls else None).start()
     async with gateway(fake) as front:
         if is_tls:
-            _trust(front, authority)
-            _register(front, fake.port)
+            trust_instances(front, authority)
+            register_tls_instance(front, fake.port)
         reader, writer = await front.open()
         writer.write(b"GET /web/ HTTP/1.1\r\nHost: x\r\n\r\n")
         head = await reader.readuntil(b"\r\n\r\n")

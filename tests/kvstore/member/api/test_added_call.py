@@ -16,7 +16,7 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.types import Int64, Record, ResponseHeader, calls
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.fake_service import FakeService
-from tests.kvstore.member.api.json.test_unary import call
+from tests.kvstore.member.api.unary_paths import call
 
 
 class ExampleRequest(Record):

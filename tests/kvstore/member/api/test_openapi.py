@@ -18,8 +18,8 @@ from kvstore.member.api.response import error_response
 from kvstore.types.calls import CALLS
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.fake_service import FakeService
-from tests.kvstore.member.api.json.test_unary import PATHS, call
 from tests.kvstore.member.api.json_schema import faults
+from tests.kvstore.member.api.unary_paths import PATHS, call
 
 DOCUMENT = document("3.7.1")
 HEADER = t.ResponseHeader(2**64 - 1, 2**64 - 2, 2**63 - 1, 7)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvstore.member.rpc.context import CallContext
-from tests.kvstore.member.api.rest.test_services import fits
+from tests.kvstore.member.api.response_schemas import fits
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import add_user, enable, log_in
 from tests.support.cluster import Cluster

@@ -6,9 +6,9 @@ import pytest
 
 from kvstore import types as t
 from kvstore.shared.issuers import jwks_fetch
-from tests.kvstore.member.console import test_sign_in
-from tests.kvstore.member.console.test_session import Page
-from tests.kvstore.member.console.test_sign_in import CLIENT, Provider, post, rejection, start
+from tests.kvstore.member.console import single_sign_on
+from tests.kvstore.member.console.page import Page
+from tests.kvstore.member.console.single_sign_on import CLIENT, Provider, post, rejection, start
 from tests.kvstore.member.rpc.credentials.support import DENIED, error_of, jwt, set_up, trust
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
@@ -20,13 +20,13 @@ BY_GROUP = t.RoleMapping("", [t.ClaimMatch("groups", "ops")], ["root"])
 
 @pytest.fixture(autouse=True)
 def _provider(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(test_sign_in, "provider", Provider())
-    monkeypatch.setattr(jwks_fetch, "fetch_keys", test_sign_in.provider.fetch)
+    monkeypatch.setattr(single_sign_on, "provider", Provider())
+    monkeypatch.setattr(jwks_fetch, "fetch_keys", single_sign_on.provider.fetch)
 
 
 @scenario(size=1)
 async def test_address_that_is_unverified_anywhere_gets_no_role(cluster: Cluster) -> None:
-    root, host, provider = await set_up(cluster), cluster[0], test_sign_in.provider
+    root, host, provider = await set_up(cluster), cluster[0], single_sign_on.provider
     await trust(host, root, BY_ADDRESS, sign_in=CLIENT)
     for flag in ("email_verified", "emailVerified", "verified_email", "xms_edov"):
         no: dict[str, Any] = {flag: False}
@@ -47,7 +47,7 @@ async def test_address_that_is_unverified_anywhere_gets_no_role(cluster: Cluster
 
 @scenario(size=1)
 async def test_only_verified_addresses_count_when_user_info_fails(cluster: Cluster) -> None:
-    root, host, provider = await set_up(cluster), cluster[0], test_sign_in.provider
+    root, host, provider = await set_up(cluster), cluster[0], single_sign_on.provider
     await trust(host, root, BY_ADDRESS, BY_GROUP, sign_in=CLIENT)
     provider.is_user_info_down = True
     for provider.user_info_seconds, problem in ((0, "status 503"), (60, "UserInfo timed out")):
@@ -63,7 +63,7 @@ async def test_only_verified_addresses_count_when_user_info_fails(cluster: Clust
 
 @scenario(size=1)
 async def test_rejection_shows_the_mapped_claims(cluster: Cluster) -> None:
-    root, host, provider = await set_up(cluster), cluster[0], test_sign_in.provider
+    root, host, provider = await set_up(cluster), cluster[0], single_sign_on.provider
     await trust(host, root, BY_GROUP, sign_in=CLIENT)
     cases: list[tuple[dict[str, Any], str]] = [
         ({"groups": ["/ops"]}, "sent 'groups' as ['/ops']."),
@@ -79,7 +79,7 @@ async def test_rejection_shows_the_mapped_claims(cluster: Cluster) -> None:
 
 @scenario(size=1)
 async def test_scope_that_the_provider_does_not_list_is_reported(cluster: Cluster) -> None:
-    root, host, provider = await set_up(cluster), cluster[0], test_sign_in.provider
+    root, host, provider = await set_up(cluster), cluster[0], single_sign_on.provider
     client = t.SignIn("console", "", ["email", "groups"])
     assert (await trust(host, root, sign_in=client)).warning == ""
     provider.metadata = {"scopes_supported": ["openid", "email", "groups"]}

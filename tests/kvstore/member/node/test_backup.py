@@ -8,39 +8,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import StateError
-from kvstore.member.node.backup.file import padded, read_backup
+from kvstore.member.node.backup.file import read_backup
 from kvstore.store.apply import hash_state
-from kvstore.types import PutRequest
 from kvstore.util.time_slicing import CountedBudget, finish
-from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
-from tests.kvstore.store.apply.support import Rig, captured
+from tests.kvstore.store.apply.support import captured
+from tests.support.backups import PLAIN, SAVED, SENT, rig, snapshot_file
 from tests.support.memory_disk import MemoryDisk
 from wal.errors import CorruptError, FormatError
-from wal.snapshot_file import SnapshotWriter
 
 PATH = "/backup"
-META = SnapshotMeta(Index(2), Term(1), Configuration((NodeId(7),)))
-
-
-def rig() -> Rig:
-    made = Rig()
-    made.run(PutRequest(b"k", bytes(40)))
-    made.run(PutRequest(b"l", b"v"))
-    return made
-
-
-def snapshot_file(chunks: list[bytes]) -> bytes:
-    disk = MemoryDisk()
-    writer = SnapshotWriter(disk, "/snap", META)
-    for chunk in chunks:
-        writer.append(chunk)
-    return disk.content(writer.finish().path)
-
-
-PLAIN = snapshot_file(captured(rig().machine))
-SENT = PLAIN + bytes(padded(len(PLAIN)) - len(PLAIN))
-SAVED = SENT + hashlib.sha256(SENT).digest()
-assert len(PLAIN) < len(SENT)
 
 
 def disk_with(content: bytes) -> MemoryDisk:

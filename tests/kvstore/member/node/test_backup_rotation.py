@@ -15,8 +15,8 @@ from kvstore.member.node.backup.destinations import BackupDestination, open_dest
 from kvstore.member.node.backup.file import summarize
 from kvstore.member.node.backup.streams import Fetch
 from kvstore.types import PutRequest
-from tests.kvstore.member.node.test_backup import PLAIN, SENT, rig, snapshot_file
 from tests.kvstore.store.apply.support import captured
+from tests.support.backups import PLAIN, SENT, rig, snapshot_file
 from tests.support.memory_disk import MemoryDisk
 from wal.errors import CorruptError
 

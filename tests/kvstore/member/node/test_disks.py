@@ -18,6 +18,7 @@ from kvstore.member.node.startup.join import ClusterView
 from kvstore.member.node.storage.bootstrap import log_options
 from kvstore.member.node.transport.interfaces import Introduction, NetworkReceiver
 from kvstore.store.commands import Kind, MembershipAction, MembershipChange
+from tests.kvstore.member.node.support import with_config
 from tests.support.cluster import Cluster
 from tests.support.host import Host, ProcessLostError
 from tests.support.losses import start_cut_off
@@ -216,10 +217,6 @@ async def test_single_member_without_a_valid_snapshot_fails_with_a_hint(
         victim.disk.flip(f"{SNAPSHOTS}/{name}", 700, 0xFF)
     with pytest.raises(StateError, match=r"no valid copy of.*do not start this member"):
         await victim.start()
-
-
-def with_config(host: Host, **changes: Any) -> None:
-    host.config = msgspec.structs.replace(host.config, **changes)
 
 
 @scenario(1)

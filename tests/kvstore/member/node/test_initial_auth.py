@@ -15,16 +15,16 @@ from kvstore.member.node.initial_password import read_password
 from kvstore.member.node.root_reset import reset_root_password
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.store.auth.passwords import hash_password
-from tests.kvstore.member.node.test_revocations import READ_HERE, outcome
-from tests.kvstore.member.rpc.keyring import log_in, password_of
+from tests.kvstore.member.initial_auth import INITIAL_HASH
+from tests.kvstore.member.node.revocations import READ_HERE, outcome
+from tests.kvstore.member.rpc.keyring import log_in
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 
-HASH = hash_password(password_of("root"), bytes(16), 4)
 OTHER_HASH = hash_password("other", bytes(16), 4)
 
 
-@scenario(1, 2, initial_root_password_hash=HASH)
+@scenario(1, 2, initial_root_password_hash=INITIAL_HASH)
 async def test_restarted_and_added_members_never_serve_anonymous_clients(cluster: Cluster) -> None:
     enabled: list[bool] = []
     cluster.on_node.append(lambda host: enabled.append(host.machine.auth.enabled))
@@ -45,7 +45,7 @@ async def test_restarted_and_added_members_never_serve_anonymous_clients(cluster
         assert rejection == ErrorKind.USER_EMPTY.error()
 
 
-@scenario(1, initial_root_password_hash=HASH)
+@scenario(1, initial_root_password_hash=INITIAL_HASH)
 async def test_follower_resets_the_root_password_on_all_members(cluster: Cluster) -> None:
     root = await log_in(cluster[0], "root")
     follower, _ = await cluster.followers()
@@ -58,7 +58,9 @@ async def test_follower_resets_the_root_password_on_all_members(cluster: Cluster
 
 
 def test_members_with_different_hashes_cannot_form_a_cluster() -> None:
-    configs = [ServerConfig(initial_root_password_hash=each) for each in ("", HASH, OTHER_HASH)]
+    configs = [
+        ServerConfig(initial_root_password_hash=each) for each in ("", INITIAL_HASH, OTHER_HASH)
+    ]
     assert len({founding_identity(config).cluster_id for config in configs}) == 3
 
 
@@ -69,7 +71,7 @@ def test_password_instead_of_a_hash_is_rejected() -> None:
 
 def test_password_file_conflicts_with_a_hash() -> None:
     with pytest.raises(ConfigError, match="remove one"):
-        ServerConfig(initial_root_password_hash=HASH, initial_root_password_file="password")
+        ServerConfig(initial_root_password_hash=INITIAL_HASH, initial_root_password_file="password")
 
 
 @pytest.mark.parametrize("text", ["{}", "{}\n", "\ufeff{}\r\n", "{}\nmore"])

@@ -1,7 +1,6 @@
 """Keep-alives overtake a long command, but no entry that concerns their lease."""
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -13,51 +12,16 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node import lease_manager
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.store.auth.identity import Identity
-from kvstore.util.time_slicing import Sliced
 from raft.events import TransferLeader
 from raft.types import NodeId
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.node.support import stall
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
 
 TTL = 2
-
-
-async def stall(cluster: Cluster, hosts: list[Host], caller: CallContext) -> Callable[[], None]:
-    """Start a delete that these members keep applying until the returned function is called."""
-    ended: list[bool] = []
-
-    def slow_apply(applier: Any, entry: Any) -> Sliced[Any]:
-        while not ended:
-            yield
-        return applier.machine.apply(entry, 0.0)
-
-    def run_once(applier: Any) -> None:
-        del applier.run
-        applier._loop = SlowLoop(applier._loop)
-        applier._start_huge(slow_apply(applier, applier._queue.popleft()))
-
-    for host in hosts:
-        vars(host.node.applier)["run"] = partial(run_once, host.node.applier)
-    leader = await cluster.wait_leader()
-    delete = leader.begin("delete_range", t.DeleteRangeRequest(b"a/large"), caller)
-    # It may time out.
-    delete.add_done_callback(lambda done: done.cancelled() or done.exception())
-    await cluster.wait(lambda: all(host.node.applier.busy for host in hosts))
-    return lambda: ended.append(True)
-
-
-class SlowLoop:
-    """An event loop on which each slice takes 50 ms."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
-        self.time = loop.time
-
-    def call_soon(self, callback: Callable[[], None]) -> None:
-        self._loop.call_later(0.05, callback)
 
 
 async def prepare(cluster: Cluster, *, auth: bool) -> tuple[int, CallContext, CallContext]:

@@ -19,7 +19,7 @@ from kvstore.store.commands import (
     decode_run,
 )
 from raft.errors import RejectReason
-from tests.kvstore.member.node.replication.test_proposals import (
+from tests.kvstore.member.node.proposal_rig import (
     ELECTION_TICKS,
     FAR,
     INCARNATION,

@@ -10,18 +10,17 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
+from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from raft.types import NO_NODE
-from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
-from tests.kvstore.member.rpc.test_auth_watch import Stream
+from tests.kvstore.member.node.revocations import KEY, READ_HERE, outcome, prepare
+from tests.kvstore.member.rpc.keyring import WRITE, enable
+from tests.kvstore.member.rpc.watch_stream import Stream
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
 
-KEY = b"a"
 LATE_SECONDS = 0.05
 ELECTION_SECONDS = 1.0
-READ_HERE = t.RangeRequest(KEY, serializable=True)
 TXN_HERE = t.TxnRequest(success=[t.RequestOp(request_range=READ_HERE)])
 REVOCATIONS: list[tuple[str, Any]] = [
     ("user_revoke_role", t.AuthUserRevokeRoleRequest("alice", "alice")),
@@ -30,24 +29,6 @@ REVOCATIONS: list[tuple[str, Any]] = [
     ("user_delete", t.AuthUserDeleteRequest("alice")),
     ("user_change_password", t.AuthUserChangePasswordRequest("alice", "another")),
 ]
-
-
-async def prepare(cluster: Cluster) -> tuple[CallContext, CallContext]:
-    """Create a user alice who may read one replicated key, and return root and alice."""
-    await cluster[0].put(KEY, b"v")
-    await add_user(cluster[0], "alice", (READ, KEY, b""))
-    root = await enable(cluster[0])
-    alice = await log_in(cluster[0], "alice")
-    await cluster.wait_equal()
-    return root, alice
-
-
-async def outcome(host: Host, method: str, request: Any, caller: CallContext) -> KvError | None:
-    try:
-        await host.call(method, request, caller=caller)
-    except KvError as error:
-        return error
-    return None
 
 
 async def lag(cluster: Cluster) -> Host:

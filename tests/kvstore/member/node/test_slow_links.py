@@ -3,8 +3,8 @@
 import asyncio
 
 from kvstore import types as t
-from tests.kvstore.member.node.membership.test_replicas import add_replica
-from tests.kvstore.member.node.test_revocations import KEY, READ_HERE, prepare
+from tests.kvstore.member.node.revocations import KEY, READ_HERE, prepare
+from tests.kvstore.member.node.support import add_replica
 from tests.kvstore.member.rpc.keyring import log_in
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -10,6 +10,7 @@ from kvstore.types import CompactionRequest, PutRequest, WatchCreateRequest
 from raft.events import Receive, SnapshotSent
 from raft.messages import HeartbeatReply
 from raft.types import NodeId
+from tests.kvstore.member.node.support import LOG_HELD_SECONDS, SMALL, wait_caught_up, wait_log_gone
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import SNAPSHOTS
@@ -17,29 +18,8 @@ from tests.support.scenario import scenario
 from tests.support.watching import Watching
 from tests.support.writer import check_kept, writers
 
-SMALL = {"snapshot_count": 60, "snapshot_catchup_entries": 20}
 NONE_TAKEN = {"snapshot_count": 0, "snapshot_catchup_entries": 20}
 """The in-memory log is short, and no snapshot exists yet when a follower needs one."""
-LOG_HELD_SECONDS = 6.0
-"""The leader keeps the log for an absent follower for two election timeouts. After five seconds the
-connection closes, and data in flight is lost.
-"""
-
-
-async def wait_log_gone(cluster: Cluster, index: int) -> None:
-    """Wait until no linked member still has this index in its log."""
-
-    def gone() -> bool:
-        leader = cluster.leader()
-        return leader is not None and leader.node.driver.raft.first_index > index + 1
-
-    await cluster.wait(gone)
-
-
-async def wait_caught_up(cluster: Cluster, host: Host) -> None:
-    leader = await cluster.wait_leader()
-    goal = leader.node.driver.raft.commit_index
-    await cluster.wait(lambda: host.machine.applied_index >= goal)
 
 
 @scenario(1, size=1, snapshot_count=100)

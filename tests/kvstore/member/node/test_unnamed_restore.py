@@ -8,8 +8,8 @@ from kvstore import types as t
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.backup.restore import restore
-from tests.kvstore.member.node.backup.test_restore import BACKUP, lose_all, put
-from tests.kvstore.member.node.test_disks import with_config
+from tests.kvstore.member.node.backup.support import BACKUP, lose_all, put
+from tests.kvstore.member.node.support import with_config
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.operator import Operator

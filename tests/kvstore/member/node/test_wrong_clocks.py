@@ -13,7 +13,7 @@ from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.commands import decode
 from kvstore.store.mvcc.history import versions_of
 from raft.types import Index
-from tests.kvstore.member.node.membership.test_replicas import add_replica
+from tests.kvstore.member.node.support import add_replica
 from tests.kvstore.store.apply.support import Rig
 from tests.support.cluster import Cluster
 from tests.support.host import EPOCH_SECONDS, Host

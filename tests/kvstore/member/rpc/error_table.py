@@ -5,7 +5,9 @@ This is deliberately independent of ``kvstore/errors.py``, so that a mistake the
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from tests.kvstore.member.rpc.json_client import JsonClient, JsonObject, JsonResponse
@@ -127,16 +129,22 @@ UNTRIGGERED = {
 Way = list[tuple[str, JsonObject]]
 """A sequence of calls, the last of which fails."""
 
-TRIGGERED: set[str] = set()
-"""The errors that have a dedicated test."""
-
 Test = TypeVar("Test", bound=Callable[..., None])
 
 
 def triggers(*names: str) -> Callable[[Test], Test]:
     """Declare the errors that a test triggers."""
-    TRIGGERED.update(names)
     return lambda test: test
+
+
+def declared_errors() -> set[str]:
+    """Return the errors that ``triggers`` names in this folder's tests, without importing them."""
+    return {
+        name
+        for path in Path(__file__).parent.glob("test_error_table*.py")
+        for names in re.findall(r"^@triggers\(([^)]*)\)", path.read_text("utf-8"), re.MULTILINE)
+        for name in re.findall(r'"(\w+)"', names)
+    }
 
 
 def check(name: str, seen: JsonResponse) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from typing import TYPE_CHECKING, Any
 
 from kvstore import types as t
@@ -47,3 +48,7 @@ async def log_in(host: Host, name: str) -> CallContext:
         "authenticate", t.AuthenticateRequest(name, password_of(name))
     )
     return CallContext(token=response.token)
+
+
+def basic(name: str, password: str) -> CallContext:
+    return CallContext("Basic " + base64.b64encode(f"{name}:{password}".encode()).decode())

@@ -9,18 +9,13 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
+from tests.kvstore.member.rpc.client_certificates import DEMANDED
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
-from tests.kvstore.member.rpc.test_auth_watch import Stream
+from tests.kvstore.member.rpc.watch_stream import Stream
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
 
-DEMANDED: dict[str, Any] = {
-    "listen_client_urls": ("https://127.0.0.1:2379",),
-    "cert_file": "c.pem",
-    "key_file": "k.pem",
-    "trusted_ca_file": "ca.pem",
-}
 PUT = t.PutRequest(b"a", b"1")
 ALICE = CallContext(common_name="alice")
 

@@ -15,9 +15,15 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.types import NO_LOGIN_HINT, encode_password_header
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.node.test_initial_auth import HASH
-from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in, password_of
-from tests.kvstore.member.rpc.test_auth_matrix import ROWS, WAITING, message
+from tests.kvstore.member.initial_auth import INITIAL_HASH
+from tests.kvstore.member.rpc.auth_matrix import ROWS, WAITING, message
+from tests.kvstore.member.rpc.keyring import (
+    READWRITE,
+    add_user,
+    enable,
+    log_in,
+    password_of,
+)
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
@@ -108,7 +114,7 @@ def test_member_without_a_leader_serves_only_diagnostics_and_only_with_a_passwor
     state: str,
 ) -> None:
     async def work(loop: VirtualLoop) -> None:
-        host = await STATES[state](Cluster(loop, 1, 3, initial_root_password_hash=HASH))
+        host = await STATES[state](Cluster(loop, 1, 3, initial_root_password_hash=INITIAL_HASH))
         assert await message(host, "status", t.StatusRequest(), ANONYMOUS_CALLER) in REJECTIONS
         assert await served(host, ANONYMOUS_CALLER) == set()
         for path in ("/v1/cluster", "/v1/cluster/health", "/v1/leases"):
@@ -120,7 +126,7 @@ def test_member_without_a_leader_serves_only_diagnostics_and_only_with_a_passwor
     run_virtual(work, 600.0)
 
 
-@scenario(1, initial_root_password_hash=HASH)
+@scenario(1, initial_root_password_hash=INITIAL_HASH)
 async def test_credentials_are_verified_without_a_leader(cluster: Cluster) -> None:
     host, *others = cluster.hosts
     root = await log_in(host, "root")
@@ -150,7 +156,7 @@ async def test_credentials_are_verified_without_a_leader(cluster: Cluster) -> No
     assert raised.value.hint == NO_LOGIN_HINT
 
 
-@pytest.mark.parametrize("root_hash", [HASH, ""], ids=["from the start", "enabled later"])
+@pytest.mark.parametrize("root_hash", [INITIAL_HASH, ""], ids=["from the start", "enabled later"])
 def test_password_serves_diagnostics_while_hung_disks_prevent_logins(root_hash: str) -> None:
     async def work(cluster: Cluster) -> None:
         leader = await cluster.wait_leader()
@@ -225,4 +231,4 @@ def test_cut_off_member_sends_callers_with_new_credentials_elsewhere(seconds: fl
         denied = ErrorKind.PERMISSION_DENIED.message
         assert await message(host, "put", t.PutRequest(b"other", b"v"), service) == denied
 
-    run_scenario(work, 1, initial_root_password_hash=HASH)
+    run_scenario(work, 1, initial_root_password_hash=INITIAL_HASH)

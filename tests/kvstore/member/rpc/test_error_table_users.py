@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kvstore.member.rpc import test_error_table
+from tests.kvstore.member.rpc.error_calls import WAYS
 from tests.kvstore.member.rpc.error_table import (
     TABLE,
-    TRIGGERED,
     UNTRIGGERED,
     Way,
     check,
+    declared_errors,
     on_cluster,
     trigger_error,
     triggers,
@@ -54,13 +54,11 @@ ON: dict[str, Way] = {
 """Cases as root, with authentication enabled."""
 
 
-@triggers(*OFF)
 @pytest.mark.parametrize("name", OFF)
 def test_call_is_rejected_with_auth_disabled(name):
     on_cluster(lambda client: trigger_error(OFF[name], name, client))
 
 
-@triggers(*ON)
 @pytest.mark.parametrize("name", ON)
 def test_call_by_root_is_rejected(name):
     async def work(client: JsonClient) -> None:
@@ -115,6 +113,6 @@ def test_learner_rejects_writes():
 
 
 def test_every_error_is_either_triggered_or_exempt():
-    assert test_error_table.WAYS
-    assert TRIGGERED | UNTRIGGERED.keys() == TABLE.keys()
-    assert TRIGGERED & UNTRIGGERED.keys() == set()
+    triggered = {*WAYS, *OFF, *ON, *declared_errors()}
+    assert triggered | UNTRIGGERED.keys() == TABLE.keys()
+    assert triggered & UNTRIGGERED.keys() == set()

@@ -15,7 +15,7 @@ from kvstore.member.rpc.heartbeats import SWEEP_SECONDS, Heartbeats
 from kvstore.member.rpc.service import Service
 from kvstore.store.auth.identity import ANONYMOUS
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.node.test_lease_backlog import stall
+from tests.kvstore.member.node.support import stall
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
 from tests.support.host import Host

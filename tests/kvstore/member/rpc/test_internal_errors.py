@@ -12,7 +12,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.member.server.counters import Counters
 from kvstore.store.mvcc.store import Store
-from tests.kvstore.member.server.test_client_metrics import samples_of
+from tests.kvstore.member.metric_samples import samples_of
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 

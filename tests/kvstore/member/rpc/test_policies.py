@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Any
 
 import msgspec
 import pytest
@@ -12,12 +11,12 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.audit_record import line
-from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
+from kvstore.member.rpc.context import CallContext
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READWRITE, WRITE, add_user, enable, log_in
+from tests.kvstore.member.rpc.policies import put_op, rejection, set_policy
 from tests.kvstore.member.rpc.rollouts.support import values_of, view
 from tests.support.cluster import Cluster
-from tests.support.host import Host
 from tests.support.scenario import scenario
 
 SCHEMA = {
@@ -27,24 +26,6 @@ SCHEMA = {
 }
 SHOP = t.Policy(b"shop/", json.dumps(SCHEMA))
 WHY = CallContext(message="raise limit")
-
-
-async def set_policy(
-    host: Host, policy: t.Policy, caller: CallContext = ANONYMOUS_CALLER, **options: bool
-) -> t.PolicySetResponse:
-    return await host.call("policy_set", t.PolicySetRequest(policy, **options), caller)
-
-
-async def rejection(
-    host: Host, method: str, request: Any, caller: CallContext = ANONYMOUS_CALLER
-) -> KvError:
-    with pytest.raises(KvError) as raised:
-        await host.call(method, request, caller)
-    return raised.value
-
-
-def put_op(key: bytes, value: bytes, lease: int = 0) -> t.RequestOp:
-    return t.RequestOp(request_put=t.PutRequest(key, value, lease))
 
 
 @scenario()

@@ -2,7 +2,7 @@
 
 from kvstore import types as t
 from kvstore.documents.keys import CHECKED_PUTS_MAX, PREFIX_LEVELS_MAX
-from tests.kvstore.member.api.rest.test_document_writes import URL, shop
+from tests.kvstore.member.api.rest.document_writes import URL, shop
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario

@@ -21,7 +21,7 @@ from kvstore.store.auth.identity import ANONYMOUS, delegated
 from kvstore.store.commands import Kind
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
-from tests.kvstore.member.rpc.test_policies import put_op, rejection, set_policy
+from tests.kvstore.member.rpc.policies import put_op, rejection, set_policy
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario

@@ -2,31 +2,15 @@
 
 from typing import Any
 
-from prometheus_client.parser import text_string_to_metric_families
-
 from kvstore.errors import Code
 from kvstore.member.api.rpc_stats import SECONDS_BOUNDS
-from kvstore.member.metrics.definition import families
-from kvstore.member.server.client_metrics import METRICS, clients
 from kvstore.member.server.counters import Counters
-from kvstore.shared.http.connection_limit import ConnectionLimit
-from kvstore.util.prometheus import render
+from tests.kvstore.member.metric_samples import samples_of
 
 PUT = "/etcdserverpb.KV/Put"
 WATCH = "/etcdserverpb.Watch/Watch"
 OF_PUT = ("Put", "etcdserverpb.KV", "unary")
 OF_WATCH = ("Watch", "etcdserverpb.Watch", "bidi_stream")
-
-
-def samples_of(counters):
-    """Parse the samples as Prometheus does, keyed by name and label values."""
-    return {
-        (sample.name, *[value for _, value in sorted(sample.labels.items())]): sample.value
-        for family in text_string_to_metric_families(
-            render(families(METRICS, clients(counters, ConnectionLimit(1))))
-        )
-        for sample in family.samples
-    }
 
 
 def test_http2_and_grpc_are_shown():

@@ -1,25 +1,17 @@
 """Tests for the PROXY header parser."""
 
 import ipaddress
-import struct
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.shared.http.proxy_protocol import HEADER_BYTES_MAX, ProxyHeaderError, parse_header
-
-SIGNATURE = bytes.fromhex("0d0a0d0a000d0a515549540a")
+from tests.support.proxy_protocol import SIGNATURE, v2
 
 
 def v1(address, port):
     return f"PROXY TCP{address.version} {address} {address} {port} 443\r\n".encode()
-
-
-def v2(address, port, extensions=b""):
-    body = address.packed * 2 + struct.pack("!HH", port, 443) + extensions
-    family = 0x11 if address.version == 4 else 0x21
-    return SIGNATURE + struct.pack("!BBH", 0x21, family, len(body)) + body
 
 
 addresses = st.ip_addresses().filter(lambda each: not getattr(each, "ipv4_mapped", None))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import json
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import jsonschema
 import pytest
@@ -17,7 +17,8 @@ from kvstore.shared.policy.keywords import find_errors
 from kvstore.shared.policy.schema import SchemaError, compile_schema
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.shared.policy.validator import PolicyValidator
-from kvstore.types import Policy, Violation
+from kvstore.types import Policy
+from tests.kvstore.shared.policy.support import described, validator_of
 
 
 class Level(enum.Enum):
@@ -60,16 +61,7 @@ class Shop(BaseModel):
     storage: Annotated[Disk | Bucket, Field(discriminator="kind")] | None = None
 
 
-def validator_of(schema: Any, *, check: bool = False, **rules: Any) -> PolicyValidator:
-    policy = Policy(b"shop/", json.dumps(schema), **rules)
-    return PolicyValidator(policy, TimeLimit(10), check_schema=check)
-
-
 SHOP = validator_of(Shop.model_json_schema())
-
-
-def described(violations: list[Violation]) -> str:
-    return "; ".join(": ".join(filter(None, (v.location, v.message))) for v in violations)
 
 
 def check(validator: PolicyValidator, key: str, value: str, seconds: float = 10) -> str:

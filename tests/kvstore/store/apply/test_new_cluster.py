@@ -19,9 +19,9 @@ from kvstore.types import (
 )
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.store.apply.support import MEMBERS, Rig, captured, noop
-from tests.kvstore.store.apply.test_model import commands, everything_at, surface
 from tests.kvstore.store.auth.support import BOTH, user
 from tests.kvstore.store.mvcc.model import small_blocks
+from tests.support.machine_state import commands, everything_at, surface
 
 NEW = [Member(7, "a", ("http://new:1",)), Member(11, "b", ("http://new:2",))]
 LOG_IDS = {MemberId(7): 70, MemberId(11): 110}

@@ -36,8 +36,8 @@ from kvstore.types import (
 from raft.codec import encode_entry
 from raft.types import Entry, EntryKind, Index, Term
 from tests.kvstore.store.apply.policy_rig import PolicyRig
+from tests.kvstore.store.apply.snapshot_rows import rows_of, stream
 from tests.kvstore.store.apply.support import captured
-from tests.kvstore.store.apply.test_snapshot_format import rows_of, stream
 
 CHANGED = ErrorKind.POLICY_CHANGED.error()
 EVE = Identity("eve", 0)

@@ -19,8 +19,8 @@ from kvstore.store.mvcc.keyrange import upper_bound
 from kvstore.store.mvcc.policy_changes import CHANGES_MAX, ChangedKeys, PolicyChanges
 from raft.codec import encode_entry
 from raft.types import EntryKind, Index, Term
+from tests.kvstore.store.apply.snapshot_rows import rows_of
 from tests.kvstore.store.apply.support import Rig, captured
-from tests.kvstore.store.apply.test_snapshot_format import rows_of
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 

@@ -29,8 +29,8 @@ from raft.codec import encode_entry
 from raft.types import Entry, EntryKind, Index, Term
 from tests.kvstore.store.apply.strategies import deletes, keys, puts, txns
 from tests.kvstore.store.apply.support import KINDS, Rig, command
-from tests.kvstore.store.apply.test_model import proposable, surface
 from tests.kvstore.store.auth.support import ENABLE, READ, WRITE, user
+from tests.support.machine_state import proposable, surface
 
 GRANTS = [LeaseGrantRequest(60, 1), LeaseGrantRequest(60, 2)]
 many_bodies = st.lists(st.one_of(puts, puts, deletes, txns.filter(proposable)), max_size=30)

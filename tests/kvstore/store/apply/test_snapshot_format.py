@@ -31,6 +31,7 @@ from kvstore.types import (
     UserAddOptions,
 )
 from kvstore.util.time_slicing import CountedBudget, finish
+from tests.kvstore.store.apply.snapshot_rows import rows_of, stream
 from tests.kvstore.store.apply.support import Rig, captured
 
 HEAD: list[object] = [0, 2, 9, 1, 6, 3, 12345, "3.6.0", True, "3.5.0", 5, True, 8]
@@ -45,17 +46,6 @@ WHOLE = [HEAD, MEMBER, REMOVED, USERS, ROLES, LEASES, VERSIONS, END]
 
 # The same without users, for the tests of other rows.
 PLAIN: list[object] = [*HEAD[:8], False, "", 0, False, 1]
-
-
-def rows_of(chunks: list[bytes]) -> list[object]:
-    unpacker = msgpack.Unpacker()
-    for chunk in chunks:
-        unpacker.feed(chunk)
-    return list(unpacker)
-
-
-def stream(rows: list[list[object]]) -> list[bytes]:
-    return [msgpack.packb(row) for row in rows]
 
 
 def busy_rig() -> Rig:

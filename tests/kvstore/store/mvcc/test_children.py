@@ -14,7 +14,7 @@ from kvstore.store.mvcc.store import Store
 from kvstore.types import Child, ChildrenRequest, ChildrenResponse, KeyValue
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.store.mvcc.model import Model, small_blocks
-from tests.kvstore.store.mvcc.test_key_count import CountedSteps
+from tests.kvstore.store.mvcc.support import CountedSteps
 
 BYTES_MAX = 1 << 30
 # A small alphabet makes keys share prefixes; 0xff has no successor.

@@ -9,6 +9,7 @@ from kvstore.store.mvcc.store import Store
 from kvstore.types import RangeRequest, RangeResponse, SortOrder
 from kvstore.util.time_slicing import CountedBudget, Sliced, finish
 from tests.kvstore.store.mvcc.model import small_blocks
+from tests.kvstore.store.mvcc.support import CountedSteps
 
 KEYS = 24
 numbers = st.integers(0, KEYS + 8)
@@ -91,20 +92,6 @@ def test_change_cache_is_bounded_and_dropped_by_compaction():
         assert list(kept) == [store.revision - 2, store.revision - 1]
         store.compact(store.revision - 1)
         assert list(kept) == [store.revision - 1]
-
-
-class CountedSteps:
-    """An unlimited budget that counts its checks."""
-
-    def __init__(self) -> None:
-        self.asked = 0
-
-    def renew(self) -> None:
-        pass
-
-    def spent(self) -> bool:
-        self.asked += 1
-        return False
 
 
 def steps_of(store: Store, request: RangeRequest) -> int:

@@ -19,7 +19,7 @@ from kvstore.types import (
     SearchRequest,
 )
 from kvstore.util.time_slicing import CountedBudget, finish
-from tests.kvstore.store.mvcc.test_search import run
+from tests.kvstore.store.mvcc.support import run_search
 
 names = st.text("ab\xff", max_size=3).map(lambda text: text.encode("latin-1"))
 
@@ -92,9 +92,9 @@ def store_with_a_secret() -> Store:
 
 def test_search_skips_secret_values_unless_revealed() -> None:
     store = store_with_a_secret()
-    assert [hit.key for hit in run(store, SearchRequest(b"word")).hits] == [b"open"]
-    assert run(store, SearchRequest(b"word", reveal=True)).hits[1].excerpt == b"password"
-    [hit] = run(store, SearchRequest(b"secret")).hits
+    assert [hit.key for hit in run_search(store, SearchRequest(b"word")).hits] == [b"open"]
+    assert run_search(store, SearchRequest(b"word", reveal=True)).hits[1].excerpt == b"password"
+    [hit] = run_search(store, SearchRequest(b"secret")).hits
     assert (hit.masked, hit.excerpt) == (True, b"")
 
 

@@ -10,22 +10,15 @@ from hypothesis import strategies as st
 
 from kvstore.store.mvcc.keyrange import Area, prefix_area
 from kvstore.store.mvcc.matcher import Matcher
-from kvstore.store.mvcc.search import AFTER_BYTES, BEFORE_BYTES, HITS_DEFAULT, Search, excerpt_of
+from kvstore.store.mvcc.search import AFTER_BYTES, BEFORE_BYTES, HITS_DEFAULT, excerpt_of
 from kvstore.store.mvcc.store import Store
 from kvstore.types import SearchHit, SearchPlace, SearchRequest
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.store.mvcc.model import Model, small_blocks
+from tests.kvstore.store.mvcc.support import run_search
 
 byte_strings = st.text("aAbä\xff\x00", max_size=5).map(lambda text: text.encode("latin-1"))
 keys = byte_strings.filter(bool)
-
-
-def run(store: Store, request: SearchRequest, areas: list[Area] | None = None) -> Search:
-    budget = CountedBudget(1)
-    within = [prefix_area(request.prefix)] if areas is None else areas
-    search = finish(store.search(request, within, budget), budget)
-    finish(search.run(budget), budget)
-    return search
 
 
 def found(hits: list[SearchHit]) -> list[tuple[bytes, int, bool]]:
@@ -89,7 +82,7 @@ def test_search_matches_a_full_scan(
             for in_value, text in ((False, key), (True, item.value))
             if has(text) and request.place in (SearchPlace.ANYWHERE, 2 if in_value else 1)
         ]
-        search = run(store, request)
+        search = run_search(store, request)
         limit = request.limit or HITS_DEFAULT
         assert search.total == len(below)
         assert search.more == (len(expected) > limit)
@@ -108,7 +101,7 @@ def test_only_readable_keys_are_searched(versions_a_key: int) -> None:
     store.publish()
     areas: list[Area] = [(b"b", b"c"), (b"d", None)]
     with patch("kvstore.store.mvcc.search.VERSIONS_PER_KEY_MAX", versions_a_key):
-        search = run(store, SearchRequest(b"secret"), areas)
+        search = run_search(store, SearchRequest(b"secret"), areas)
     assert [hit.key for hit in search.take()] == [b"b", b"d", b"e"]
     assert search.total == 3
 
@@ -171,6 +164,6 @@ def test_hits_are_capped_at_the_maximum() -> None:
     store.publish()
     with patch("kvstore.store.mvcc.search.HITS_MAX", 3):
         for limit, more in ((0, True), (3, True), (4, True), (2, True)):
-            search = run(store, SearchRequest(b"v", limit=limit))
+            search = run_search(store, SearchRequest(b"v", limit=limit))
             assert (len(search.take()), search.more) == (min(limit or 3, 3), more)
-    assert not run(store, SearchRequest(b"v", limit=5)).more
+    assert not run_search(store, SearchRequest(b"v", limit=5)).more

@@ -5,7 +5,7 @@ import pytest
 from kvstore.member.node.startup.join import REPLACE
 from kvstore.tools.doctor.cluster_checks import problems
 from kvstore.tools.doctor.models import Certificate, ClientView, ClusterHealth, EndpointStatus
-from tests.kvstore.tools.doctor.test_cluster_checks import (
+from tests.kvstore.tools.doctor.support import (
     BAD_CERTIFICATE,
     a_cluster,
     a_member,

@@ -13,7 +13,7 @@ from kvstore.tools.doctor.cluster_checks import problems
 from kvstore.tools.doctor.diagnose import survey
 from kvstore.tools.doctor.readiness import LAG_ENTRIES_MAX, member_problem
 from kvstore.tools.upgrade import next_step, stop_obstacle
-from tests.kvstore.tools.doctor.test_cluster_checks import a_cluster, a_member, reported
+from tests.kvstore.tools.doctor.support import a_cluster, a_member, reported
 
 STALLED = {"failed_checks": ("commits failed: stalled",)}
 FAULTS = [

@@ -9,18 +9,9 @@ from kvstore.client.batch import write_batch
 from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.errors import Code
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
-from kvstore.types import TxnRequest, calls
+from tests.support.batches import without_batches
 
 pytest_plugins = ["kvstore.testing.fixtures"]
-
-
-def without_batches(monkeypatch):
-    """Limit plans to ordinary transactions, as etcd and 0.4.0 do."""
-
-    def write_txn(transport, batch):
-        return transport.invoke(calls.TXN, TxnRequest(batch.compare, batch.success))
-
-    monkeypatch.setattr("kvstore.tools.gitops.plan_writer.write_batch", write_txn)
 
 
 def changes(db, wanted: dict[str, str]):

@@ -19,8 +19,8 @@ from kvstore.tools.rollout import check
 from kvstore.tools.rollout.check import ShellCheck
 from tests.kvstore.client.virtual import VirtualTransport
 from tests.kvstore.member.rpc.rollouts.support import report, status, update, view
-from tests.kvstore.tools.rollout.test_driver import Fleet, ScriptedCheck, running
 from tests.support.cluster import Cluster
+from tests.support.rollout_fleet import Fleet, ScriptedCheck, running
 from tests.support.scenario import scenario
 
 State = t.RolloutState

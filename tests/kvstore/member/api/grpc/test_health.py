@@ -13,8 +13,8 @@ from kvstore.member.api.grpc.reflection import VERSIONS
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.fake_service import FakeService
+from tests.kvstore.member.api.grpc.fake_exchange import FakeExchange
 from tests.kvstore.member.api.grpc.oracle import DESCRIPTORS, message_class
-from tests.kvstore.member.api.grpc.test_stream_calls import FakeExchange
 
 Request = message_class("grpc.health.v1.HealthCheckRequest")
 Response = message_class("grpc.health.v1.HealthCheckResponse")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 from typing import Any
 
 import pytest
@@ -18,13 +17,9 @@ from kvstore.types import (
     AuthUserDeleteRequest,
 )
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, password_of
+from tests.kvstore.member.rpc.keyring import READWRITE, add_user, basic, enable, password_of
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
-
-
-def basic(name: str, password: str) -> CallContext:
-    return CallContext("Basic " + base64.b64encode(f"{name}:{password}".encode()).decode())
 
 
 def count_logins(monkeypatch: pytest.MonkeyPatch, service: Any) -> list[str]:

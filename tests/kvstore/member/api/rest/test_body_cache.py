@@ -28,7 +28,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollouts import snapshot, views
 from kvstore.store.mvcc.keyrange import prefix_end
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.node.test_snapshots import (
+from tests.kvstore.member.node.support import (
     LOG_HELD_SECONDS,
     SMALL,
     wait_caught_up,

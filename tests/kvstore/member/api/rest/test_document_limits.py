@@ -11,7 +11,7 @@ from kvstore.member.rpc.documents import prefix
 from kvstore.member.rpc.documents.editor import ATTEMPTS_MAX
 from kvstore.member.rpc.documents.prefix import CHECK_READS_MAX, PrefixReader
 from kvstore.types import calls
-from tests.kvstore.member.api.rest.test_document_writes import JSON, URL, shop
+from tests.kvstore.member.api.rest.document_writes import JSON, URL, shop
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore.documents.parsing.flattened import is_flattened
-from tests.kvstore.member.api.rest.test_document_writes import (
+from tests.kvstore.member.api.rest.document_writes import (
     JSON,
     MERGED,
     SHOP,

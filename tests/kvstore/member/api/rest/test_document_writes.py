@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from typing import Any
 from unittest import mock
 
 import pytest
@@ -13,29 +12,22 @@ from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.documents.prefix import PrefixReader
-from tests.kvstore.member.api.rest.test_documents import PORT, put, set_schema
+from tests.kvstore.member.api.rest.document_layers import PORT, put, set_schema
+from tests.kvstore.member.api.rest.document_writes import (
+    JSON,
+    MERGED,
+    SHOP,
+    URL,
+    YAML,
+    changes,
+    shop,
+)
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 from tests.support.upgrades import formats, run_upgraded
-
-URL = "/v1/config?prefix=shop/"
-JSON, YAML = f"{URL}&format=json", f"{URL}&format=yaml"
-SHOP = b"port: 80\ndb: {pin: '007', debug: false}\nlabels: {example.com/team: [a]}\n"
-MERGED = b'{"port":80,"db":{"pin":"007","debug":false},"labels":{"example.com/team":["a"]}}\n'
-
-
-async def shop(cluster: Cluster) -> RestClient:
-    client = RestClient(await upgraded(cluster))
-    assert (await client("PUT", YAML, SHOP)).status == 200
-    return client
-
-
-def changes(response: Any) -> list[str]:
-    assert response.status == 200, response.body
-    return [f"{each['change']} {each['key']}" for each in response.json["changes"]]
 
 
 def test_file_reads_back_and_an_unchanged_one_writes_nothing() -> None:

@@ -1,9 +1,7 @@
 """``GET /v1/config?format``: types, errors, conditional requests, rollouts and permissions."""
 
 import asyncio
-import json
 from base64 import urlsafe_b64encode
-from typing import Any
 from unittest import mock
 
 import pytest
@@ -14,6 +12,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollouts import documents
 from kvstore.shared.policy.document import build_document
 from kvstore.types.readers import FAILING_SECONDS
+from tests.kvstore.member.api.rest.document_layers import LAYERS, PORT, SHOP, put, set_schema
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import (
@@ -25,22 +24,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
     upgraded,
 )
 from tests.support.cluster import Cluster
-from tests.support.host import Host
 from tests.support.scenario import run_scenario
-
-SHOP = "/v1/config?prefix=shop/&format=json"
-LAYERS = "/v1/config?prefix=base/&prefix=shop/&format=json"
-PORT = {"properties": {"port": {"type": "integer"}}, "required": ["port"]}
-
-
-async def put(host: Host, **values: str) -> None:
-    for name, value in values.items():
-        await host.call("put", t.PutRequest(name.replace("_", "/").encode(), value.encode()))
-
-
-async def set_schema(client: RestClient, schema: Any, **rules: Any) -> None:
-    body = json.dumps({"schema": schema, **rules}).encode()
-    assert (await client("PUT", "/v1/policies/shop/?force", body)).status < 300
 
 
 def test_layers_merge_with_the_current_schema_in_each_format() -> None:

@@ -13,7 +13,7 @@ from kvstore.member.api.rest.request import RestRequest
 from kvstore.member.api.rest.router import GROUPS
 from kvstore.types.calls import CALLS
 from tests.kvstore.member.api.json_schema import faults
-from tests.kvstore.member.api.rest.test_watch import Client
+from tests.kvstore.member.api.rest.watch_client import Client
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_conformance import DOCUMENT
 from tests.support.cluster import Cluster

@@ -8,22 +8,16 @@ import json
 import pytest
 
 from kvstore.member.api.json.encode import SLICE_RECORDS
-from kvstore.member.api.openapi import document
 from kvstore.member.api.rest.service_selection import Filter, Selection
 from kvstore.member.rpc import heartbeats
 from kvstore.types import CompactionRequest, KeyValue
 from kvstore.types.health_rule import Verdicts
-from tests.kvstore.member.api.json_schema import faults
+from tests.kvstore.member.api.response_schemas import fits
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario, scenario
 
-DOCUMENT = document("3.7.1")
 WEB = "/v1/services/web"
-
-
-def fits(response: object, schema: str) -> bool:
-    return faults(response, {"$ref": f"#/components/schemas/{schema}"}, DOCUMENT) == []
 
 
 @scenario()

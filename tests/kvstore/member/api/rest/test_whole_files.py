@@ -3,7 +3,8 @@
 import pytest
 
 from kvstore import types as t
-from tests.kvstore.member.api.rest.test_document_writes import (
+from tests.kvstore.member.api.rest.document_layers import set_schema
+from tests.kvstore.member.api.rest.document_writes import (
     JSON,
     MERGED,
     SHOP,
@@ -11,7 +12,6 @@ from tests.kvstore.member.api.rest.test_document_writes import (
     changes,
     shop,
 )
-from tests.kvstore.member.api.rest.test_documents import set_schema
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster

@@ -18,7 +18,7 @@ from kvstore.store.commands import LeaseExpire, encode_run
 from kvstore.types import DeleteRangeRequest, LeaseGrantRequest, LeaseId, PutRequest
 from raft.codec import encode_entry
 from raft.types import Entry, EntryKind, Index, Term
-from tests.kvstore.member.node.backup.test_restore import BACKUP, backup, put
+from tests.kvstore.member.node.backup.support import BACKUP, backup, put
 from tests.kvstore.store.apply.support import KINDS, Rig, command
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -7,45 +7,16 @@ import pytest
 
 from kvstore.errors import ConfigError, DivergedError
 from kvstore.member.node.backup.quorum_recovery import (
-    Survivor,
     examine,
     newest,
-    own_member,
-    recover_state,
 )
-from kvstore.member.node.backup.restore import restore_state
 from kvstore.member.node.storage import quarantine
-from tests.kvstore.member.node.backup.test_restore import all_kept
-from tests.kvstore.member.node.test_state_persistence import populate
+from tests.kvstore.member.node.backup.support import DATA, all_kept, copy_of, crash, recover
+from tests.kvstore.member.node.sample_state import populate
 from tests.support.cluster import Cluster
-from tests.support.host import Host
-from tests.support.memory_disk import MemoryDisk, PowerCutError
+from tests.support.memory_disk import PowerCutError
 from tests.support.operator import Operator
 from tests.support.scenario import scenario
-
-DATA = "/data"
-
-
-def crash(cluster: Cluster) -> None:
-    """Stop all members, and make their disks accessible."""
-    for host in cluster.hosts:
-        if host.up:
-            host.crash()
-        host.disk.steps_left = None
-
-
-def recover(host: Host, survivor: Survivor, bump_revision: int = 0) -> int:
-    """Turn a host's directory into a single-member cluster, and return its revision."""
-    backup = recover_state(host.disk, survivor)
-    member = own_member(survivor, backup.machine)
-    config = msgspec.structs.replace(
-        host.config,
-        initial_cluster={member.name: member.peerURLs},
-        initial_cluster_token="recovered",
-    )
-    rng = random.Random(1)
-    restored = restore_state(host.disk, backup, config, rng, bump_revision=bump_revision)
-    return restored.revision
 
 
 @scenario(1, 2)
@@ -102,19 +73,6 @@ async def test_interrupted_recovery_can_be_repeated(cluster: Cluster) -> None:
     assert recover(host, examine(host.disk, DATA)) == 2
     await host.start()
     assert await host.get(b"k") == b"v"
-
-
-def copy_of(disk: MemoryDisk) -> MemoryDisk:
-    """Return a new disk with synced copies of the member's files."""
-    made = MemoryDisk()
-    for directory in (f"{DATA}/member/wal", f"{DATA}/member/snap"):
-        made.make_directory(directory)
-        for name in disk.list(directory):
-            file = made.create(f"{directory}/{name}")
-            file.write([disk.content(f"{directory}/{name}")], 0)
-            file.sync()
-        made.sync_directory(directory)
-    return made
 
 
 @scenario(1, size=1)

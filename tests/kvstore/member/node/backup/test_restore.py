@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-from contextlib import aclosing
 from typing import Any
 
 import msgspec
@@ -12,7 +11,8 @@ from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.node.backup.restore import Restored, restore
 from kvstore.member.node.storage.bootstrap import RESTORING, layout
 from kvstore.types import AlarmType, LeaseRevokeRequest, WatchCreateRequest
-from tests.kvstore.member.node.test_state_persistence import LEASE, policy_state, populate, propose
+from tests.kvstore.member.node.backup.support import BACKUP, all_kept, backup, lose_all, put
+from tests.kvstore.member.node.sample_state import LEASE, populate, propose
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import start_cut_off
@@ -22,37 +22,7 @@ from tests.support.scenario import run_scenario, scenario
 from tests.support.watching import Watching
 from wal.errors import CorruptError, DiskFullError, LockedError
 
-BACKUP = "/backup"
 ANOTHER_TOKEN = "another"
-
-
-async def backup(host: Host) -> bytes:
-    """Return the bytes that a client would save."""
-
-    async def collect() -> bytes:
-        async with aclosing(host.node.storage.exports.stream()) as chunks:
-            return b"".join([chunk async for chunk, _ in chunks])
-
-    assert host.process is not None
-    blob: bytes = await host.process.spawn(collect())
-    return blob
-
-
-async def lose_all(cluster: Cluster) -> bytes:
-    """Take a backup, then destroy every host and its disk."""
-    await cluster.wait_equal()
-    blob = await backup(await cluster.wait_leader())
-    for host in cluster.hosts:
-        host.crash()
-        host.disk = MemoryDisk()
-    return blob
-
-
-def put(disk: MemoryDisk, blob: bytes) -> None:
-    file = disk.create(BACKUP)
-    file.write([blob], 0)
-    file.sync()
-    disk.sync_directory("")
 
 
 def restored(host: Host, blob: bytes, token: str = "", **flags: Any) -> Restored:
@@ -62,23 +32,6 @@ def restored(host: Host, blob: bytes, token: str = "", **flags: Any) -> Restored
     if token:
         host.config = msgspec.structs.replace(host.config, initial_cluster_token=token)
     return restore(host.disk, BACKUP, host.config, random.Random(host.number), **flags)
-
-
-def all_kept(host: Host) -> tuple[Any, ...]:
-    machine, store = host.machine, host.machine.store
-    lease = machine.lessor.get(LEASE)
-    assert lease is not None
-    return (
-        machine.auth.enabled,
-        list(machine.auth.export_users()),
-        list(machine.auth.export_roles()),
-        (lease.ttl_seconds, machine.lessor.keys(LEASE)),
-        policy_state(host),
-        [
-            (record.key, record.value, record.mod_revision)
-            for record in store.survivors(store.log_slice(0, 1 << 20)[0], store.compacted_revision)
-        ],
-    )
 
 
 @pytest.mark.parametrize("token", ["", ANOTHER_TOKEN])

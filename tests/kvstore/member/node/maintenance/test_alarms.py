@@ -10,26 +10,12 @@ from kvstore.member import metrics
 from kvstore.member.node.maintenance.alarms import CLEAR_SECONDS
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.commands import Kind
-from tests.kvstore.member.node.test_snapshots import LOG_HELD_SECONDS, wait_caught_up, wait_log_gone
+from tests.kvstore.member.node.maintenance.support import LARGE, QUOTA, QUOTAS, fill_quota
+from tests.kvstore.member.node.support import LOG_HELD_SECONDS, wait_caught_up, wait_log_gone
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.operator import HEALTHY_SECONDS, Operator
 from tests.support.scenario import scenario
-
-QUOTA = 100_000
-QUOTAS = {"quota_backend_bytes": QUOTA}
-LARGE = bytes(10_000)
-
-
-async def fill(host: Host) -> None:
-    """Write until the quota is exceeded."""
-    for number in range(20):
-        responded = host.begin("put", t.PutRequest(b"k%02d" % number, LARGE))
-        await asyncio.wait([responded])
-        if responded.exception() is not None:
-            assert responded.exception() == ErrorKind.NO_SPACE.error()
-            return
-    raise AssertionError("the quota holds nothing back")
 
 
 async def empty(host: Host) -> None:
@@ -53,7 +39,7 @@ async def test_nospace_rejects_growth_and_allows_freeing_space(cluster: Cluster)
     host = (await cluster.followers())[0]
     await host.grant(60, 5)
     await host.put(b"k-leased", b"", lease=5)
-    await fill(host)
+    await fill_quota(host)
     await cluster.wait(
         lambda: raised_everywhere(cluster, t.AlarmMember(host.member_id, t.AlarmType.NOSPACE))
     )
@@ -75,7 +61,7 @@ async def test_nospace_rejects_growth_and_allows_freeing_space(cluster: Cluster)
 @scenario(1, 2, **QUOTAS)
 async def test_nospace_clears_automatically_after_a_delay(cluster: Cluster) -> None:
     host = (await cluster.followers())[0]
-    await fill(host)
+    await fill_quota(host)
     alarm = t.AlarmMember(host.member_id, t.AlarmType.NOSPACE)
     await cluster.wait(lambda: raised_everywhere(cluster, alarm))
     await asyncio.sleep(2 * CLEAR_SECONDS)
@@ -222,7 +208,7 @@ async def test_leader_clears_an_alarm_raised_for_a_removed_member(
 @scenario(1, **QUOTAS)
 async def test_member_clears_its_alarm_from_before_a_restart(cluster: Cluster) -> None:
     host = (await cluster.followers())[0]
-    await fill(host)
+    await fill_quota(host)
     await cluster.wait(
         lambda: raised_everywhere(cluster, t.AlarmMember(host.member_id, t.AlarmType.NOSPACE))
     )

@@ -18,7 +18,7 @@ from kvstore.member.node.maintenance.member_health import (
 from kvstore.tools.doctor.models import Certificate, ClusterHealth, MemberHealth
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.tools.upgrade import stop_obstacle
-from tests.kvstore.member.node.maintenance.test_alarms import QUOTAS, fill
+from tests.kvstore.member.node.maintenance.support import QUOTAS, fill_quota
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
@@ -125,7 +125,7 @@ async def test_health_is_reported_without_a_quorum(cluster: Cluster) -> None:
 @scenario(1, 2, **QUOTAS)
 async def test_every_member_reports_a_full_store(cluster: Cluster) -> None:
     full = (await cluster.followers())[0]
-    await fill(full)
+    await fill_quota(full)
     await cluster.wait(lambda: all(host.machine.alarms for host in cluster.hosts))
     for host in cluster.hosts:
         health = await ask(host)
@@ -243,7 +243,7 @@ async def test_members_report_their_settings_and_compactions(cluster: Cluster) -
 @scenario(**QUOTAS)
 async def test_alarm_of_a_stopped_member_is_reported(cluster: Cluster) -> None:
     full, other = await cluster.followers()
-    await fill(full)
+    await fill_quota(full)
     await cluster.wait(lambda: all(host.machine.alarms for host in cluster.hosts))
     full.crash()
     problem = (await ask(other)).problems[0]

@@ -14,11 +14,10 @@ from kvstore.member.node.state_hashes import NOTE_EVERY, NOTES_MAX, StateHashes
 from kvstore.member.node.transport.peers import CallReply
 from kvstore.tools.doctor.models import ClusterHealth
 from kvstore.types import AlarmMember, AlarmType, PutRequest
+from tests.kvstore.member.node.maintenance.support import CHECKED, plant
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
-
-CHECKED = {"corrupt_check_time_ms": 1000}
 
 
 def test_state_hashes_keep_only_the_newest():
@@ -88,11 +87,6 @@ async def write(cluster: Cluster, count: int) -> None:
             return
         error = responded.exception()
         assert error in (None, ErrorKind.CORRUPT.error())
-
-
-def plant(host: Host) -> None:
-    """Apply a put on this member only."""
-    host.machine._put(PutRequest(b"planted", b"%d" % host.number))
 
 
 @scenario(1, **CHECKED)

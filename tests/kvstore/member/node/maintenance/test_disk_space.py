@@ -1,7 +1,6 @@
 """A member whose disk is full steps out, or raises NOSPACE if the cluster depends on it."""
 
 import asyncio
-from typing import Any
 
 import pytest
 
@@ -10,34 +9,22 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member import metrics
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.util.time_slicing import CountedBudget
+from tests.kvstore.member.node.maintenance.support import VALUE, error_of, fill_disk
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.operator import Operator
 from tests.support.readiness import failed_checks
 from tests.support.scenario import run_scenario, scenario
 
-VALUE = bytes(4000)
-PUTS_MAX = 100
 DISK_FULL = ErrorKind.DISK_FULL.error()
 NO_SPACE = ErrorKind.NO_SPACE.error()
-
-
-async def fill(host: Host, through: Host) -> None:
-    """Take all free space from ``host``, and write until it notices."""
-    host.disk.capacity_bytes = host.disk.used_bytes()
-    for number in range(PUTS_MAX):
-        if host.node.wal.disk_full:
-            return
-        await through.put(b"k%d" % number, VALUE)
-        await asyncio.sleep(0.02)
-    raise AssertionError("the disk never fills up")
 
 
 async def step_out(cluster: Cluster) -> tuple[Host, Host, Host]:
     """Return the leader, a follower that stepped out, and the other follower."""
     leader = await cluster.wait_leader()
     full, other, *_ = await cluster.followers()
-    await fill(full, leader)
+    await fill_disk(full, leader)
     await cluster.wait(lambda: full.node.view.is_out_of_space)
     await asyncio.sleep(0.3)
     return leader, full, other
@@ -47,12 +34,6 @@ async def write(host: Host, count: int = 50) -> None:
     """Write; the default is more than the spare segments of a full member hold."""
     for number in range(count):
         await host.put(b"more%d" % number, VALUE)
-
-
-async def error_of(call: Any) -> KvError:
-    with pytest.raises(KvError) as raised:
-        await call
-    return raised.value
 
 
 def alarms(host: Host) -> set[int]:
@@ -105,7 +86,7 @@ async def test_watches_on_a_full_member_end(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     full = (await cluster.followers())[0]
     stream = full.run(full.service.open_watch, ANONYMOUS_CALLER, lambda: None)
-    await fill(full, leader)
+    await fill_disk(full, leader)
     await cluster.wait(lambda: full.node.view.is_out_of_space)
     await asyncio.sleep(0.3)
     with pytest.raises(KvError, match=DISK_FULL.message):
@@ -118,7 +99,7 @@ async def test_watches_on_a_full_member_end(cluster: Cluster) -> None:
 async def test_full_leader_transfers_leadership(cluster: Cluster) -> None:
     old = await cluster.wait_leader()
     other = (await cluster.followers())[0]
-    await fill(old, other)
+    await fill_disk(old, other)
     await write(other)
     await cluster.wait(lambda: old.node.view.is_out_of_space)
     await write(other)
@@ -131,7 +112,7 @@ async def test_full_leader_transfers_leadership(cluster: Cluster) -> None:
 async def test_full_learner_never_raises_the_alarm(cluster: Cluster) -> None:
     leader, learner = cluster[0], cluster.new_host()
     await Operator(cluster).add(learner, learner=True)
-    await fill(learner, leader)
+    await fill_disk(learner, leader)
     await cluster.wait(lambda: learner.node.view.is_out_of_space)
     await write(leader)
     assert learner.node.maintenance.alarms.raised_total == 0
@@ -143,7 +124,7 @@ async def test_full_learner_never_raises_the_alarm(cluster: Cluster) -> None:
 async def test_full_voter_of_two_raises_the_alarm(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     (full,) = await cluster.followers()
-    await fill(full, leader)
+    await fill_disk(full, leader)
     await cluster.wait(lambda: alarms(leader) == {full.member_id})
     assert await error_of(leader.put(b"k", b"")) == NO_SPACE
     assert (await full.delete(b"k0")).deleted == 1
@@ -154,7 +135,7 @@ async def test_full_voter_of_two_raises_the_alarm(cluster: Cluster) -> None:
 async def test_second_full_member_raises_the_alarm_until_one_has_space(cluster: Cluster) -> None:
     leader, first, second = await step_out(cluster)
     await write(leader)
-    await fill(second, leader)
+    await fill_disk(second, leader)
     await cluster.wait(lambda: alarms(leader) == {first.member_id, second.member_id})
     assert await error_of(leader.put(b"k", b"")) == NO_SPACE
     deleted = await leader.delete(b"k0")
@@ -219,7 +200,7 @@ async def test_leader_of_an_earlier_version_gets_the_alarm(cluster: Cluster) -> 
     leader = await cluster.wait_leader()
     full = (await cluster.followers())[0]
     del leader.node.peers._handlers["disk.full"]
-    await fill(full, leader)
+    await fill_disk(full, leader)
     await cluster.wait(lambda: alarms(leader) == {full.member_id})
     assert (await full.delete(b"k0")).deleted == 1
 

@@ -11,7 +11,7 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError, UnsupportedStateError
 from kvstore.member.rpc.context import CallContext
 from kvstore.store.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES
-from tests.kvstore.member.node.test_snapshots import LOG_HELD_SECONDS
+from tests.kvstore.member.node.support import LOG_HELD_SECONDS
 from tests.kvstore.member.rpc.rollouts.support import planned, report, start, status
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-from typing import Any
 
 import msgspec
 import pytest
@@ -20,25 +19,17 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.store.apply.snapshot_sections import SECTIONS
 from kvstore.tools.doctor.models import ClusterHealth
 from kvstore.util.time_slicing import CountedBudget
-from tests.kvstore.member.node.backup.test_quorum_recovery import DATA, crash, recover
-from tests.kvstore.member.node.maintenance.test_corruption import CHECKED, plant
-from tests.kvstore.member.node.maintenance.test_disk_space import error_of, fill
+from tests.kvstore.member.node.backup.support import DATA, crash, recover
+from tests.kvstore.member.node.maintenance.support import CHECKED, error_of, fill_disk, plant
+from tests.kvstore.member.node.support import add_replica
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import ALLOWED, lose, lose_directory
-from tests.support.operator import Operator
 from tests.support.readiness import failed_checks
 from tests.support.scenario import run_scenario, scenario
 from tests.support.watching import Watching
 
 STALE = ErrorKind.NOT_CAUGHT_UP.error()
-
-
-async def add_replica(cluster: Cluster, **settings: Any) -> Host:
-    host = cluster.new_host()
-    host.config = msgspec.structs.replace(host.config, **settings)
-    await Operator(cluster).add(host, replica=True)
-    return host
 
 
 def addition(number: int, *, replica: bool = True) -> t.MemberAddRequest:
@@ -207,7 +198,7 @@ async def test_full_replica_raises_no_alarm(cluster: Cluster) -> None:
     await voter.put(b"large", bytes(2000))
     await cluster.wait_equal()
     assert await error_of(replica.put(b"k", b"v")) == ErrorKind.NO_SPACE.error()
-    await fill(replica, voter)
+    await fill_disk(replica, voter)
     await cluster.wait(lambda: replica.node.view.is_out_of_space)
     await voter.put(b"k", b"v")
     assert voter.machine.alarms == ()

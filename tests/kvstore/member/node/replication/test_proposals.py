@@ -6,104 +6,26 @@ from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.node.replication.proposals import (
     FORMAT_WAIT_TIMEOUTS,
     RESEND_TICKS_MAX,
-    Proposals,
 )
 from kvstore.store.apply import CommandOutcome
-from kvstore.store.auth.identity import ANONYMOUS, Identity
+from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import (
-    NO_METADATA,
-    RUN_FORMAT,
     SYSTEM_AUTH_REVISION,
     Kind,
     WriteMetadata,
     decode,
     decode_body,
-    decode_run,
 )
-from kvstore.types import PutRequest, PutResponse
-from raft.effects import Rejected
+from kvstore.types import PutRequest
 from raft.errors import RejectReason
-from raft.types import NO_NODE
-
-MEMBER = 7
-INCARNATION = 3
-ELECTION_TICKS = 10
-FAR = 1000.0
-
-
-class Rig:
-    """A ``Proposals`` instance that records all responses."""
-
-    def __init__(
-        self,
-        count_max: int = 100,
-        bytes_max: int = 1 << 20,
-        election_ticks: int = ELECTION_TICKS,
-        state_format: int = 2,
-    ) -> None:
-        self.wakes = 0
-        self.responses: list[tuple[int, Any]] = []
-        self.proposals = Proposals(
-            MEMBER,
-            INCARNATION,
-            wake=self._wake,
-            election_ticks=election_ticks,
-            count_max=count_max,
-            bytes_max=bytes_max,
-            first_sequence=0,
-            wall_clock=lambda: 1.5,
-            state_format=lambda: state_format,
-            request_format=lambda _: None,
-        )
-
-    def _wake(self) -> None:
-        self.wakes += 1
-
-    def submit(
-        self,
-        number: int,
-        deadline: float = FAR,
-        *,
-        internal: bool = False,
-        once: bool = False,
-        identity: Identity = ANONYMOUS,
-        metadata: WriteMetadata = NO_METADATA,
-    ) -> None:
-        self.proposals.submit(
-            Kind.PUT,
-            PutRequest(b"%d" % number, bytes(100)),
-            lambda response: self.responses.append((number, response)),
-            deadline,
-            internal=internal,
-            once=once,
-            identity=identity,
-            metadata=metadata,
-        )
-
-    def sent(self) -> list[int]:
-        """Return the sequence numbers that the driver would propose now."""
-        return [sequence for run in self.runs() for sequence in run]
-
-    def runs(self) -> list[list[int]]:
-        """Return the same sequence numbers, grouped by proposal."""
-        runs = []
-        for proposal in self.proposals.take_unsent():
-            command = decode(proposal.data)
-            assert command.sequence == proposal.token, "the token is the first command's sequence"
-            count = len(decode_run(command)) if command.format == RUN_FORMAT else 1
-            runs.append([proposal.token + place for place in range(count)])
-        return runs
-
-    def tick(self, times: int = 1, now: float = 0.0) -> None:
-        for _ in range(times):
-            self.proposals.tick(now)
-
-    def reject(self, sequence: int, reason: RejectReason) -> None:
-        self.proposals.reject(Rejected(sequence, reason, NO_NODE))
-
-
-def outcome(sequence: int, member: int = MEMBER, incarnation: int = INCARNATION) -> CommandOutcome:
-    return CommandOutcome(member, incarnation, sequence, sequence, PutResponse(), 2)
+from tests.kvstore.member.node.proposal_rig import (
+    ELECTION_TICKS,
+    FAR,
+    INCARNATION,
+    MEMBER,
+    Rig,
+    outcome,
+)
 
 
 def test_command_carries_its_id_and_the_low_watermark() -> None:

@@ -11,8 +11,8 @@ from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.storage.key_file import member_keys, read_keys
 from kvstore.tools.doctor.encryption import encryption_summary, encryption_warnings
-from tests.kvstore.member.node.storage.test_rebuild import SNAPSHOTS, WAL, snapshots
-from tests.kvstore.member.node.test_snapshots import LOG_HELD_SECONDS, wait_log_gone
+from tests.kvstore.member.node.storage.support import SNAPSHOTS, WAL, snapshots
+from tests.kvstore.member.node.support import LOG_HELD_SECONDS, wait_log_gone
 from tests.support.cluster import Cluster
 from tests.support.host import KEY_FILE, Host
 from tests.support.scenario import scenario

@@ -10,6 +10,13 @@ import pytest
 from kvstore.errors import ErrorKind, KvError, StateError
 from kvstore.member import metrics
 from kvstore.types import PutRequest, StatusRequest
+from tests.kvstore.member.node.storage.support import (
+    SNAPSHOTS,
+    is_mute,
+    put_many,
+    segments,
+    snapshots,
+)
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.memory_disk import MemoryDisk
@@ -17,31 +24,9 @@ from tests.support.scenario import scenario
 from tests.support.writer import check_kept, writers
 from wal.errors import CorruptError, FormatError
 
-WAL = "/data/member/wal"
-SNAPSHOTS = "/data/member/snap"
-
-
-def segments(host: Host) -> list[str]:
-    return [f"{WAL}/{name}" for name in host.disk.list(WAL) if name.endswith(".wal")]
-
-
-def snapshots(host: Host) -> list[str]:
-    return [f"{SNAPSHOTS}/{name}" for name in host.disk.list(SNAPSHOTS) if name.endswith(".snap")]
-
 
 def used(disk: MemoryDisk, path: str) -> int:
     return len(disk.content(path).rstrip(b"\0"))
-
-
-def is_mute(host: Host) -> bool:
-    mute = host.node.driver.raft.required_index > 0
-    assert host.node.storage.rebuild.active == mute
-    return mute
-
-
-async def put_many(host: Host, first: int, last: int) -> None:
-    for number in range(first, last):
-        await host.put(b"%d" % number, b"v" * 500)
 
 
 async def stopped_follower(cluster: Cluster, writes: int = 40) -> Host:

@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.member import metrics
 from kvstore.member.node.storage import scrub
-from tests.kvstore.member.node.storage.test_rebuild import is_mute, put_many, segments, snapshots
+from tests.kvstore.member.node.storage.support import is_mute, put_many, segments, snapshots
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario

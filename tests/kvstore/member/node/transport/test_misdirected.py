@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kvstore.member.node.transport.handshake import BODY_BYTES_MAX, HEAD_BYTES_MAX, Handshake
 from kvstore.member.node.transport.misdirected import Http2Rejection, explanation
 from kvstore.shared.http.h2.frames import HEADERS, PREFACE, frame, settings
-from tests.kvstore.member.node.transport.test_handshake import Side
+from tests.kvstore.member.node.transport.support import Side
 
 CALL = [(":method", "POST"), (":scheme", "http"), (":authority", "a"), (":path", "/a/b")]
 

@@ -11,7 +11,7 @@ from kvstore.member.rpc.context import CallContext
 from tests.kvstore.gateway.auth.support import public_jwk, token
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable
-from tests.kvstore.member.rpc.test_auth_watch import Stream
+from tests.kvstore.member.rpc.watch_stream import Stream
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 

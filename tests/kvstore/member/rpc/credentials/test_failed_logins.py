@@ -10,10 +10,9 @@ from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.credentials import failed_logins
 from kvstore.member.rpc.credentials.failed_logins import FailedLogins
-from tests.kvstore.member.api.rest.test_basic_auth import basic
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import FAILED, error_of, set_up
-from tests.kvstore.member.rpc.keyring import log_in
+from tests.kvstore.member.rpc.keyring import basic, log_in
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 from tests.support.virtual_loop import run_virtual

@@ -14,13 +14,13 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.shared.issuers import jwks_fetch
 from kvstore.store.auth.authorize import BACKUP_KEY
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.console import test_sign_in
-from tests.kvstore.member.console.test_session import JWT, Page
+from tests.kvstore.member.console import single_sign_on
+from tests.kvstore.member.console.page import JWT, Page
+from tests.kvstore.member.rpc.client_certificates import DEMANDED
 from tests.kvstore.member.rpc.credentials.support import create, jwt, set_up, trust
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, log_in, password_of
 from tests.kvstore.member.rpc.lock_clients import Call, Observing, campaign, lock
-from tests.kvstore.member.rpc.test_auth_certificates import DEMANDED
-from tests.kvstore.member.rpc.test_auth_watch import Stream
+from tests.kvstore.member.rpc.watch_stream import Stream
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario
@@ -79,8 +79,8 @@ QUICK = {
 
 @pytest.fixture(autouse=True)
 def _mocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(test_sign_in, "provider", test_sign_in.Provider())
-    monkeypatch.setattr(jwks_fetch, "fetch_keys", test_sign_in.provider.fetch)
+    monkeypatch.setattr(single_sign_on, "provider", single_sign_on.Provider())
+    monkeypatch.setattr(jwks_fetch, "fetch_keys", single_sign_on.provider.fetch)
     monkeypatch.setattr(sessions, "IDLE_SECONDS", LIFETIME_SECONDS)
     # So that these streams have more to send after their first response.
     monkeypatch.setattr(range_stream, "FIRST_CHUNK_RECORDS", 1)
@@ -95,7 +95,7 @@ async def prepare(cluster: Cluster) -> CallContext:
     for permission in (EVERYTHING, t.Permission(READ, BACKUP_KEY, b"")):
         grant = t.AuthRoleGrantPermissionRequest("app", permission)
         await host.call("role_grant_permission", grant, root)
-    await trust(host, root, sign_in=test_sign_in.CLIENT)
+    await trust(host, root, sign_in=single_sign_on.CLIENT)
     await host.call("lease_grant", t.LeaseGrantRequest(600, LEASE), root)
     await host.call("put", t.PutRequest(KEY, b"old", LEASE), root)
     await campaign(host, LOCK, b"old", LEASE, root).won()
@@ -114,7 +114,7 @@ async def obtain(credential: str, page: Page, root: CallContext) -> CallContext:
         case "jwt":
             return jwt(host, LIFETIME_SECONDS)
         case "sign-on":
-            page.cookies = (await test_sign_in.signed_in(host)).cookies
+            page.cookies = (await single_sign_on.signed_in(host)).cookies
         case _:
             await page.log_in("app")
     return page.caller

@@ -8,7 +8,6 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
-from tests.kvstore.member.api.rest.test_basic_auth import basic
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import (
     DENIED,
@@ -20,7 +19,7 @@ from tests.kvstore.member.rpc.credentials.support import (
     set_up,
     trust,
 )
-from tests.kvstore.member.rpc.keyring import log_in, password_of
+from tests.kvstore.member.rpc.keyring import basic, log_in, password_of
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 

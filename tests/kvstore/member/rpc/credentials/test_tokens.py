@@ -16,7 +16,6 @@ from kvstore.store.apply.snapshot_sections import SECTIONS
 from kvstore.store.auth import service_accounts
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import Kind, ServiceToken
-from tests.kvstore.member.api.rest.test_basic_auth import basic
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import (
     DENIED,
@@ -31,7 +30,8 @@ from tests.kvstore.member.rpc.credentials.support import (
     set_up,
     trust,
 )
-from tests.kvstore.member.rpc.test_auth_watch import Stream
+from tests.kvstore.member.rpc.keyring import basic
+from tests.kvstore.member.rpc.watch_stream import Stream
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario, scenario
 

@@ -18,12 +18,11 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollout_records import StoredRollout
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import create, jwt, trust
-from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, log_in
+from tests.kvstore.member.rpc.keyring import READWRITE, add_user, log_in
+from tests.kvstore.member.rpc.rollouts.approvals import propose, set_up
 from tests.kvstore.member.rpc.rollouts.support import (
     ended,
-    planned,
     report,
-    start,
     status,
     update,
     upgraded,
@@ -33,23 +32,6 @@ from tests.support.host import Host
 from tests.support.scenario import scenario
 
 Action, State = t.RolloutAction, t.RolloutState
-
-
-async def set_up(cluster: Cluster) -> tuple[Host, CallContext]:
-    """Require approval for shop/, which alice and bob may write. Return root."""
-    host = await upgraded(cluster)
-    await host.put(b"shop/rps", b"1")
-    for name, kind in (("alice", READWRITE), ("bob", READWRITE), ("reader", READ)):
-        await add_user(host, name, (kind, b"shop/", b"shop0"))
-    root = await enable(host)
-    policy = t.Policy(b"shop/", require_rollout=True, require_approval=True)
-    await host.call("policy_set", t.PolicySetRequest(policy), root)
-    return host, root
-
-
-async def propose(host: Host, caller: CallContext, value: bytes = b"2", **fields: Any) -> t.Rollout:
-    fields = {"id": f"{host.machine.store.revision:08x}", "steps": ["none"]} | fields
-    return await start(host, planned(host, {b"shop/rps": value}, by_leader=True, **fields), caller)
 
 
 async def approve(host: Host, rollout: t.Rollout, caller: CallContext) -> t.Rollout:

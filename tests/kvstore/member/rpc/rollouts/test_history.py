@@ -21,8 +21,8 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.tools.doctor.rollout_checks import check_rollouts
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.approvals import propose, set_up
 from tests.kvstore.member.rpc.rollouts.support import planned, start, status, update, upgraded
-from tests.kvstore.member.rpc.rollouts.test_approvals import propose, set_up
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario

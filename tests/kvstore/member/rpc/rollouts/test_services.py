@@ -16,6 +16,7 @@ from kvstore.member.rollout_leader import LeaderRollouts
 from kvstore.member.rpc.rollout_records import report_in
 from kvstore.member.rpc.rollouts import status as listing
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.restarts import gets_turn, send
 from tests.kvstore.member.rpc.rollouts.support import (
     ID,
     ended,
@@ -27,9 +28,8 @@ from tests.kvstore.member.rpc.rollouts.support import (
     update,
     upgraded,
 )
-from tests.kvstore.member.rpc.rollouts.test_turns import gets_turn, send
-from tests.kvstore.tools.rollout.test_driver import running
 from tests.support.cluster import Cluster
+from tests.support.rollout_fleet import running
 from tests.support.scenario import scenario
 
 

@@ -25,8 +25,8 @@ from tests.kvstore.member.rpc.rollouts.support import (
     update,
     upgraded,
 )
-from tests.kvstore.tools.rollout.test_driver import running
 from tests.support.cluster import Cluster
+from tests.support.rollout_fleet import running
 from tests.support.scenario import scenario
 from tests.support.upgrades import run_upgraded
 

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Any
 from unittest import mock
 
 import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
-from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.rollouts import turns
 from kvstore.member.rpc.rollouts.transactions import unchanged
 from kvstore.store.mvcc.keyrange import prefix_end
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.restarts import gets_turn, send
 from tests.kvstore.member.rpc.rollouts.support import (
     ID,
     planned,
@@ -30,26 +29,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
     view,
 )
 from tests.support.cluster import Cluster
-from tests.support.host import Host
 from tests.support.scenario import scenario
-
-
-async def send(
-    host: Host,
-    name: str,
-    turn: str = "",
-    prefixes: tuple[bytes, ...] = (b"shop/",),
-    caller: CallContext = ANONYMOUS_CALLER,
-    **fields: Any,
-) -> t.ConfigReportResponse:
-    reporter = t.Reporter(list(prefixes), name, "s")
-    fields.update({"revision": 1, "ttl": 60, "reload": "restart", "turn": turn} | fields)
-    return await host.call("config_report", t.ConfigReportRequest(reporter, **fields), caller)
-
-
-async def gets_turn(host: Host, name: str, **fields: Any) -> bool:
-    await send(host, name, "wanted", **fields)
-    return (await send(host, name, "wanted", **fields)).turn == "down"
 
 
 @pytest.mark.parametrize(

@@ -26,8 +26,8 @@ from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange
 from kvstore.shared.http.server import Server
 from kvstore.shared.http.server_http2 import ServerProtocol
+from tests.kvstore.shared.http.h2.client_wire import OK, POST, Asker, Transport, Wire
 from tests.kvstore.shared.http.h2.raw import data, reset, setting, update
-from tests.kvstore.shared.http.h2.test_client import OK, POST, Asker, Transport, Wire
 from tests.support.length import only_search
 
 STEPS = 150

@@ -27,8 +27,8 @@ from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange
 from kvstore.shared.http.server import Server
 from kvstore.shared.http.server_http2 import ServerStream
+from tests.kvstore.shared.http.h2.client_wire import Transport
 from tests.kvstore.shared.http.h2.raw import data, frames_of
-from tests.kvstore.shared.http.h2.test_client import Transport
 
 REQUEST = [(":method", "POST"), (":scheme", "http"), (":path", "/a"), (":authority", "x")]
 OK = b"HTTP/1.1 200 OK\r\nX-Mine: 1\r\n"

@@ -28,6 +28,7 @@ from kvstore.shared.http.tls.contexts import (
     server_context,
 )
 from kvstore.shared.http.tls.settings import TLS12_SUITES, TlsSettings
+from tests.kvstore.shared.http.tls.support import meet, served_name
 from tests.support.certificates import HOSTS, Authority
 from tests.support.tools import needs
 
@@ -57,23 +58,6 @@ def encrypted(path: str) -> str:
     target = Path(path).with_name("locked.pem")
     target.write_bytes(locked)
     return str(target)
-
-
-def meet(server: ssl.SSLContext, client: ssl.SSLContext, host: str = HOSTS[0]) -> ssl.SSLObject:
-    """Run an in-memory handshake and return the client side."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ours = client.wrap_bio(to_client, to_server, server_hostname=host)
-    theirs = server.wrap_bio(to_server, to_client, server_side=True)
-    waiting = [ours, theirs]
-    for _ in range(10):
-        for side in list(waiting):
-            try:
-                side.do_handshake()
-                waiting.remove(side)
-            except ssl.SSLWantReadError:
-                pass
-    assert not waiting, "the handshake does not complete"
-    return ours
 
 
 def test_peers_connect_and_both_show_their_certificates(
@@ -332,22 +316,6 @@ def test_documented_commands_create_working_certificates(tmp_path: Path) -> None
     revoked = Tls(ca_file=names["ca"], cert_file=names["alice"], key_file=keys["alice"])
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate revoked"):
         meet(server_context(settings), revoked.context(), "127.0.0.1")
-
-
-def served_name(context: ssl.SSLContext, host: str, ciphers: str = "") -> str:
-    """Return the Common Name of the certificate that a client gets when it asks for a host."""
-    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.check_hostname = False
-    client.verify_mode = ssl.CERT_NONE
-    if ciphers:
-        client.maximum_version = ssl.TLSVersion.TLSv1_2
-        client.set_ciphers(ciphers)
-    der = meet(context, client, host).getpeercert(binary_form=True)
-    assert der is not None
-    (name,) = x509.load_der_x509_certificate(der).subject.get_attributes_for_oid(
-        x509.NameOID.COMMON_NAME
-    )
-    return str(name.value)
 
 
 def test_certificate_is_selected_by_server_name(

@@ -11,7 +11,7 @@ import pytest
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.server import IncomingTls
 from kvstore.shared.http.tls.settings import TlsSettings
-from tests.kvstore.shared.http.tls.test_contexts import meet, served_name
+from tests.kvstore.shared.http.tls.support import meet, served_name
 from tests.support.certificates import Authority
 
 HOSTS = ("a.test", "b.test", "c.test")

@@ -1,0 +1,17 @@
+"""Runs Node.js on the generated TypeScript client."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+SOURCE = Path(__file__).with_name("typescript")
+MODULES = SOURCE / "node_modules"
+OPTIONS = ("--strict", "--target", "es2022", "--module", "nodenext")
+
+
+def node(directory: Path, *arguments: str | Path) -> str:
+    command = ["node", *map(str, arguments)]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout

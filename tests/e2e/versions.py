@@ -1,0 +1,126 @@
+"""Checkouts of earlier versions, and a cluster whose members switch between versions."""
+
+from __future__ import annotations
+
+import fcntl
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster
+from tests.e2e.commands import kvstore
+from tests.e2e.processes import Member, wait_for
+from tests.e2e.recorder import PROGRESS_WRITES, Recorder
+
+FORMER = {
+    "ccf8c53": 2,
+    "de7dd6f": 3,
+    "b1a53b3": 3,
+    "db2950f2": 3,
+    "8d448ae9": 4,
+    "55abdc3f": 5,
+    "9e9facf2": 6,
+    "a65fbefd": 7,
+    "85b42300": 7,
+}
+"""The commits to upgrade from, and their state formats."""
+ROOT = Path(__file__).resolve().parents[2]
+CHECKOUTS = ROOT / ".make" / "versions"
+"""Keeps the compiled source of earlier versions, for all tests and later runs."""
+SNAPSHOT_COUNT = 2 * PROGRESS_WRITES
+"""Low enough that each version writes snapshots for the other to read."""
+
+START_SECONDS = 60.0
+"""With this many starts, one may be slow on a busy machine."""
+
+
+def source_of(commit: str, link: Path) -> Path:
+    """Create a link to the source of an earlier version, which the test must not change."""
+    CHECKOUTS.mkdir(parents=True, exist_ok=True)
+    checkout = CHECKOUTS / commit
+    with checkout.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not checkout.exists():
+            _check_out(commit, checkout)
+    link.symlink_to(checkout)
+    return link
+
+
+def _check_out(commit: str, checkout: Path) -> None:
+    command = ["git", "archive", commit, ":!tests", ":!bench"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this clone has no commit {commit}")
+    partial = checkout.with_suffix(".partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    partial.mkdir()
+    subprocess.run(["tar", "x"], cwd=partial, input=archive.stdout, check=True)
+    # Otherwise, processes that start together would each compile it.
+    subprocess.run([sys.executable, "-m", "compileall", "-q", partial], check=True)
+    partial.rename(checkout)
+
+
+class Versions:
+    """A cluster whose members start on an earlier version, and can switch to the current one."""
+
+    def __init__(self, commit: str, directory: Path, snapshot_count: int = SNAPSHOT_COUNT) -> None:
+        self._directory = directory
+        self._writes: Recorder | None = None
+        self._format = FORMER[commit]
+        self._former = source_of(commit, directory / "former")
+        self.cluster = Cluster(
+            directory / "nodes",
+            flags=["--snapshot-count", str(snapshot_count)],
+            # Once the link is removed, Python finds the current version.
+            trace=lambda name: ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={directory / name}"],
+        )
+        for member in self.cluster.members:
+            (directory / member.name).symlink_to(self._former)
+
+    @contextmanager
+    def under_load(self, writers: int = 3) -> Iterator[Recorder]:
+        """Write throughout the block, and at full speed whenever a member stops."""
+        with Recorder(self.cluster.urls, b"w/", writers, is_paced=True) as self._writes:
+            yield self._writes
+        self._writes = None
+
+    def upgrade(self, member: Member) -> None:
+        self._stop(member)
+        (self._directory / member.name).unlink()
+        self._start(member)
+        # Catching up needs only the leader, but a format survey needs every connection.
+        wait_for("all connections", lambda: _active_peers(member) == 2 or None, START_SECONDS)
+        assert "earlier version" not in run(member, "upgrade", "finalize", "--dry-run")
+
+    def roll_back(self, member: Member) -> None:
+        self._stop(member)
+        (self._directory / member.name).symlink_to(self._former)
+        self._start(member)
+        if self._format < 5:
+            assert "runs an earlier version" in run(member, "upgrade", "finalize")
+
+    def _stop(self, member: Member) -> None:
+        if self._writes is not None:
+            self._writes.burst()
+        assert member.stop() == 0, member.log()
+
+    def _start(self, member: Member) -> None:
+        member.start()
+        member.wait_ready(START_SECONDS)
+        self.cluster.wait_caught_up(member)
+
+
+def _active_peers(member: Member) -> float:
+    metrics = member.metrics()
+    return sum(value for name, value in metrics.items() if "network_active_peers" in name)
+
+
+def run(member: Member, *arguments: str) -> str:
+    """Run a command against a member, and return all of its output."""
+    done = kvstore(*arguments, environ={"KVSTORE_ENDPOINTS": member.client_url})
+    return (done.stdout + done.stderr).decode()
