@@ -39,13 +39,9 @@ unexport PYTHONDONTWRITEBYTECODE
 # profile-guided optimization (PGO), which raises throughput by up to 25%. Distributions ship PGO
 # builds; pyenv builds them only on request. Each candidate is run rather than looked up, because
 # pyenv has shims for inactive versions.
-JUDGE_PYTHON = import sys, sysconfig; get = sysconfig.get_config_var; any_will_do = sys.argv[1] == "any"; \
-	plain = get("PGO_PROF_USE_FLAG") and "--enable-optimizations" not in get("CONFIG_ARGS"); \
-	any_will_do or __import__("ensurepip"); \
-	sys.exit(sys.version_info < (3, 11) or not any_will_do and bool(plain))
 FIND_PYTHON = for wanted in profiled any; do for version in 3.14 3.13 3.12 3.11 3 ""; do \
 	for python in "python$$version" "/usr/bin/python$$version"; do \
-	"$$python" -c '$(JUDGE_PYTHON)' "$$wanted" >/dev/null 2>&1 \
+	"$$python" release/judge_python.py "$$wanted" >/dev/null 2>&1 \
 	&& { command -v "$$python"; break 3; }; done; done; done
 
 # Print the interpreter for a version such as 3.14, or for a path.
@@ -69,16 +65,14 @@ define install_self
 		echo 'On Debian or Ubuntu: apt-get install gcc python3-dev, then make clean.'; break; }; done
 endef
 
-##@ Run
-.PHONY: run demo
+##@ Start here
+.PHONY: run demo test test-changed check format
 run: $(RUN_STAMP) ## Start a local three-node cluster (data in ./data)
 	@exec $(BIN)/kvstore cluster $(ARGS)
 
 demo: $(RUN_STAMP) ## Show a good change committed and a bad one rolled back, under load
 	@exec $(BIN)/python examples/demo/demo.py
 
-##@ Check
-.PHONY: test test-changed test-extended test-containers test-searches test-long check lint lint-ci types layers pytest pytest-quick coverage coverage-core durations format
 test: $(DEV_STAMP) ## Run lint, type checks, import contracts and all but the long tests
 	@$(call beside_static_checks,pytest)
 
@@ -90,6 +84,12 @@ test-changed: $(DEV_STAMP) ## Run the tests of the folders that changed since BA
 check: $(DEV_STAMP) ## Like test, but skip the tests that start real processes
 	@$(call beside_static_checks,pytest-quick)
 
+format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
+	@$(BIN)/ruff format --quiet .
+	@$(BIN)/ruff check --fix .
+
+##@ More checks
+.PHONY: test-extended test-containers test-searches test-long lint lint-ci types layers pytest pytest-quick coverage coverage-core durations
 lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
 	@$(BIN)/ruff format --check --quiet . \
@@ -148,10 +148,6 @@ coverage-core: $(DEV_STAMP) ## Require 95% coverage of raft, wal, mvcc and lease
 
 durations: $(DEV_STAMP) ## Update tests/durations.txt from the last runs of test and test-extended
 	@$(BIN)/python -m tests.support.durations $(DURATIONS)/e2e.tsv $(DURATIONS)/extended.tsv
-
-format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
-	@$(BIN)/ruff format --quiet .
-	@$(BIN)/ruff check --fix .
 
 # Run a target while the static checks run in the background, and fail if either fails. The checks
 # print their findings last, where they cannot scroll out of sight.
@@ -284,7 +280,7 @@ clean: ## Remove the environment and all caches (keeps data)
 help: ## Show this list
 	@awk 'BEGIN { FS = ":.*## " } \
 		/^##@ / { printf "\n%s\n", substr($$0, 5) } \
-		/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+		/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Lock files contain only names and versions: no hosts, paths or kvstore itself.
 define freeze

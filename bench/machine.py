@@ -38,7 +38,7 @@ def machine() -> list[str]:
 def _how_compiled() -> str:
     """Report whether Python was built with PGO, which makes a node up to 25% faster.
 
-    The Makefile uses the same check.
+    ``release/judge_python.py`` uses the same check.
     """
     get = sysconfig.get_config_var
     is_plain = get("PGO_PROF_USE_FLAG") and "--enable-optimizations" not in get("CONFIG_ARGS")
