@@ -86,6 +86,10 @@ class HealthHandlers:
             "commits": lambda: self._backend.view.commit_error,
             "shutdown": self._shutdown,
         }
+        if "shutdown" in results and self._backend.view.is_stopping:
+            # The result is certain. If the whole cluster is stopping, a read would wait for a
+            # leader, and delay both the response and the exit.
+            results = {name: "" for name in results if name in immediate}
         # The read goes first: a member that just started learns its role only by catching up.
         waiting = [
             (name, check)

@@ -112,6 +112,18 @@ async def test_leader_fails_readiness_and_hands_over_and_then_serves_fewer_clien
 
 
 @scenario()
+async def test_readiness_fails_without_waiting_for_a_leader_when_all_members_stop(cluster):
+    leader = await cluster.wait_leader()
+    member = next(host for host in cluster.hosts if host is not leader)
+    member.node.view.is_stopping = True
+    for host in cluster.hosts:
+        if host is not member:
+            await host.stop()
+    async with asyncio.timeout(0.1):
+        assert await failed_checks(member) == {"shutdown": "this member is stopping"}
+
+
+@scenario()
 async def test_long_polls_and_event_streams_end_gradually_and_close_their_connections(cluster):
     targets = [b"/v1/kv/key?wait=60s&revision=1", b"/v1/kv/key?watch"]
     async with members(cluster) as (_, member, _):
