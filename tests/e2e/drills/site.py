@@ -96,6 +96,14 @@ class Site:
 
         return wait_for("doctor finds no problem", poll, READY_SECONDS, interval=1.0)
 
+    def run_doctor(self, line: str) -> list[tuple[str, str]]:
+        """Run a runbook's ``doctor``, check its exit code, and return the IDs and severities."""
+        output = self.operator.run([f"{line} -w json > doctor.json; echo exit code $?"])
+        report = msgspec.json.decode((self.directory / "doctor.json").read_bytes(), type=Report)
+        is_healthy = all(each.severity == "info" for each in report.problems)
+        assert f"exit code {0 if is_healthy else 1}" in output.splitlines(), output
+        return [(it.id, it.severity) for it in report.problems if it.id not in _OF_A_BUSY_HOST]
+
     def _doctor(self) -> Report:
         done = kvstore("doctor", "-w", "json", environ={"KVSTORE_CONFIG": str(self.admin_file)})
         report = msgspec.json.decode(done.stdout, type=Report)

@@ -56,8 +56,8 @@ class Maintenance:
 
     def _upgrade(self) -> None:
         prepare, (is_safe, restart, _) = blocks(UPGRADES, "Rolling upgrade")
-        # doctor exits with 1 if it finds the machine slow, or the versions different.
-        self.site.operator.run(f"{line} || true" for line in prepare[:1])
+        # The operator's machine has the new version already, which is only informational.
+        assert self.site.run_doctor(prepare[0]) == [("client-version-differs", "info")]
         self.site.operator.run(prepare[1:])
         for machine in self.site.machines.values():
             machine.install(ROOT)
