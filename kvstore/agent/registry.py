@@ -32,7 +32,7 @@ from kvstore.agent.instances import (
 )
 from kvstore.agent.prober import Prober
 from kvstore.client import is_transient, op
-from kvstore.client.lowlevel import keep_alive
+from kvstore.client.lowlevel import jittered, keep_alive
 from kvstore.client.recipes.drain import deregister, last_version, revoke
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import KeyValue, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, calls
@@ -346,8 +346,9 @@ class Registry:
                 service.problem = str(error)
                 if isinstance(error, KvError) and not is_transient(error):
                     service.rejection = str(error)
+            seconds = jittered(RETRY_SECONDS) if service.problem else RENEWAL_SECONDS
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_SECONDS if service.problem else RENEWAL_SECONDS):
+                async with asyncio.timeout(seconds):
                     await service.changed.wait()
 
     async def _save(self, service: LocalService) -> None:

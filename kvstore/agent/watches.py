@@ -13,7 +13,7 @@ from typing import Final
 
 from kvstore.agent.cluster import Cluster, Range
 from kvstore.client import AsyncStore, Change, Resynced
-from kvstore.client.lowlevel import FollowStatus, RangeFollower
+from kvstore.client.lowlevel import FollowStatus, RangeFollower, jittered
 from kvstore.errors import KvError
 
 log: Final = logging.getLogger("kvstore.agent")
@@ -54,7 +54,7 @@ class _Watch:
         except KvError as error:
             # After a compaction or a revocation, the queries read again and start a new watch.
             log.debug("a watch ended: %s", error)
-            await asyncio.sleep(RETRY_SECONDS)
+            await asyncio.sleep(jittered(RETRY_SECONDS))
         finally:
             self._follower.close()
             for waiter in self.waiters:

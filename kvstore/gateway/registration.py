@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kvstore.client import KvError
+from kvstore.client.lowlevel import jittered
 from kvstore.client.recipes.ephemeral_key import AsyncEphemeralKey
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways
 
@@ -80,7 +81,7 @@ class WorkerRegistration:
                     )
                 warned = True
                 self.begun.set()
-                await asyncio.sleep(RETRY_SECONDS)
+                await asyncio.sleep(jittered(RETRY_SECONDS))
 
     async def _renew(self, key: AsyncEphemeralKey) -> None:
         now = asyncio.get_running_loop().time

@@ -127,7 +127,7 @@ class ReportSender:
             except KvError as error:
                 if not (self._report.rollout and is_transient(error)):
                     return
-            await self._wakeup.wait(PAUSE_SECONDS)
+            await self._wakeup.wait(self.transport.jitter(PAUSE_SECONDS))
 
     async def _send(self) -> float:
         """Send the report, and return the seconds until it must be sent again."""

@@ -117,7 +117,7 @@ async def deregister(
 
     async def retry(rest: Rest) -> None:
         until = transport.clock() + OUTAGE_SECONDS_MAX
-        while await rest(RETRY_SECONDS) and transport.clock() < until:
+        while await rest(transport.jitter(RETRY_SECONDS)) and transport.clock() < until:
             if await attempt(is_lost=True):
                 return
 

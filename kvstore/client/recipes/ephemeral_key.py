@@ -126,7 +126,7 @@ class BaseEphemeralKey(BaseLease):
         while await self._renew_until_lost(rest):
             self._report_loss()
             logged = None
-            while await rest(RETRY_SECONDS):
+            while await rest(self._transport.jitter(RETRY_SECONDS)):
                 try:
                     await self._establish()
                     break

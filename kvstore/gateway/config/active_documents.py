@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kvstore.client import KvError
+from kvstore.client.lowlevel import jittered
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import search_history
@@ -115,7 +116,7 @@ class ActiveDocuments:
                     await self._resolve(*next(iter(self._unresolved.items())))
                 except KvError:
                     # The followers log the outage.
-                    await asyncio.sleep(RETRY_SECONDS)
+                    await asyncio.sleep(jittered(RETRY_SECONDS))
             self._has_work.clear()
             self.is_resolved.set()
 

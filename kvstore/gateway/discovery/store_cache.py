@@ -19,7 +19,7 @@ import msgspec
 
 from kvstore.atomic_file import replace_file
 from kvstore.client import KvError, Resynced
-from kvstore.client.lowlevel import FollowStatus, RangeFollower
+from kvstore.client.lowlevel import FollowStatus, RangeFollower, jittered
 from kvstore.client.models import range_of
 from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.shared.http.tls.server import wall_clock
@@ -167,7 +167,7 @@ class PrefixCache:
                     # A bug triggered by one value must not stop all updates.
                     log.exception("failed to apply changes under %s", self.prefix)
                     self._is_read = False
-                    await asyncio.sleep(RETRY_SECONDS)
+                    await asyncio.sleep(jittered(RETRY_SECONDS))
 
     async def _rest(self, seconds: float) -> bool:
         """Sleep, and note the time: any snapshot that follows is at least this recent."""

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from kvstore.client import Client, ClusterChangedError, UnreachableError
+from kvstore.client.lowlevel import jittered
 from kvstore.errors import KvError
 from kvstore.tools.common import retry
 from kvstore.tools.common.retry import may_repeat, print_status
@@ -53,7 +54,7 @@ class StatusReporter:
                     raise
                 self._has_connected = True
                 self.report(error)
-                time.sleep(retry.RETRY_SECONDS)
+                time.sleep(jittered(retry.RETRY_SECONDS))
             else:
                 self.report(None)
                 return result

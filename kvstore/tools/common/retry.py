@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from kvstore.client import is_transient
+from kvstore.client.lowlevel import jittered
 from kvstore.errors import KvError, UnknownOutcomeError
 
 T = TypeVar("T")
@@ -49,7 +50,7 @@ def with_retries(
             if not reported:
                 on_wait(f"waiting: {error.message}")
                 reported = True
-        pause(RETRY_SECONDS)
+        pause(jittered(RETRY_SECONDS))
 
 
 def may_repeat(error: KvError) -> bool:
