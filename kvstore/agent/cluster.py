@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple
@@ -119,6 +119,10 @@ class Cluster:
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         return store
+
+    def recent_tokens(self) -> Iterator[str]:
+        """Return the tokens that have a client, the most recently used first."""
+        return reversed(self._stores)
 
     def _is_stale(self, token: str, now: float) -> bool:
         return len(self._stores) > CLIENTS_MAX or now - self._used_at[token] > IDLE_CLIENT_SECONDS

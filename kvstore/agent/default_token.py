@@ -27,7 +27,7 @@ class DefaultToken:
     """
 
     def __init__(self, path: Path | None = None) -> None:
-        self._token = ANONYMOUS if path is None else _read(path)
+        self._token = ANONYMOUS if path is None else read_token(path)
         # A pipe cannot be read again.
         self._path = path if path is not None and path.is_file() else None
         self._error = ""
@@ -38,7 +38,7 @@ class DefaultToken:
         if self._path is None:
             return self._token
         try:
-            token = _read(self._path)
+            token = read_token(self._path)
         except ConfigError as error:
             if str(error) != self._error:
                 log.warning("%s; the previous token stays in use", error)
@@ -52,7 +52,8 @@ class DefaultToken:
         return token
 
 
-def _read(path: Path) -> str:
+def read_token(path: Path) -> str:
+    """Return the token in a file, or raise ``ConfigError``."""
     try:
         content = path.read_bytes().strip()
     except OSError as error:

@@ -7,7 +7,7 @@ import contextlib
 import ipaddress
 import logging
 import time
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -30,6 +30,7 @@ from kvstore.agent.instances import Node
 from kvstore.agent.kept import KeptInstances
 from kvstore.agent.keys import KeyEndpoints
 from kvstore.agent.local import LocalEndpoints
+from kvstore.agent.member_checks import MemberChecks
 from kvstore.agent.monitoring import MonitoringEndpoints
 from kvstore.agent.queries import Queries
 from kvstore.agent.registry import Registry
@@ -84,6 +85,8 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
     connections_max: int = CONNECTIONS_MAX
     keeps_copies: bool = True
     default_token_file: Path | None = None
+    configured_token: Callable[[], str] | None = None
+    """Returns the token of the client configuration, which is used only to list the members."""
 
 
 class _Connection(web.RequestHandler):
@@ -247,6 +250,18 @@ def _omits_request(record: logging.LogRecord) -> bool:
     return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
 
 
+def _known_tokens(
+    settings: AgentSettings, default_token: DefaultToken, members: Members, cluster: Cluster
+) -> Iterator[str]:
+    """Yield the operator's tokens, and then those of recent callers."""
+    if settings.configured_token is not None:
+        yield settings.configured_token()
+    yield default_token.current()
+    if members.last_token is not None:
+        yield members.last_token
+    yield from cluster.recent_tokens()
+
+
 @contextlib.asynccontextmanager
 async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncIterator[int]:
     """Run an agent for the duration of the block, and yield its port.
@@ -263,6 +278,8 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         members = Members(cluster.urls, cluster.tls, cluster.tracker)
         keeper = CopyKeeper(members, copies, default_token)
         stack.push_async_callback(keeper.close)
+        tokens = partial(_known_tokens, settings, default_token, members, cluster)
+        stack.callback(asyncio.create_task(MemberChecks(members, tokens).run()).cancel)
         config = ConfigEndpoints(members, keeper, default_token)
         indexes = Indexes(directory.take_indexes())
         stack.callback(directory.save_indexes, indexes.results)

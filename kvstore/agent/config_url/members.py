@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -41,6 +41,7 @@ _RELAYED_HEADERS: Final = (
     "x-content-type-options",
     "x-kvstore-",
 )
+_BEARER: Final = "Bearer "
 _BAD_REQUEST: Final = 400
 _TOO_MANY_REQUESTS: Final = 429
 
@@ -87,11 +88,15 @@ class Members:
     """Sends each request to the member that last responded, and then to the others.
 
     With a tracker, its settings replace ``urls`` and ``tls``.
+
+    Attributes:
+        last_token: The token that a member accepted last, if any.
     """
 
     def __init__(
         self, urls: Sequence[str], tls: ssl.SSLContext | None, tracker: ClusterTracker | None = None
     ) -> None:
+        self.last_token: str | None = None
         self._tracker = tracker
         self._applied = None if tracker is None else tracker.settings()
         if self._applied is None:
@@ -147,7 +152,7 @@ class Members:
             raise UnavailableError("; ".join(reasons))
         self._order.prefer(reply.url)
         if reply.status < _BAD_REQUEST:
-            self._start_member_check(request)
+            self._note_accepted(request)
         return reply
 
     async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes, None]:
@@ -160,7 +165,7 @@ class Members:
             async with self._open(url, request) as response:
                 response.raise_for_status()
                 async for chunk in response.content.iter_any():
-                    self._start_member_check(request)
+                    self._note_accepted(request)
                     yield chunk
         except (aiohttp.ClientError, OSError) as error:
             raise UnavailableError(f"{url}: {_describe(error)}") from None
@@ -176,16 +181,34 @@ class Members:
         self._order.replace(settings.urls, is_random=settings.is_random)
         return True
 
-    def _start_member_check(self, accepted: Request) -> None:
-        """Check the members if that is due. The agent has no credentials but its callers'."""
+    def _note_accepted(self, request: Request) -> None:
+        """Check the members if that is due, with a credential that has just worked."""
+        authorization = request.headers.get("Authorization", "")
+        if authorization.startswith(_BEARER):
+            self.last_token = authorization.removeprefix(_BEARER)
+        self.start_member_check(partial(self._list_members, authorization))
+
+    @property
+    def is_member_check_due(self) -> bool:
+        """Whether the tracker needs a member check, and none is running."""
         is_running = self._member_check is not None and not self._member_check.done()
-        if self._tracker is not None and not is_running and self._tracker.claim_member_check():
+        return self._tracker is not None and not is_running and self._tracker.needs_members
+
+    def start_member_check(
+        self, list_members: Callable[[str], Awaitable[MemberListResponse | None]]
+    ) -> None:
+        """Check the members in the background if that is due."""
+        tracker = self._tracker
+        if tracker is not None and self.is_member_check_due and tracker.claim_member_check():
             self._refresh()
-            list_members = partial(self._list_members, accepted.headers.get("Authorization", ""))
-            check = self._tracker.check_members(self._order.current, list_members)
+            check = tracker.check_members(self._order.current, list_members)
             self._member_check = asyncio.create_task(check)
 
     async def _list_members(self, authorization: str, url: str) -> MemberListResponse | None:
+        return member_list_of(await self.request_member_list(authorization, url))
+
+    async def request_member_list(self, authorization: str, url: str) -> Reply | None:
+        """Request the member list from one member. Return None if it does not respond."""
         headers = {"Content-Type": "application/json"}
         if authorization:
             headers["Authorization"] = authorization
@@ -193,8 +216,8 @@ class Members:
         with suppress(TimeoutError):
             async with asyncio.timeout(MemberListCall.SECONDS):
                 reply = await self._attempt(url, request, 0)
-            if isinstance(reply, Reply) and reply.status < _BAD_REQUEST:
-                return MemberListCall.parse(reply.body)
+            if isinstance(reply, Reply):
+                return reply
         return None
 
     async def _try_all(
@@ -258,6 +281,13 @@ class Members:
             ssl=self._tls or True,
             allow_redirects=False,
         )
+
+
+def member_list_of(reply: Reply | None) -> MemberListResponse | None:
+    """Return the member list in a response, or None if the request failed."""
+    if reply is None or reply.status >= _BAD_REQUEST:
+        return None
+    return MemberListCall.parse(reply.body)
 
 
 def _is_failure(status: int) -> bool:

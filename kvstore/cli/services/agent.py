@@ -9,6 +9,7 @@ import re
 import signal
 import socket
 import sys
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -103,12 +104,13 @@ def agent(
 
     Run one on each host, or as a sidecar. GET /v1/config fails over between members, and returns
     the last good document while the cluster is down. Each request uses its own token, or the
-    default token; the agent takes only the endpoints and TLS settings from the global options.
+    default token; a token in the global options is used only to list the members.
     """
     # Imported lazily, so that help and completion do not load aiohttp.
     from kvstore.agent.cluster import Cluster
     from kvstore.agent.data_directory import last_address
     from kvstore.agent.instances import Node
+    from kvstore.agent.member_checks import configured_token
     from kvstore.agent.server import CONNECTIONS_MAX, AgentSettings
     from kvstore.cli.serve.serve import loop_factory
 
@@ -137,6 +139,7 @@ def agent(
         data_dir=data_dir,
         keeps_copies=not no_config_copies,
         default_token_file=default_token_file,
+        configured_token=partial(configured_token, options.token, options.token_file),
         allowed_hosts=allow_host,
         connections_max=min(CONNECTIONS_MAX, relayed_connections_max(raise_fd_limit())),
     )
@@ -145,8 +148,8 @@ def agent(
         log.warning("there is no route to the cluster; advertising %s as before", former_address)
     if options.user or options.token or options.token_file:
         log.warning(
-            "the configured credentials are not used; each request needs its own token, "
-            "or --default-token-file"
+            "the configured credentials are not used for callers; each request needs its own "
+            "token, or --default-token-file"
         )
     if not is_loopback(settings.host):
         log.warning("%s is not a loopback address, and tokens reach it unencrypted", settings.host)

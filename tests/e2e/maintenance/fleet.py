@@ -23,6 +23,8 @@ from tests.e2e.processes import READY_SECONDS, Program, wait_for
 
 PREFIX: Final = "config/fleet/"
 BACKEND: Final = "127.0.0.1:8000"
+IDLE_AGENT_PORT: Final = 8501
+"""This agent has no callers, but must also find each new member."""
 SERVICES: Final = ("web", "worker", "legacy")
 """Registered by the Python client, by ``service register``, and through the agent."""
 
@@ -65,6 +67,8 @@ class Fleet:
         commands = {
             "gateway": f"gateway --workers=1 --listen=127.0.0.1:{GATEWAY_PORT}",
             "agent": f"agent --listen=127.0.0.1:{AGENT_PORT} --advertise=127.0.0.1 --data-dir=a",
+            "idle-agent": f"agent --listen=127.0.0.1:{IDLE_AGENT_PORT} --node=idle --data-dir=i "
+            "--advertise=127.0.0.1",
             "run": f"run --prefix={PREFIX} --min-uptime=1s -- sh program.sh",
             "render": f"render --prefix={PREFIX} --format=json rendered.json",
             "register": f"service register --name=worker --address={BACKEND}",
