@@ -105,6 +105,19 @@ def test_only_e2e_tests_sleep() -> None:
     ] == []
 
 
+def test_no_module_imports_a_test_module() -> None:
+    # Shared code belongs in tests/support, or in a support module beside the tests that use it.
+    importing = re.compile(
+        r"^ *(?:from|import) (?:tests\b|\.)[\w.]*?(?: import (?:\([^)]*?|.*?))?\btest_\w+",
+        re.MULTILINE,
+    )
+    assert [
+        f"{path.relative_to(ROOT)}: {statement}"
+        for path in _python_files()
+        for statement in importing.findall(_text(path))
+    ] == []
+
+
 def test_api_package_uses_no_timers_or_sockets() -> None:
     # Those belong in kvstore/member/server. sleep(0) only yields to the event loop.
     foreign = re.compile(

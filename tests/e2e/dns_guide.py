@@ -10,6 +10,6 @@ GUIDE: Final = (Path(__file__).parents[2] / "docs/guides/dns.md").read_text("utf
 
 
 def block_with(text: str) -> str:
-    """Return the guide's code block that contains a text."""
+    """Return the guide's code block that contains a string."""
     (block,) = (each for each in re.findall(r"(?s)```\w+\n(.*?)```", GUIDE) if text in each)
     return str(block)

@@ -16,8 +16,7 @@ from kvstore import connect
 from kvstore.errors import KvError
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import kvstore
-from tests.e2e.init_site import NAMES, Site
-from tests.e2e.init_site import repeating as repeating
+from tests.e2e.init_site import NAMES, Site, repeating
 from tests.e2e.processes import READY_SECONDS, read_url, wait_for
 
 pytestmark = pytest.mark.long

@@ -17,8 +17,8 @@ from kvstore.tools.doctor.models import MemberHealth, Problem
 from tests.e2e.commands import kvstore
 from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.drills.operator import Operator, blocks
+from tests.e2e.init_site import repeating
 from tests.e2e.processes import READY_SECONDS, wait_for
-from tests.e2e.test_init import repeating
 
 PREFIX: Final = "config/shop/"
 KNOWN_KEY: Final = f"{PREFIX}known"

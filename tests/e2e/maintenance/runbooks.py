@@ -24,9 +24,9 @@ from tests.e2e.drills.scenarios import (
     wait_output,
 )
 from tests.e2e.drills.site import KNOWN_KEY, Site
+from tests.e2e.init_site import repeating
 from tests.e2e.maintenance.fleet import Fleet
 from tests.e2e.processes import READY_SECONDS, wait_for
-from tests.e2e.test_init import repeating
 
 PAUSE_SECONDS: Final = 0.2
 
