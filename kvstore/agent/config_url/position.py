@@ -28,8 +28,12 @@ class Position(msgspec.Struct, frozen=True, array_like=True, gc=False):
         An empty cluster can have the ID of the lost one, but has lower revisions. A restored
         cluster has a new ID and a bumped revision, and the auth revision of its backup.
         """
+        if self.is_restored_since(earlier):
+            # Creating a token does not raise the auth revision, so a backup with an equal one may
+            # predate the token. A revocation does raise it.
+            return self.auth_revision > earlier.auth_revision
         return (
-            (earlier.cluster_id in (0, self.cluster_id) or self.is_restored_since(earlier))
+            earlier.cluster_id in (0, self.cluster_id)
             and self.revision >= earlier.revision
             and self.auth_revision >= earlier.auth_revision
         )

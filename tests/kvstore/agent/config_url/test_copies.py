@@ -200,6 +200,7 @@ def test_token_with_the_most_copies_loses_one(
         (Position(7, 9, 2), False),
         (Position(8, 9, 9), False),
         (Position(8, RESTORE_BUMP, 2), False),
+        (Position(8, RESTORE_BUMP, 3), False),
         (NOW, True),
         (Position(7, 9, 4), True),
         (Position(8, RESTORE_BUMP, 4), True),

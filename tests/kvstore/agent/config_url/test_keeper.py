@@ -64,7 +64,8 @@ class World:
         self._cluster = ClusterModel(knows_required)
         self._cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
         self._backup = deepcopy(self._cluster.data)
-        self._cluster.data.tokens["late"], self._cluster.data.auth_revision = "valid", 3
+        # As on a member, creating a token does not raise the auth revision.
+        self._cluster.data.tokens["late"] = "valid"
         self._services = {token: Service() for token in TOKENS}
         self._bump = 0
         self._has_diverged = False
@@ -174,6 +175,7 @@ STEPS = st.one_of(
 @settings(max_examples=60, deadline=None)
 @given(steps=st.lists(STEPS, min_size=5, max_size=20), knows_required=st.booleans())
 @example([("write", "base/", "second"), ("refresh",), ("write", "prod/", None)], False)
+@example([("restore",)], True)
 @example([("back_up",), ("restore",), ("end_access", "late", "revoked")], True)
 @example([("end_access", "late", "denied"), ("refresh",), ("set_health", "down")], True)
 def test_service_starts_again_until_its_token_is_revoked(
