@@ -51,7 +51,10 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
     assert list(check_documents(Client.of(db.transport))) == []
     db.delete("shop/LD_PRELOAD")
     add_reader("env", "shop/", "prod/", is_required=True)
-    warning = "warning: shop/ + prod/ as env is read by web at 10.0.0.7: with this change, reading"
+    warning = (
+        "warning: shop/ + prod/ as env (required) is read by web at 10.0.0.7: "
+        "with this change, reading"
+    )
     assert run("put", "prod/server/port", "81")[2] == ""
     assert run("del", "prod/server/port")[2] == ""
     assert run("put", "prod/path", "/")[2].startswith(warning)

@@ -84,6 +84,7 @@ class ReaderCheck:
                 layers = self._visibility.reader_layers(first.prefixes)
                 source = " + ".join(map(key_text, layers))
                 source += f" as {first.format}" if first.format else ""
+                source += " (required)" if first.required else ""
                 names = some_of(list(map(_name, group)))
                 warnings.append(f"{source} is read by {names}: {effect}")
         return warnings
@@ -125,12 +126,21 @@ class ReaderCheck:
             if ErrorKind.STOPPED.matches(error):
                 raise
             return f"cannot check this change: {error.message if may_read else HIDDEN}"
+        emptied = [
+            key_text(each)
+            for each in empty
+            if each not in _empty_layers(before) and self._visibility.may_read([each])
+        ]
         if problem and was_served:
-            reason = problem.removeprefix("kvstore: ") if may_read else HIDDEN
+            if may_read:
+                reason = problem.removeprefix("kvstore: ")
+            elif reader.required and emptied:
+                reason = describe_empty_layers(emptied)
+            else:
+                reason = HIDDEN
             return f"with this change, reading it fails: {reason}"
-        emptied = [each for each in empty if each not in _empty_layers(before)]
-        if emptied := [each for each in emptied if self._visibility.may_read([each])]:
-            return f"with this change, {some_of(list(map(key_text, emptied)))} has no keys"
+        if emptied:
+            return f"with this change, {some_of(emptied)} has no keys"
         return ""
 
     def _changes(self, snapshot: Snapshot, budget: Budget) -> Sliced[Changes]:

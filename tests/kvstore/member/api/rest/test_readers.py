@@ -180,4 +180,15 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         probe = t.PolicyValidateRequest([t.PutRequest(b"base/path", b"/")], readers_only=True)
         assert (await host.call("policy_validate", probe, guest)).warnings == []
 
+        assert await read(host, f"{LAYERS}&required&format=env", root) == 200
+        deletion = t.DeleteRangeRequest(b"base/", b"base0")
+        probe = t.PolicyValidateRequest(deletes=[deletion], readers_only=True)
+        optional, required = sorted(
+            (await host.call("policy_validate", probe, dev)).warnings,
+            key=lambda warning: "as env (required) is read by" in warning,
+        )
+        assert optional.endswith("base/ has no keys")
+        assert required.startswith("base/ + (hidden) as env (required) is read by root")
+        assert "reading it fails: there are no keys under base/," in required
+
     run_scenario(work, 4)
