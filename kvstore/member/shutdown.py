@@ -2,11 +2,14 @@
 
 import asyncio
 import signal
-from typing import Any
+from typing import Any, Final
 
 from kvstore.member.node.node import Node
 from kvstore.member.server.server import ClientServer
 from kvstore.shared.runtime.sd_notify import STOPPING, notify
+
+CHECK_SECONDS: Final = 0.25
+"""The pause between checks of the other members, which may be told to stop a moment later."""
 
 
 def stop_on_signals(
@@ -24,19 +27,29 @@ def stop_on_signals(
 
 async def leave(node: Node, server: ClientServer, hurry: asyncio.Event) -> None:
     """Fail readiness, hand over leadership, and send clients away while that helps them."""
-    node.view.is_stopping = True
     # Transfer leadership first, so that other members' clients do not wait for an election.
     await node.coordination.transfer.hand_over()
     if node.failed.done():
         return
-    ends = (
-        server.send_clients_away(),
-        node.coordination.departure.wait_until_alone(),
-        hurry.wait(),
-    )
+    ends = (server.send_clients_away(), _wait_until_alone(node), hurry.wait())
     tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(each) for each in ends]
     try:
         await asyncio.wait({*tasks, node.failed}, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in tasks:
             task.cancel()
+
+
+async def _wait_until_alone(node: Node) -> None:
+    """Return once every other member is stopping, unreachable or a learner."""
+    while _has_destination(node):  # noqa: ASYNC110 - three sources would need callbacks
+        await asyncio.sleep(CHECK_SECONDS)
+
+
+def _has_destination(node: Node) -> bool:
+    """Return whether another member accepts clients."""
+    return any(
+        node.coordination.transfer.is_available(member.ID)
+        for member in node.view.roster.members.values()
+        if node.member_id != member.ID and (member.isReplica or not member.isLearner)
+    )

@@ -25,7 +25,6 @@ from kvstore.member.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.member.node.membership.changes import MembershipChanges
 from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.node.membership.data_loss import LostMembers
-from kvstore.member.node.membership.departure import Departure
 from kvstore.member.node.membership.freshness import Freshness
 from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
@@ -278,7 +277,6 @@ class Coordination:
             config, view, core.driver, peers, self.cluster_health.failed_checks
         )
         self.transfer = LeadershipTransfer(view, core.driver, peers, self.priority)
-        self.departure = Departure(view, peers)
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)
         self.reconfig_check = ReconfigCheck(config, view, self.lost_members, wall_clock)
         self.membership_changes = MembershipChanges(

@@ -197,11 +197,10 @@ async def test_stop_is_quick_once_the_others_are_dead_or_stopping_too(cluster):
 
 
 @scenario()
-async def test_member_of_the_previous_version_counts_as_a_destination(cluster):
-    async with members(cluster) as (*others, member):
-        for other in others:
-            del other.host.node.peers._handlers["member.accepts_clients"]
+async def test_one_remaining_member_is_enough_to_go_to(cluster):
+    async with members(cluster) as (_, other, member):
         await member.watchers(CLIENTS)
+        await other.leave()
         assert not await has_left_quickly(member)
 
 

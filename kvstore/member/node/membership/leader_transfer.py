@@ -53,6 +53,10 @@ class LeadershipTransfer:
     def _leads(self) -> bool:
         return not self._view.failed.done() and self._view.leads
 
+    def is_available(self, member: int) -> bool:
+        """Return whether another member is connected, and has not announced its shutdown."""
+        return self._view.is_linked(member) and member not in self._stopping
+
     def begin(self) -> bool:
         """Start a transfer to a linked voter that is not stopping; return False if there is none.
 
@@ -62,7 +66,7 @@ class LeadershipTransfer:
         raft = self._view.raft
         staying = {int(member_id) for member_id in self._view.roster.members}
         others = [voter for voter in raft.configuration.voters if voter != self._view.member_id]
-        linked = [v for v in others if self._view.is_linked(v) and v not in self._stopping]
+        linked = [voter for voter in others if self.is_available(voter)]
         if not linked:
             return False
         progress = raft.progress()
@@ -125,8 +129,7 @@ class LeadershipTransfer:
         no_other = (self._view.member_id, NO_NODE)
         while self._view.leader in no_other and self._view.now() < deadline:
             # The target may have begun to stop at the same time.
-            has_declined = self._target in self._stopping or not self._view.is_linked(self._target)
-            if has_declined and self._view.leads and not self.begin():
+            if not self.is_available(self._target) and self._view.leads and not self.begin():
                 return
             await asyncio.sleep(POLL_SECONDS)
 
