@@ -27,6 +27,7 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
+from kvstore.gateway.config.route_parser import ROUTES, read_route
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.permissions import check_writable
 from kvstore.types import Compare, RequestOp
@@ -65,7 +66,9 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     store = Store(client.transport)
     _warn_about_files(store, documents)
     revisions = write(store, documents)
-    return wait_until_applied(store, revisions) if wait else 0
+    if not wait:
+        return 0
+    return wait_until_applied(store, revisions, uses_buffer=_uses_buffer(documents))
 
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
@@ -241,13 +244,29 @@ def _transact(store: Store, conditions: Sequence[Compare], operations: Sequence[
     return done.revision if done else 0
 
 
-def wait_until_applied(store: Store, revisions: Mapping[str, int]) -> int:
-    """Wait until all gateways have applied the given revisions, and return the exit code."""
+def _uses_buffer(documents: Mapping[str, bytes]) -> bool:
+    return any(
+        read_route(key.removeprefix(ROUTES), data).policy.buffer is not None
+        for key, data in documents.items()
+        if key.startswith(ROUTES)
+    )
+
+
+def wait_until_applied(
+    store: Store, revisions: Mapping[str, int], *, uses_buffer: bool = False
+) -> int:
+    """Wait until all gateways have applied the given revisions, and return the exit code.
+
+    Gateways before 0.7.0 reject a route that ``uses_buffer``, but still report its revision.
+    """
     transport = store.transport
     running, _ = run(gateways(transport))
     if not running:
         print("no gateways are running", file=sys.stderr)
         return 0
+    if uses_buffer and (older := [str(each) for each in running if not each.knows_buffer]):
+        print(f"stored, but rejected by older gateways: {', '.join(older)}", file=sys.stderr)
+        return 1
     behind = run(
         wait_gateways(
             transport,

@@ -110,6 +110,18 @@ def test_buffer_warns_unless_all_gateways_support_it(run, db, tmp_path, value):
         assert "including its allow" in err
 
 
+def test_wait_fails_if_an_older_gateway_rejects_a_route(run, db, tmp_path):
+    file = tmp_path / "shop.yaml"
+    file.write_text("service: shop\nbuffer: true\n")
+    record = '{"revisions": {"gateway/routes/": 999999}, "knows_buffer": %s}'
+    apply = ("gateway", "apply", "--wait", "-f", str(file))
+    db.put(MEMBER, record % "false")
+    code, _, err = run(*apply)
+    assert (code, err.splitlines()[-1]) == (1, "stored, but rejected by older gateways: x")
+    db.put(MEMBER, record % "true")
+    assert run(*apply) == (0, b"routes/shop unchanged\n", "in effect on all gateways\n")
+
+
 def test_delete_is_atomic(run, db, folder):
     run("gateway", "apply", "-f", str(folder))
     assert "document x not found" in run("gateway", "delete", "shop", "x")[2]
