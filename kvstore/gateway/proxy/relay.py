@@ -488,7 +488,7 @@ class Relay:
             self._attempts.abandon(wait[2])
         server, self._server = self._server, None
         if server is not None:
-            server.abort()
+            self._attempts.disconnect(server)
         self._error = "client_lost"
         self._grpc_code = grpc_status.CANCELLED
         self._finish()
@@ -553,7 +553,7 @@ class Relay:
             return
         server, self._server = self._server, None
         if server is not None:
-            server.abort()
+            self._attempts.disconnect(server)
         if isinstance(stream, Events) and not stream.is_over:
             self._abort("left" if is_draining else "timeout")
             return

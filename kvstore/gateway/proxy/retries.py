@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
 from collections.abc import Callable
 from functools import partial
@@ -11,13 +13,13 @@ from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.request_queue import Waiter, overload_error
 from kvstore.gateway.telemetry.request_record import FailedAttempt, is_failure
 from kvstore.gateway.telemetry.waits import SLOW_SECONDS
+from kvstore.shared.http.client import ClientConnection
 
 if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.proxy.request_limit import Slot
     from kvstore.gateway.routing.policy import Decision
-    from kvstore.shared.http.client import ClientConnection
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.head_parser import Request
 
@@ -27,6 +29,8 @@ REFUSALS_MAX: Final = 32
 """The refused connections per request that do not count as retries."""
 LONG_LIVED_SECONDS: Final = 1.0
 """A request that may be a stream stops counting toward ``max_requests`` after this long."""
+ABANDONED_SECONDS: Final = 30.0
+"""How long an abandoned request may count toward ``max_requests``: gunicorn's worker timeout."""
 _SERVER_ERRORS: Final = 500
 _NO_INSTANCE: Final = GatewayError(502, "No instance could be reached", "Check the instance logs.")
 
@@ -159,6 +163,24 @@ class Attempts:
         elif self.slot is not None:
             self._dispatcher.call_later(LONG_LIVED_SECONDS, self.slot.release)
 
+    def disconnect(self, connection: ClientConnection | ClientStream) -> None:
+        """Close the connection of a request whose client has left, or that has timed out.
+
+        Servers such as gunicorn complete the request anyway, so it keeps its slot until then.
+        Otherwise, one impatient client could queue any amount of work on the instance.
+        """
+        slot, state = self.slot, self.state
+        has_limit = state is not None and state.limit is not None
+        # HTTP/2 cancels a request explicitly, and the server does not confirm that.
+        http1 = connection if isinstance(connection, ClientConnection) else None
+        if slot is None or not has_limit or http1 is None or not http1.awaits_response:
+            connection.abort()
+            return
+        self.slot = None
+        task = self._dispatcher.new_task(_wait_for_instance(http1.abandon()))
+        # A callback, because a task that is canceled before it starts runs no ``finally``.
+        task.add_done_callback(partial(_end_abandoned, http1, slot))
+
     def idle_connection(
         self, state: InstanceState, decision: Decision, request: Request
     ) -> ClientConnection | ClientStream | None:
@@ -254,3 +276,14 @@ class Attempts:
             self.slot.release()
         if fault and state.failed(self._dispatcher.now(), fault):
             self._dispatcher.on_ejected(state.instance, "errors")
+
+
+async def _wait_for_instance(is_done: asyncio.Event) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(ABANDONED_SECONDS):
+            await is_done.wait()
+
+
+def _end_abandoned(connection: ClientConnection, slot: Slot, _: asyncio.Task[None]) -> None:
+    connection.abort()
+    slot.release()

@@ -117,6 +117,8 @@ class ClientConnection(asyncio.Protocol):
         self._status = 0
         self._held: tuple[ResponseReceiver, Callable[[], None]] | None = None
         """The receiver of an early success, and the call that passes on its end."""
+        self._abandoned: asyncio.Event | None = None
+        """Set when the connection has closed after ``abandon``."""
         self._keeps_alive = True
         self._tls: ssl.SSLObject | None = None
         """The TLS session, while a response is delimited by the close."""
@@ -167,6 +169,8 @@ class ClientConnection(asyncio.Protocol):
                 while data := _unread(transport):
                     self.data_received(data)
         self._pool.forget(self)
+        if self._abandoned is not None:
+            self._abandoned.set()
         if self._held is not None:
             (waiting, ending), self._held = self._held, None
             if self._keeps_alive:
@@ -259,12 +263,35 @@ class ClientConnection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Abort the connection without notifying the receiver."""
+        self._drop_receiver()
+        if self.transport is not None:
+            self.transport.abort()
+
+    @property
+    def awaits_response(self) -> bool:
+        """Whether the server has the whole request, and its response has not begun."""
+        return self._receiver is not None and self._body is None and self._is_uploaded()
+
+    def abandon(self) -> asyncio.Event:
+        """Give up on the response, and return an event that is set once the server is done.
+
+        Only the sending side closes, if the transport can do that. A server that cancels requests
+        then closes the connection. Others finish their work and respond, which aborts it.
+        """
+        assert self.transport is not None, "the connection awaits a response"
+        self._drop_receiver()
+        self._abandoned = asyncio.Event()
+        if self.transport.can_write_eof() and not self.transport.is_closing():
+            # After a reset, the next read fails too, and closes the connection.
+            with contextlib.suppress(OSError):
+                self.transport.write_eof()
+        return self._abandoned
+
+    def _drop_receiver(self) -> None:
         if self._receiver is not None and self._body is None:
             # The server may be frozen, and would still accept the next connection.
             RESOLVER.report_failure(self._pool.host, self._pool.port, self.ip)
         self._receiver = self._held = None
-        if self.transport is not None:
-            self.transport.abort()
 
     def reset(self) -> None:
         """Close without leaving a port in TIME_WAIT, so that errors cannot use up the ports."""

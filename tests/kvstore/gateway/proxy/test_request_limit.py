@@ -22,7 +22,7 @@ from kvstore.gateway.proxy.request_queue import WAIT_SECONDS, WAITING_MAX
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.shared_memory import SharedBuffers
-from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
+from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Responder, Writer, gateway
 from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers
 from tests.support.waiting import until
@@ -208,10 +208,10 @@ def holding(start: bytes) -> Callable[[bytes, Reader, Writer], Any]:
 
 @asynccontextmanager
 async def occupied(
-    start: bytes = b"", request: bytes = get("hold")
+    start: bytes = b"", request: bytes = get("hold"), respond: Responder | None = None
 ) -> AsyncIterator[tuple[Gateway, FakeInstance, Writer]]:
     """Provide a proxy whose only instance has a limit of 1, and a request in flight."""
-    fake = await FakeInstance(holding(start)).start()
+    fake = await FakeInstance(respond or holding(start)).start()
     async with gateway(fake) as proxy:
         [instance] = proxy.proxy.table.services.instances("web")
         limited = replace(instance, metadata={"max_requests": "1"})
@@ -237,6 +237,38 @@ async def test_request_whose_client_left_is_never_sent(monkeypatch: pytest.Monke
         holder.close()
         assert (await staying).startswith(b"HTTP/1.1 200")
         assert [head.split()[1] for head in fake.heads] == [b"/hold", b"/stayed"]
+
+
+@pytest.mark.parametrize("cause", ["client left", "timeout"])
+@pytest.mark.parametrize("is_hung", [False, True])
+async def test_abandoned_request_counts_while_the_instance_works(
+    cause: str, monkeypatch: pytest.MonkeyPatch, *, is_hung: bool
+) -> None:
+    monkeypatch.setattr(request_queue, "WAIT_SECONDS", 600)
+    monkeypatch.setattr(retries, "ABANDONED_SECONDS", 0.01 if is_hung else 600)
+    notified, finished = asyncio.Event(), asyncio.Event()
+
+    async def respond(head: bytes, reader: Reader, writer: Writer) -> None:
+        if b"/hold" in head:
+            await reader.read()
+            notified.set()
+            await finished.wait()
+        writer.write(OK)
+
+    async with occupied(respond=respond) as (proxy, fake, holder), asyncio.timeout(30):
+        if cause == "timeout":
+            [relay] = proxy.dispatcher._in_flight
+            relay.expire()
+        else:
+            holder.close()
+        await notified.wait()
+        following = asyncio.create_task(proxy.send(get("next")))
+        if not is_hung:
+            await until(lambda: len(proxy.dispatcher.queues) or following.done())
+            assert len(fake.heads) == 1
+            finished.set()
+        assert (await following).startswith(b"HTTP/1.1 200")
+        finished.set()
 
 
 @pytest.mark.parametrize(
