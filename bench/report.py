@@ -52,7 +52,7 @@ METHOD: Final = """\
 All nodes and load generators share one machine, so the numbers compare systems; they do not predict
 performance on larger machines. A kvstore node uses one core, while the other stores use all.
 
-Unless a part says otherwise, each system has three nodes and syncs every write on a majority, and
+Unless stated otherwise, each system has three nodes and syncs every write on a majority, and
 the reads of kvstore and etcd are linearizable. The systems stay running and are loaded in
 alternating order, once per round. A value is the median over the rounds. Each ratio compares
 measurements from the same run, and a ratio of request rates is the median of the per-round ratios.
