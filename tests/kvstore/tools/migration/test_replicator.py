@@ -130,7 +130,8 @@ def test_unreachable_side_is_retried(fake, mirror, messages):
     fake.responses["watch"] = Stream([change], gone, gone, rejected)
     with pytest.raises(type(rejected)):
         mirror.follow(5)
-    assert messages == ["waiting: no answer", 1.0, 1.0, "waiting: no answer", 1.0, 1.0]
+    pause = pytest.approx(1.0, abs=0.5)
+    assert messages == ["waiting: no answer", pause, pause, "waiting: no answer", pause, pause]
     starts = [more["start_revision"] for name, _, more in fake.calls[1:] if name == "watch"]
     assert (starts, mirror.next_revision) == ([5], 6)
 

@@ -92,7 +92,7 @@ class _Applier:
     def __init__(self, happened: list[str]) -> None:
         self.happened = happened
         self.queue: list[Entry] = []
-        self.machine = SimpleNamespace(applied_index=0)
+        self.machine = SimpleNamespace(applied_index=0, store=SimpleNamespace(size_bytes=7))
 
     def __len__(self) -> int:
         return len(self.queue)
@@ -199,7 +199,7 @@ def test_acknowledgment_waits_for_the_disk_but_apply_does_not(member: _Member) -
     assert member.happened[3:] == ["ack 1"]
     member.iterate(2, [3], writes=False)
     assert member.happened[4:] == ["ack 2", "apply 3"]
-    assert member.raft.events == [Applied(Index(2)), Persisted(Seq(1)), Applied(Index(3))]
+    assert member.raft.events == [Applied(Index(2), 7), Persisted(Seq(1)), Applied(Index(3), 7)]
     assert not member.failures
 
 
