@@ -9,7 +9,7 @@ from kvstore.member.server.server import ClientServer
 from kvstore.shared.runtime.sd_notify import STOPPING, notify
 
 CHECK_SECONDS: Final = 0.25
-"""The pause between checks of the other members, which may be told to stop a moment later."""
+"""The pause between checks of the other members, which may begin to stop a moment later."""
 
 
 def stop_on_signals(

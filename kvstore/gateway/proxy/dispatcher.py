@@ -148,7 +148,7 @@ class Dispatcher:
     def on_shed(self, instance: ServiceInstance) -> None:
         """Count a request that was never sent, because this instance and its peers had no room.
 
-        It says nothing about the instance's health, but a rollout must see it: a change may have
+        It is no evidence of the instance's health, but a rollout must see it: a change may have
         cost the service its capacity, without making any response fail or clearly slow.
         """
         increase(self._records.counts.shed, instance.service)

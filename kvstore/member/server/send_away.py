@@ -1,8 +1,8 @@
 """The pace at which a stopping member sends its clients to the other members.
 
-A client that moves costs its next member a connection, perhaps a login, and new watches. Thousands
-at once wait so long that they give up their leases. For example, 3,000 clients leave over 12 s, and
-those that have not left yet are served as usual.
+A client that moves costs its next member a connection, perhaps a login, and new watches. If
+thousands move together, they wait so long that they give up their leases. So 3,000 clients, for
+example, leave over 12 s, and the remaining ones are served as usual.
 """
 
 import asyncio

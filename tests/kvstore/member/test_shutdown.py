@@ -177,7 +177,7 @@ async def test_few_clients_do_not_delay_the_stop(cluster):
 
 
 @scenario(size=1)
-async def test_only_member_stops_at_once(cluster):
+async def test_only_member_stops_immediately(cluster):
     async with members(cluster) as (member,):
         await member.watchers(CLIENTS)
         assert await has_left_quickly(member)

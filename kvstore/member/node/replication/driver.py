@@ -192,7 +192,7 @@ class Driver:
         """On a leader with an idle log, append a batch of no-ops toward ``index``."""
         raft = self.raft
         if raft.role is Role.LEADER and raft.commit_index == raft.last_index:
-            # Step at once: after losing leadership, Raft would forward them as commands.
+            # Step immediately: after losing leadership, Raft would forward them as commands.
             raft.step(Propose([_NO_OP] * min(index - raft.last_index, PADDING_ENTRIES_MAX)))
             self.wake()
 
