@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import socket
 import subprocess
@@ -17,6 +16,7 @@ from playwright.sync_api import sync_playwright
 
 from kvstore import connect
 from kvstore.gateway.auth.passwords import hash_of_password
+from tests.e2e.chromium import start_chromium
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, read_url, wait_for
@@ -195,10 +195,7 @@ def protected_url(store: Cluster, start: Start, backend: str) -> str:
 @needs("chromium")
 def test_chromium_sends_a_password(protected_url: str) -> None:
     with sync_playwright() as playwright:
-        arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
-        browser = playwright.chromium.launch(
-            executable_path=shutil.which("chromium"), args=arguments
-        )
+        browser = start_chromium(playwright, shutil.which("chromium"), ())
         page = browser.new_page()
         # Chromium uses a URL's credentials only after a challenge that it understands.
         page.goto(protected_url.replace("//", "//ada:right@"))

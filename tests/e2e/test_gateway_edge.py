@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import socket
 import ssl
@@ -19,6 +18,7 @@ import pytest
 from playwright.sync_api import sync_playwright
 
 from kvstore import connect
+from tests.e2e.chromium import start_chromium
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.console.conftest import CHROMIUM
@@ -127,9 +127,8 @@ def test_page_on_another_origin_reads_200_and_401(
     wait_for("the gateway routes", lambda: get(port, "a.test"), WAIT_SECONDS)
     gateway = f"http://{HOST}:{port}"
     arguments = [f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}, EXCLUDE localhost"]
-    arguments += ["--no-sandbox"] if os.geteuid() == 0 else []
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
+        browser = start_chromium(playwright, CHROMIUM, arguments)
         page = browser.new_page()
         page.goto(site)
         status, body = page.evaluate(FETCH, [f"{gateway}/api/items", "secret"])

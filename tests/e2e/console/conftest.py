@@ -7,7 +7,6 @@ the page fails the test.
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from collections.abc import Callable, Iterator
 from typing import Any, Final
@@ -17,6 +16,7 @@ from playwright.sync_api import Browser, FilePayload, Page, Playwright, expect, 
 
 from kvstore.client import Store, connect
 from kvstore.member.console.static_files import DIRECTORY
+from tests.e2e.chromium import start_chromium
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import wait_for
 
@@ -45,9 +45,8 @@ OpenPage = Callable[..., Page]
 
 
 def launch(playwright: Playwright) -> Browser:
-    """Start Chromium, whose sandbox does not work for root."""
-    arguments = [*CHROMIUM_FLAGS, *(["--no-sandbox"] if os.geteuid() == 0 else [])]
-    return playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
+    """Start Chromium for the console."""
+    return start_chromium(playwright, CHROMIUM, CHROMIUM_FLAGS)
 
 
 @pytest.fixture(scope="module")
