@@ -41,7 +41,8 @@ def run(system: System, base_dir: Path, clients: int, rate: int, *, is_balanced:
     """Start ``rate`` clients per second on a new cluster, and restart all its nodes."""
     result = Restart(system=system.name, clients=clients, is_balanced=is_balanced)
     say(f"fleet: {system.name}: rolling restart, {clients:,} clients, {_connections(result)}")
-    raise_file_limit(len(system.peer_ports) * clients + 1_000)
+    connections = clients * len(system.peer_ports) if is_balanced else clients
+    raise_file_limit(connections + 1_000)
     with (
         running(system, base_dir),
         fleet_load.started(system.urls, "rolling", clients, rate, is_balanced=is_balanced) as fleet,
