@@ -5,6 +5,9 @@ import "time"
 // graceTime is how long to wait for the last responses.
 const graceTime = 10 * time.Second
 
+// openTime is how long a server may take to open the connections before the first put is due.
+const openTime = 200 * time.Millisecond
+
 // outcome counts calls by their result.
 type outcome struct {
 	// Due counts scheduled calls.
@@ -144,6 +147,7 @@ func runPuts(loop *loop, load options) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	time.Sleep(openTime)
 	cpu := announceStart()
 	puts.start = now()
 	for at := now(); !puts.over(at); at = now() {

@@ -32,7 +32,8 @@ TEXT: Final = """\
 Puts of 256 bytes go to the leader over {connections} HTTP/JSON connections on a fixed schedule, for
 {rounds} of {seconds} s at each rate. Latency is measured from each put's scheduled time, so a stall
 delays every put that was due during it. Failed puts are excluded from the percentiles. The maximum
-and the errors cover all rounds."""
+and the errors cover all rounds. Each run starts 0.2 s after connecting, because kvstore paces new
+connections, and takes about 50 ms to open these."""
 
 Results = Mapping[int, Mapping[str, Sequence[Puts]]]
 """Runs in round order, keyed by rate and system."""
