@@ -47,6 +47,20 @@ def test_regression(kind: str, seed: int) -> None:
     assert broken_promise(run(kind, seed, uptime_seconds=0)) == ""
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("kind", "seed"),
+    [
+        # A stable instance had a few bad seconds, and seems to have passed its clients on.
+        ("unavailable", 14),
+        # The last seconds are far above a lucky past.
+        ("warm-up", 83),
+    ],
+)
+def test_steady_errors_do_not_mislead(kind: str, seed: int) -> None:
+    assert broken_promise(run(kind, seed)) == ""
+
+
 def test_outage_that_no_gateway_process_sees_clearly_lets_its_fix_through() -> None:
     result = run("fixes-errors", 7, size=1)
     assert "during its outage" in result.ended.reason

@@ -129,11 +129,9 @@ class Comparison:
             is_shared: Whether stable instances have been failing too.
         """
         count, reference = total_of(self._shares, names), self.reference
-        if self.is_past and self._signal == t.SIGNAL_ERRORS:
-            level = LIKELY if has_surged(count, reference) else level
-            if not reference.failures:
-                # Otherwise a service that has just started could never be judged.
-                reference = ErrorCount(max(reference.requests, 2 * REQUESTS_MIN))
+        if self._compares_errors_with_past and not reference.failures:
+            # Otherwise a service that has just started could never be judged.
+            reference = ErrorCount(max(reference.requests, 2 * REQUESTS_MIN))
         if not count.exceeds(reference, self._margin, POSSIBLE):
             return Verdict.HEALTHY
         against_baselines = {
@@ -146,6 +144,15 @@ class Comparison:
         is_worse = count.failures >= BAD_REQUESTS_MIN and count.exceeds(reference, margin, level)
         is_new = Verdict.INCONCLUSIVE not in against_baselines
         return Verdict.HARMFUL if is_worse and is_new else Verdict.INCONCLUSIVE
+
+    @property
+    def is_surge(self) -> bool:
+        """Whether the canaries' errors have surged above the service's past."""
+        return self._compares_errors_with_past and has_surged(self.canaries, self.reference)
+
+    @property
+    def _compares_errors_with_past(self) -> bool:
+        return self.is_past and self._signal == t.SIGNAL_ERRORS
 
     @property
     def lacks_reference(self) -> bool:
@@ -163,11 +170,9 @@ class Comparison:
 
         That part stays the same when a sticky client takes its failures to another instance.
         """
-        origins = [
-            name
-            for name in shares.outliers(baseline, LIKELY)
-            if name in names or (name in self._roles.sources and self._has_improved(name, baseline))
-        ]
+        outliers = set(shares.outliers(baseline, LIKELY))
+        origins = outliers.intersection(names)
+        origins |= self._passed_failures_to(names, outliers - origins, baseline)
         if not origins:
             return Verdict.HEALTHY if self._kept_its_clients(names, baseline) else Verdict.HARMFUL
         others = total_of(baseline, baseline.keys() - origins)
@@ -190,8 +195,23 @@ class Comparison:
             and total_of(self._shares, names).share <= KNOWN_FAILURES_FACTOR * own.share
         )
 
-    def _has_improved(self, name: str, baseline: Shares) -> bool:
-        return total_of(self._shares, [name]).share < baseline[name].share - MARGIN
+    def _passed_failures_to(
+        self, names: Collection[str], outliers: set[str], baseline: Shares
+    ) -> set[str]:
+        """Return the outliers whose failing sticky clients may have moved to some canaries.
+
+        Such clients add failures to a canary, whose own clients still succeed. For example, 5 more
+        failures beside 15 successes explain a share of 25%, but not one of 100%.
+        """
+        improved = {
+            name
+            for name in outliers.intersection(self._roles.sources)
+            if total_of(self._shares, [name]).share < baseline[name].share - MARGIN
+        }
+        moved = total_of(baseline, improved).failures
+        explained = total((total_of(baseline, names), ErrorCount(moved, moved)))
+        is_worse = total_of(self._shares, names).exceeds(explained, MARGIN, LIKELY)
+        return set() if is_worse else improved
 
     def _still_stands_out(self, name: str) -> bool:
         return total_of(self._shares, [name]).share >= MARGIN and name in self.stood_out

@@ -32,6 +32,7 @@ from kvstore.tools.rollout.machine.shares import (
     CERTAIN,
     CLEAR,
     ERRORS,
+    LIKELY,
     Counts,
     total_of,
 )
@@ -221,7 +222,9 @@ class ServiceEvidence:
             if doubt is not None:
                 yield Finding(doubt, names, seconds=limit)
             is_shared = doubt is not None
-        for comparison, level in ((whole, CLEAR if is_final else CERTAIN), (recent, CERTAIN)):
+        # The recent part keeps moving, so chance would eventually pass an easier test there.
+        whole_level = LIKELY if whole.is_surge else CLEAR if is_final else CERTAIN
+        for comparison, level in ((whole, whole_level), (recent, CERTAIN)):
             for each in _differences(comparison, canaries, level, tick.now, is_shared=is_shared):
                 period.includes_warm_up |= each.cause is Doubt.WARMING_UP
                 yield each

@@ -242,6 +242,20 @@ def test_surge_is_harmful_although_the_past_is_short() -> None:
     assert "25 of 100 requests failed" in script.run(usual=failing(5, 20))
 
 
+def test_unlucky_seconds_of_a_failing_service_are_no_surge() -> None:
+    script = Script("a", states={"a": with_past(failing(33, 100))}, bake_ms=120_000)
+    script.run(60, usual=failing(4))
+    script.run(20, usual=failing(5))
+    assert script.run(usual=failing(4)) == "committed"
+
+
+def test_peer_that_recovered_does_not_excuse_a_sticky_canary_that_always_fails() -> None:
+    script = Script()
+    script.health["b"].earlier_traffic = t.Traffic(200, failures=160)
+    script.health["b"].is_sticky = True
+    assert "10 of 10 requests failed" in script.run(a=FAILING)
+
+
 def test_one_bad_canary_is_not_diluted_by_the_others() -> None:
     script = Script("abcdefghij", canaries=canaries("abcdefgh"))
     assert script.run(usual=GOOD, a=failing(3)).startswith("a: ")
