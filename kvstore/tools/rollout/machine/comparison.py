@@ -185,13 +185,14 @@ class Comparison:
     def _kept_its_clients(self, names: Collection[str], baseline: Shares) -> bool:
         """Return whether sticky canaries fail as before, in a baseline too short to prove it.
 
-        If the others failed more then than now, an earlier change caused those failures.
+        If the others failed more then than now, an earlier change caused those failures. If the
+        reference fails as often as the canaries did, their clients explain no difference.
         """
         own, others = total_of(baseline, names), total_of(baseline, baseline.keys() - set(names))
         return (
             bool(self._roles.sources)
             and own.failures >= BAD_REQUESTS_MIN
-            and others.share <= self.reference.share + MARGIN
+            and others.share - MARGIN <= self.reference.share < own.share
             and total_of(self._shares, names).share <= KNOWN_FAILURES_FACTOR * own.share
         )
 

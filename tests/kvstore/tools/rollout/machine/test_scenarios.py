@@ -249,6 +249,13 @@ def test_unlucky_seconds_of_a_failing_service_are_no_surge() -> None:
     assert script.run(usual=failing(4)) == "committed"
 
 
+@pytest.mark.parametrize("is_sticky", [False, True])
+def test_only_instance_has_no_worse_clients_than_its_past(is_sticky: bool) -> None:
+    script = Script("a", states={"a": with_past(failing(80, 200))})
+    script.health["a"].is_sticky = is_sticky
+    assert "before the change" in script.run(usual=failing(58, 100))
+
+
 def test_peer_that_recovered_does_not_excuse_a_sticky_canary_that_always_fails() -> None:
     script = Script()
     script.health["b"].earlier_traffic = t.Traffic(200, failures=160)
