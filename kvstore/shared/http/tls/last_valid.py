@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -86,7 +85,8 @@ class LastValidFiles:
 def _copy(data: bytes, copies: ExitStack) -> str:
     """Return the path of a private copy, because ``ssl`` loads keys only from files."""
     try:
-        if sys.platform == "linux":
+        # Portable builds of Python, such as conda's, lack this function even on Linux.
+        if hasattr(os, "memfd_create"):
             # In memory, so that the key never reaches a disk and none needs to be writable.
             file = copies.enter_context(os.fdopen(os.memfd_create("pem"), "wb"))
             path = f"/proc/self/fd/{file.fileno()}"

@@ -54,6 +54,15 @@ def test_other_certificates_are_renewed(
     assert served_name(tls.context(), host) == "repaired"
 
 
+def test_previous_version_is_kept_without_memfd(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    tls = _serve(Authority(tmp_path))
+    (tmp_path / "b.test.pem").unlink()
+    assert served_name(tls.context(), "b.test") == "old"
+
+
 def test_certificate_that_became_unused_blocks_nothing(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls = _serve(authority)
