@@ -135,7 +135,7 @@ def test_encoding_and_newlines_do_not_matter(saved):
         ("name: a\x07", 1, "is not allowed"),
         ('{\n\t"name": "a"\n\t"data-dir": "b"\n}', 3, "invalid JSON"),
         ('{\n\t"name": "a",,}', 2, "invalid JSON"),
-        ('{"a":' * 5000, 1, "nested more than 64 levels"),
+        ('{"a":' * 5000 + "1" + "}" * 5000, 1, "nested more than 64 levels"),
         ("name: a\n<<: 5", 2, "anchored earlier with &"),
         (
             "peer-transport-security: &a\n  allowed-cn: a\nclient-transport-security:\n  <<: *a",
