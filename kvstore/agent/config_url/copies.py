@@ -487,5 +487,6 @@ def _shown(prefixes: Sequence[str]) -> str:
 
 def _described(notes: _Notes) -> str:
     if notes.prefixes is None:
+        # Agents before 0.7.0 save no notes.
         return "a document that an earlier version saved"
     return str(Subject("", notes.prefixes, notes.format))

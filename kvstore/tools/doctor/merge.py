@@ -95,7 +95,7 @@ def _completeness(report: ClusterHealth) -> tuple[int, bool]:
 
 
 def _detail(member: MemberHealth) -> tuple[bool, ...]:
-    # An older member drops the fields it does not know when it relays a report.
+    # A relaying member drops the fields that it does not know, as 0.6.0 does revocation lists.
     return (
         member.reachable,
         bool(member.version),

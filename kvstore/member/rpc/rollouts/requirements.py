@@ -250,7 +250,7 @@ def _require_format(
     state_format: int = FORMAT_WITH_LEADER_ROLLOUTS,
     feature: str = "the leader drives rollouts",
 ) -> None:
-    """Keep a record from older members, which would drop its newer fields."""
+    """Keep a record from members that lack a state format, and would drop its newer fields."""
     if machine.state_format < state_format:
         raise KvError(
             Code.FAILED_PRECONDITION,
