@@ -185,14 +185,15 @@ class Comparison:
     def _kept_its_clients(self, names: Collection[str], baseline: Shares) -> bool:
         """Return whether sticky canaries fail as before, in a baseline too short to prove it.
 
-        If the others failed more then than now, an earlier change caused those failures. If the
-        reference fails as often as the canaries did, their clients explain no difference.
+        If the others failed more then than now, an earlier change caused those failures. A lone
+        instance has all the clients, so stickiness explains nothing there.
         """
         own, others = total_of(baseline, names), total_of(baseline, baseline.keys() - set(names))
         return (
             bool(self._roles.sources)
+            and len(baseline) > 1
             and own.failures >= BAD_REQUESTS_MIN
-            and others.share - MARGIN <= self.reference.share < own.share
+            and others.share <= self.reference.share + MARGIN
             and total_of(self._shares, names).share <= KNOWN_FAILURES_FACTOR * own.share
         )
 
