@@ -7,7 +7,7 @@ import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TypeAlias
+from typing import IO, TypeAlias
 
 from msgspec.structs import replace
 
@@ -84,6 +84,7 @@ class LastValidFiles:
 
 def _copy(data: bytes, copies: ExitStack) -> str:
     """Return the path of a private copy, because ``ssl`` loads keys only from files."""
+    file: IO[bytes]
     try:
         # Portable builds of Python, such as conda's, lack this function even on Linux.
         if hasattr(os, "memfd_create"):
