@@ -81,7 +81,7 @@ class Overload:
             if is_gone or now - at > OVERLOAD_SECONDS_MAX:
                 del self._reports[member]
         if not is_overloaded:
-            self.intake.addresses.clear()
+            self.intake.forget_served()
         elif delay >= WARNING_DELAY_SECONDS and now >= self._next_warning:
             self._next_warning = now + WARNING_SECONDS
             self._warn(delay)
@@ -123,7 +123,7 @@ class Overload:
             intake.waiting(Priority.HANDSHAKE) + intake.waiting(Priority.OPEN),
             describe_sources(intake.addresses),
         )
-        intake.addresses.clear()
+        intake.forget_served()
 
 
 def describe_sources(addresses: Counter[str]) -> str:
@@ -138,8 +138,8 @@ def describe_sources(addresses: Counter[str]) -> str:
         return ", ".join(f"{name or 'a Unix socket'} ({count / total:.0%})" for name, count in top)
 
     return (
-        f"{len(addresses)} addresses waited, most often {largest(addresses) or 'none'}; "
-        f"by network {largest(networks) or 'none'}"
+        f"{len(addresses)} addresses waited, most often {largest(addresses)}; "
+        f"by network {largest(networks)}"
     )
 
 

@@ -68,8 +68,8 @@ _PASS_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.025, 0.025), strict
 
 Open: TypeAlias = Callable[[float], bool]
 """Opens a connection that has waited for some seconds, or returns False if its client has left."""
-_Queue: TypeAlias = deque[tuple[float, Callable[[], object]]]
-"""When each job arrived, and the function that does it, oldest first."""
+_Queue: TypeAlias = deque[tuple[float, Callable[[], object], str]]
+"""When each job arrived, the function that does it, and its client's address, oldest first."""
 
 
 class Reader(Protocol):
@@ -116,7 +116,7 @@ class Intake:
         postponed_total: The work that had to wait, by ``Priority``.
         is_http_renewal: Recognizes the start of an HTTP/1 request that renews a lease.
         dropped_total: The waiting inputs and connections whose clients left.
-        addresses: How often each client address had to wait. Its reader clears it.
+        addresses: How often each client address had to wait, since ``forget_served``.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
@@ -160,6 +160,11 @@ class Intake:
         """Return how long the oldest unread input or unopened connection has waited."""
         renewals, calls, _, handshakes, opens = self._queues
         return _waited(now, renewals, calls, handshakes, opens, *self._held.values())
+
+    def forget_served(self) -> None:
+        """Reset ``addresses`` to the work that still waits, which may yet cause an overload."""
+        queues = (*self._queues, *self._held.values())
+        self.addresses = Counter(address for queue in queues for _, _, address in queue)
 
     # --- Arrivals ---------------------------------------------------------------------------------
 
@@ -269,7 +274,7 @@ class Intake:
     def _enqueue(
         self, priority: Priority, now: float, work: Callable[[], object], address: str
     ) -> None:
-        self._queues[priority].append((now, work))
+        self._queues[priority].append((now, work, address))
         self.postponed_total[priority] += 1
         if len(self.addresses) < ADDRESSES_MAX or address in self.addresses:
             self.addresses[address] += 1
@@ -332,7 +337,7 @@ class Intake:
             and now - _first_arrival(oldest) >= NEWEST_FIRST_SECONDS
             and not self._takes_newest[priority]
         )
-        _, work = max(queues, key=_last_arrival).pop() if takes_newest else oldest.popleft()
+        _, work, _ = max(queues, key=_last_arrival).pop() if takes_newest else oldest.popleft()
         try:
             work()
         except Exception:
@@ -361,7 +366,7 @@ class Intake:
         if self._handshakes.is_full_for(address, now):
             held = self._held.setdefault(address, deque())
             work = partial(self._open, address, open_connection, arrived)
-            held.insert(bisect(held, arrived, key=lambda job: job[0]), (arrived, work))
+            held.insert(bisect(held, arrived, key=lambda job: job[0]), (arrived, work, address))
             return
         if not self._held.get(address):
             self._held.pop(address, None)

@@ -280,6 +280,22 @@ async def test_silent_host_holds_back_only_its_own_connections(server):
     assert server.intake.delay_seconds(server.loop.now) == 0
 
 
+@with_server
+async def test_addresses_are_counted_until_their_work_is_served(server):
+    for _ in range(HANDSHAKES_MAX):
+        server.intake.on_handshake(Client(server, "10.0.0.3"), lambda: False)
+    for address in ("10.0.0.3", "10.0.0.3", "10.0.0.2"):
+        server.open(b"open", address)
+    await asyncio.sleep(0.5)
+    server.use_up_pass()
+    assert server.intake.addresses == {"10.0.0.1": 1, "10.0.0.2": 1, "10.0.0.3": 2}
+    server.intake.forget_served()
+    assert server.intake.addresses == {"10.0.0.1": 1, "10.0.0.3": 2}
+    await asyncio.sleep(2 * HANDSHAKE_SECONDS_MAX)
+    server.intake.forget_served()
+    assert not server.intake.addresses
+
+
 @pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 150), st.integers(0, 3))))
 def test_every_connection_is_opened_although_no_handshake_ends(bursts):
