@@ -175,8 +175,11 @@ class Relay:
             body.close()
             self._body, self._buffered = None, data
         # Django and other WSGI applications read only a body with a length. Trailers need chunks.
-        length = CHUNKED if self._trailers else body.size_bytes or CHUNKED
-        self.request = msgspec.structs.replace(self.request, length=length, expects_continue=False)
+        length = CHUNKED if self._trailers else body.size_bytes
+        head = self.request.head if length else self.request.head.with_empty_body()
+        self.request = msgspec.structs.replace(
+            self.request, head=head, length=length, expects_continue=False, decision=None
+        )
         self.last_activity = self._dispatcher.now()
         on_buffered()
 

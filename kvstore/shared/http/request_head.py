@@ -26,3 +26,7 @@ class RequestHead(msgspec.Struct, frozen=True, gc=False):
             if known == name:
                 return value
         return None
+
+    def with_empty_body(self) -> "RequestHead":
+        """Add ``Content-Length: 0`` to a head that has no length."""
+        return msgspec.structs.replace(self, headers=(*self.headers, (b"content-length", b"0")))

@@ -90,7 +90,7 @@ def _requests(head: RequestHead, host: bytes, length: int) -> Requests:
     empty = head
     if length == CHUNKED and head.method in _METHODS_WITH_BODY:
         # HTTP/1 servers may require a length for these methods (RFC 9110 §8.6).
-        empty = RequestHead(head.method, head.target, (*head.headers, (b"content-length", b"0")))
+        empty = head.with_empty_body()
     return (
         Request(head, host, length, True, b"", expects, call, has_trailers=has_trailers),
         Request(empty, host, 0, True, b"", False, call),

@@ -68,6 +68,20 @@ async def test_chunked_body_arrives_whole_and_with_a_length(size: int) -> None:
         assert received.values(b"content-length") == [b"%d" % size]
 
 
+async def test_empty_chunked_body_gets_a_length_that_the_next_one_does_not_inherit() -> None:
+    instance = RecordingInstance()
+    head = b"POST / HTTP/1.1\r\nHost: web\r\nTransfer-Encoding: chunked\r\n\r\n"
+    async with _buffering(instance) as front:
+        reader, writer = await front.open()
+        with closing(writer):
+            for chunks in (b"0\r\n\r\n", b"1\r\nx\r\n0\r\n\r\n"):
+                writer.write(head + chunks)
+                response = await read_message(await reader.readuntil(b"\r\n\r\n"), reader)
+                assert response.start == b"200"
+    assert [each.values(b"content-length") for each in instance.requests] == [[b"0"], [b"1"]]
+    assert not any(each.values(b"transfer-encoding") for each in instance.requests)
+
+
 @pytest.mark.parametrize("memory_bytes", [0, 100])
 @pytest.mark.parametrize("server", ["http", "h2c"])
 @pytest.mark.parametrize("client", ["http", "h2c"])
