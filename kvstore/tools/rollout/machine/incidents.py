@@ -27,6 +27,8 @@ OUTAGE_REQUESTS_MIN: Final = 3
 """So few failures can show an outage, because gateways avoid the instances that fail."""
 RECOVERY_REQUESTS_MIN: Final = 8
 """If 70% of requests fail, under a quarter of this many do so about once in 800 times."""
+WINDOW_REQUESTS_MIN: Final = 40
+"""If 70% of requests fail, at most half of this many do so about once in 160 times."""
 _NO_COUNT: Final = ErrorCount()
 
 
@@ -84,10 +86,14 @@ class Outage:
         """Whether the service is in an outage."""
         if self._is_ongoing is not None:
             return self._is_ongoing
-        # A longer window has more requests, but dilutes an outage, so the shortest one decides.
+        # A longer window dilutes a new outage, and may include one that has ended. So the shortest
+        # one with enough requests decides.
         counts = [shares.typical(ERRORS.shares(each)) for each in self._ledger.last]
-        verdicts = map(_shows_outage, counts or [self._errors.usual(ERRORS)])
-        return next((each for each in verdicts if each is not None), False)
+        for count in counts or [self._errors.usual(ERRORS)]:
+            verdict = _shows_outage(count)
+            if verdict is not None or count.requests >= WINDOW_REQUESTS_MIN:
+                return bool(verdict)
+        return False
 
     def follow(self, stable: Collection[t.InstanceReport], recent: Counts) -> None:
         """Take the stable instances, and the service's recent traffic."""

@@ -111,6 +111,15 @@ def test_outage_that_ended_before_the_rollout_excuses_nothing() -> None:
     assert "--ignore rejections" in Script("a", states={"a": health}).run(usual=REJECTING)
 
 
+@pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.parametrize("percent", [25, 40, 50])
+def test_usual_errors_do_not_prolong_an_outage_that_ended_before(names: str, percent: int) -> None:
+    usual = failing(percent, 100)
+    windows = usual, usual + usual, usual + usual + failing(200, 200)
+    script = Script(names, states={name: with_past(usual + usual, *windows) for name in names})
+    assert "--ignore rejections" in script.run(usual=usual, a=REJECTING)
+
+
 def test_errors_still_count_during_an_outage() -> None:
     script = Script()
     for each in script.health.values():
