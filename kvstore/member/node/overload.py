@@ -137,8 +137,9 @@ def describe_sources(addresses: Counter[str]) -> str:
         top = counts.most_common(SOURCES_LOGGED)
         return ", ".join(f"{name or 'a Unix socket'} ({count / total:.0%})" for name, count in top)
 
+    noun = "address" if len(addresses) == 1 else "addresses"
     return (
-        f"{len(addresses)} addresses waited, most often {largest(addresses)}; "
+        f"{len(addresses)} {noun} waited, most often {largest(addresses)}; "
         f"by network {largest(networks)}"
     )
 

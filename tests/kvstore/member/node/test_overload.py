@@ -26,7 +26,7 @@ async def connect_together(cluster, address, seconds):
 
 def logged_sources(caplog):
     warnings = [message for message in caplog.messages if message.startswith("overloaded")]
-    return [warning.partition("most often ")[2] for warning in warnings]
+    return [warning.partition("1 address waited, most often ")[2] for warning in warnings]
 
 
 @pytest.mark.parametrize("offset_seconds", [0.0, 0.025, 0.05, 0.075])
