@@ -119,9 +119,8 @@ class Service:
     def __init__(self, kind: str, db: AsyncStore, gateway: str) -> None:
         self.name, self.db, self.rng = kind, db, random.Random(f"{kind} 1")
         plan = plan_of(kind, self.rng)
-        if kind == "slow":
-            # A busy machine delays all responses, which must not hide the ratio.
-            plan = replace(plan, median_seconds=0.4, spread=0.1)
+        # A busy machine delays all responses, which must neither hide a slowdown nor pass for one.
+        plan = replace(plan, median_seconds=0.4 if kind == "slow" else 0.2, spread=0.1)
         # Three failed health checks take 15 seconds.
         bake = 25 if kind in ("unhealthy", "shared-check") else 12
         # Only the slow starter needs the time that ``run --min-uptime`` gives it.
