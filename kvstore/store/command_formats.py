@@ -11,18 +11,15 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import inspect
 
-from kvstore.store.commands import (
-    FORMAT_WITH_CREDENTIALS,
-    FORMAT_WITH_POLICIES,
-    FORMAT_WITH_REPLICAS,
-    FORMAT_WITH_REWINDS,
-    FORMAT_WITH_ROTATION,
-    SYSTEM_AUTH_REVISION,
-    Body,
-    Kind,
-    WriteMetadata,
-)
+from kvstore.store.commands import SYSTEM_AUTH_REVISION, Body, Kind, WriteMetadata
 from kvstore.types import FORMAT_WITH_HINTS
+
+# Version 0.2.0 added state format 4, and 0.3.0 added format 5.
+FORMAT_WITH_POLICIES: Final = 4
+FORMAT_WITH_REPLICAS: Final = 4
+FORMAT_WITH_CREDENTIALS: Final = 4
+FORMAT_WITH_ROTATION: Final = 5
+FORMAT_WITH_REWINDS: Final = 5
 
 
 class Need(NamedTuple):

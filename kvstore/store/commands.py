@@ -53,20 +53,6 @@ SYSTEM_AUTH_REVISION: Final = -1
 EXEMPT: Final = -1
 """The policy revision of a write that policies do not apply to, such as an instance report."""
 
-FORMAT_WITH_POLICIES: Final = 4
-"""The state format (``kvstore/store/apply/snapshot_format.py``) that policies and messages need."""
-FORMAT_WITH_REPLICAS: Final = 4
-"""The state format that ``MembershipAction.ADD_REPLICA`` needs."""
-
-FORMAT_WITH_CREDENTIALS: Final = 4
-"""The state format that service tokens and trusted issuers need."""
-FORMAT_WITH_LEADER_ROLLOUTS: Final = 5
-"""The state format from which the leader drives rollouts, and tokens record their creators."""
-FORMAT_WITH_ROTATION: Final = 5
-"""The state format that ``TokenRotation`` needs."""
-FORMAT_WITH_REWINDS: Final = 5
-"""The state format that ``RewindTime`` needs."""
-
 Hints: TypeAlias = tuple[tuple[bytes, str], ...]
 """Keys and their new hints."""
 

@@ -115,7 +115,7 @@ def _reason(error: KvError) -> str:
     if error.code == Code.PERMISSION_DENIED:
         return "this requires the root role"
     if is_unknown_call(error):
-        return "this version does not report usage; upgrade the member"
+        return "etcd and kvstore 0.1.0 do not report usage; upgrade the member"
     return error.message
 
 

@@ -58,7 +58,7 @@ def check_command(client: Client, ctx: click.Context) -> None:
         formats = run(client.transport.invoke(calls.UPGRADE, UpgradeRequest(), seconds=seconds))
     except KvError as error:
         if is_unknown_call(error):
-            return  # etcd and early versions have no format that a command could raise.
+            return  # etcd and versions before 0.3.0 do not report a format.
         raise
     if formats.state_format < needed <= formats.newest_format:
         confirm_raise(formats.state_format, needed, yes=bool(ctx.params.get("yes")))

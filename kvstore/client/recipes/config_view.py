@@ -76,7 +76,7 @@ class ConfigView(msgspec.Struct, frozen=True):
 
 
 def is_unsupported(error: KvError) -> bool:
-    """Return whether the cluster lacks views and reports: it is etcd, or not fully upgraded."""
+    """Return whether the cluster lacks views and reports: it is etcd, or has a 0.1.0 member."""
     is_unknown_path = is_unknown_call(error)
     return is_unknown_path or ErrorKind.UPGRADE_REQUIRED.matches(error)
 

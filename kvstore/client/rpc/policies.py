@@ -143,7 +143,7 @@ class PolicyMethods(ClientMethods):
         return self._change_on_older_member(request)
 
     def _change_on_older_member(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
-        """Plan a change here, for a member that would drop an omitted history limit."""
+        """Plan a change here, because a 0.2.0 member would drop an omitted history limit."""
         assert request.policy is not None, "every caller passes a policy"
         prefix = as_bytes("prefix", request.policy.prefix)
         listed = self.policy_list(prefix[:-1])

@@ -14,15 +14,11 @@ from kvstore.member.rpc.credentials.tokens import is_token
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.service_accounts import check_token
 from kvstore.store.auth.store import AuthStore
-from kvstore.store.commands import (
-    FORMAT_WITH_CREDENTIALS,
-    FORMAT_WITH_LEADER_ROLLOUTS,
-    Body,
-    Kind,
-    ServiceToken,
-    TokenRotation,
-)
+from kvstore.store.command_formats import FORMAT_WITH_CREDENTIALS
+from kvstore.store.commands import Body, Kind, ServiceToken, TokenRotation
 
+FORMAT_WITH_CREATORS: Final = 5
+"""The state format of 0.3.0, from which tokens record their creators."""
 TTL_SECONDS_MAX: Final = 100 * 365 * 86_400
 
 
@@ -49,7 +45,7 @@ class CredentialHandlers:
             roles = sorted(set(request.roles))
             token = ServiceToken(request.name, digest, roles, int(now), expires_at)
             machine = self._backend.machine
-            if machine.state_format >= FORMAT_WITH_LEADER_ROLLOUTS:
+            if machine.state_format >= FORMAT_WITH_CREATORS:
                 token.creator = machine.auth.services.person_of(identity.user)
             try:
                 _check_ttl(request.ttl)
@@ -198,7 +194,7 @@ class CredentialHandlers:
     def _remove(
         self, kind: Kind, request: Body, caller: CallContext, reply: Reply[Any], missing: ErrorKind
     ) -> None:
-        """Remove a credential. An older state format has none, and is not raised to find that."""
+        """Remove a credential. The state of 0.1.0 has none, so its format is not raised."""
 
         def is_supported() -> bool:
             return self._backend.machine.state_format >= FORMAT_WITH_CREDENTIALS

@@ -15,7 +15,8 @@ from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.replication.voter_clocks import VoterClocks
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
-from kvstore.store.commands import FORMAT_WITH_REWINDS, Kind, RewindTime
+from kvstore.store.command_formats import FORMAT_WITH_REWINDS
+from kvstore.store.commands import Kind, RewindTime
 
 log = logging.getLogger("kvstore.server")
 

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from kvstore.store.apply.state import ReplicatedState
 
 FORMAT_WITH_POLICY_CHANGES: Final = 5
-"""The state format from which a policy change rejects only the writes that it can affect."""
+"""From this state format (0.3.0), a policy change rejects only the writes that it can affect."""
 
 _STEP: Final = 128
 """Versions counted between budget checks."""

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvstore.store.apply.state import ReplicatedState
 
 FORMAT_WITH_POLICY_CONFLICTS: Final = 5
-"""The state format from which the digest is checked."""
+"""The state format of 0.3.0, from which the digest is checked."""
 
 
 def basis_digest(policies: PolicyTable, prefix: bytes) -> int:

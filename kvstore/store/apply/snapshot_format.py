@@ -54,7 +54,7 @@ from typing import Final
 FORMAT: Final = 7
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
-"""The oldest supported format, in which every state starts."""
+"""The format of the early builds of 0.1.0, in which every state starts."""
 
 
 class Tag(enum.IntEnum):

@@ -17,7 +17,7 @@ from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy
 from kvstore.util.time_slicing import Budget, Sliced
 
 FORMAT_WITHOUT_STATUS_HISTORY: Final = 5
-"""The first state format in which no policy retains the status of gateways."""
+"""The state format of 0.3.0, from which no policy retains the status of gateways."""
 
 GATEWAY_STATUS: Final = b"gateway/members/"
 _STEP: Final = 16

@@ -28,7 +28,7 @@ from kvstore.util.quoting import escape_bytes
 SUBJECT_LENGTH_MAX: Final = 200
 """Longer commit subjects are truncated, to stay within the server's limit for a message."""
 FORMAT_WITH_MESSAGES: Final = 4
-"""The first write with a message raises the cluster's state format to this one."""
+"""The first write with a message raises the cluster's state format to this one, of 0.2.0."""
 
 
 def plan_for(
@@ -90,7 +90,7 @@ def default_message(store: Store, source: SourceKeys) -> str:
 
 
 def _state_format(store: Store) -> int:
-    """Return the cluster's state format, or 0 for etcd and early versions."""
+    """Return the cluster's state format, or 0 for etcd and versions before 0.3.0."""
     request = UpgradeRequest(current_only=True)
     try:
         return Client.of(store.transport).call(calls.UPGRADE, request).state_format

@@ -94,7 +94,7 @@ class ClusterHealthCollector:
         self._waiting: set[int] = set()
         self._reports: dict[int, HealthReport] = {}
         self._outdated: set[int] = set()
-        """Members that run a version without the health call."""
+        """Members without a readable report. Early builds of 0.1.0 lack the call."""
         self._clocks: dict[int, float] = {}
         self._response_seconds: dict[int, float] = {}
         self._silent_since: dict[int, float] = {}

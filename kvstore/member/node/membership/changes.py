@@ -162,7 +162,7 @@ class MembershipChanges:
             self._attempt(number)
 
     def _await_format(self, number: int, until: float) -> None:
-        """Attempt a change once all members support replicas; an older one could not decode it."""
+        """Attempt a change once all members support replicas; 0.1.0 could not decode it."""
         view = self._view
         if number not in self._changes:
             return

@@ -35,7 +35,7 @@ RETRY_SECONDS: Final = 0.5
 """The pause between attempts to raise the format for a waiting command."""
 
 _READS: Final = "state.reads"
-"""The peer call that returns the newest format a member supports."""
+"""The peer call that returns a member's newest format. Early builds of 0.1.0 lack it."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode

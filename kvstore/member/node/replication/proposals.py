@@ -24,7 +24,13 @@ from kvstore.member.node.sliced_task import deliver
 from kvstore.store import commands
 from kvstore.store.apply import RunOutcome
 from kvstore.store.auth.identity import ANONYMOUS, SYSTEM, Identity
-from kvstore.store.command_formats import NO_NEED, Need, encode_body, need_of_envelope
+from kvstore.store.command_formats import (
+    FORMAT_WITH_POLICIES,
+    NO_NEED,
+    Need,
+    encode_body,
+    need_of_envelope,
+)
 from kvstore.store.commands import NO_METADATA, WriteMetadata
 from kvstore.types import PutRequest
 from raft.errors import RejectReason
@@ -235,7 +241,7 @@ class Proposals:
                 ticks = FORMAT_WAIT_TIMEOUTS * self._election_ticks
                 self._defer(_Deferred(need, internal, size, again, reply, deadline, ticks))
                 return
-            if state_format < commands.FORMAT_WITH_POLICIES:
+            if state_format < FORMAT_WITH_POLICIES:
                 # Clients attach their Git commit automatically. Drop it, because raising the
                 # format for it would prevent a rollback to 0.1.0.
                 metadata = NO_METADATA

@@ -17,9 +17,9 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
 from kvstore.member.rpc.rollout_records import StoredRollout, overlaps, rollout_in
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import SYSTEM, Identity
+from kvstore.store.command_formats import FORMAT_WITH_POLICIES
 from kvstore.store.commands import (
     EXEMPT,
-    FORMAT_WITH_POLICIES,
     NO_METADATA,
     Body,
     Kind,

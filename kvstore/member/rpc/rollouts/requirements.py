@@ -13,12 +13,13 @@ from kvstore.member.rpc.rollout_records import StoredRollout, mod_revision, stra
 from kvstore.member.rpc.rollouts.authors import author_of
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity, name_of
-from kvstore.store.commands import FORMAT_WITH_LEADER_ROLLOUTS
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.tools.rollout.machine.findings import Verdict
 from kvstore.tools.rollout.machine.selection import choose
 
 STEPS_MAX: Final = 100
+# Version 0.3.0 added state format 5, and 0.5.0 added format 7.
+FORMAT_WITH_LEADER_ROLLOUTS: Final = 5
 FORMAT_WITH_TRAFFIC_OPTIONS: Final = 7
 TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")
 

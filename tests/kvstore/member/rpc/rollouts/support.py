@@ -8,7 +8,7 @@ from typing import Any
 
 from kvstore import types as t
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
-from kvstore.store.commands import FORMAT_WITH_POLICIES
+from kvstore.store.command_formats import FORMAT_WITH_POLICIES
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 
