@@ -72,7 +72,7 @@ def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
     current, newest = state_formats(members)
     if current < newest:
         return "run 'kvstore upgrade finalize' once you no longer need to roll back"
-    return f"nothing; every member runs {target}, and the upgrade is finalized"
+    return f"nothing; every member runs {target}, and there is no newer format to finalize"
 
 
 def _next_member(members: Sequence[MemberHealth], target: str) -> MemberHealth:

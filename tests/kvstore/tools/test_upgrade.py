@@ -74,7 +74,7 @@ def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
         (({},), "briefly unavailable"),
         ((NEW, NEW, NEW, {"role": "replica"}), "install 0.10.0 on n4,"),
         ((NEW, NEW, NEW), "kvstore upgrade finalize"),
-        ((NEW | {"state_format": 7},), "nothing"),
+        ((NEW | {"state_format": 7},), "nothing; every member runs 0.10.0, and there is no newer"),
     ],
 )
 def test_next_step(changes, step):
