@@ -27,7 +27,7 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
-from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.gateway.config.older_gateways import buffered_routes
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.permissions import check_writable
 from kvstore.types import Compare, RequestOp
@@ -68,7 +68,8 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     revisions = write(store, documents)
     if not wait:
         return 0
-    return wait_until_applied(store, revisions, uses_buffer=_uses_buffer(documents))
+    buffered = buffered_routes({key.encode(): data for key, data in documents.items()})
+    return wait_until_applied(store, revisions, uses_buffer=bool(buffered))
 
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
@@ -242,14 +243,6 @@ def _transact(store: Store, conditions: Sequence[Compare], operations: Sequence[
             "split them into smaller batches"
         ) from error
     return done.revision if done else 0
-
-
-def _uses_buffer(documents: Mapping[str, bytes]) -> bool:
-    return any(
-        read_route(key.removeprefix(ROUTES), data).policy.buffer is not None
-        for key, data in documents.items()
-        if key.startswith(ROUTES)
-    )
 
 
 def wait_until_applied(

@@ -25,6 +25,7 @@ from kvstore.client.recipes.gateway_status import (
 from kvstore.client.recipes.registry import Lookup
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
+from kvstore.gateway.config.older_gateways import rejection_warnings
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -34,6 +35,8 @@ from kvstore.gateway.discovery.instances import (
 )
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
+from kvstore.types.load_options import ignored_options
+from kvstore.util.quoting import escape_text
 
 LATE_SECONDS: Final = 2.0
 """Gateways report most changes once per second; one that takes longer than this is behind."""
@@ -48,6 +51,7 @@ class Status(msgspec.Struct, frozen=True):
         gateways: The name, address, revision and state of each worker process.
         wrong_documents: Invalid documents, each with its error and the version in effect.
         stale: Why the state, read from a single member, may be outdated; empty if it is current.
+        warnings: Valid documents that older gateways reject.
     """
 
     revision: int
@@ -56,6 +60,7 @@ class Status(msgspec.Struct, frozen=True):
     gateways: list[dict[str, Any]]
     wrong_documents: list[dict[str, str]]
     stale: str = ""
+    warnings: list[str] = []
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -85,6 +90,8 @@ def status(client: Client, service: str | None) -> int:
                 write_table(list(rows[0]), [row.values() for row in rows])
         if not report.gateways:
             print("no gateways are running, or none has permission to write to gateway/members/")
+        for warning in report.warnings:
+            click.echo(f"warning: {escape_text(warning)}", err=True)
     return int(bool(report.stale))
 
 
@@ -168,7 +175,9 @@ def _status(
         for item in stored[prefix]
         if (problem := validation_error(item.key_bytes, item.value))
     ]
-    return Status(revision, _services(instances, running), instances, rows, invalid)
+    documents = {item.key_bytes: item.value for prefix in READERS for item in stored[prefix]}
+    services, warnings = _services(instances, running), rejection_warnings(documents, running)
+    return Status(revision, services, instances, rows, invalid, warnings=warnings)
 
 
 def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:
@@ -222,7 +231,7 @@ def _instance(
         "service": entry.service,
         "instance": entry.name,
         "address": entry.address,
-        "state": state,
+        "state": "; ".join([state, *ignored_options(entry.metadata)]),
     }
 
 

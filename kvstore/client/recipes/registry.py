@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict
@@ -27,6 +28,7 @@ from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import LookupRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, calls
 from kvstore.types.health_check import as_stored, from_stored
+from kvstore.types.load_options import ignored_options
 from kvstore.types.service_drain import draining
 from kvstore.types.service_health import KEPT, PASSING, registered_status, select_passing
 from kvstore.types.service_instance import MARK, normalized, parse_instance
@@ -34,6 +36,8 @@ from kvstore.types.service_instance import TCP as TCP
 
 if TYPE_CHECKING:
     from typing import Unpack
+
+log = logging.getLogger("kvstore.client")
 
 SERVICES: Final = "services/"
 LEAVE_SECONDS: Final = 30.0
@@ -236,6 +240,8 @@ class BaseRegistration(BaseEphemeralKey):
 
     async def _begin(self) -> None:
         await super()._begin()
+        for problem in ignored_options(self._instance.metadata):
+            log.warning("%s: %s", self.key, problem)
         if self._instance.health:
             send = send_async if isinstance(self, AsyncScope) else send_blocking
             self._check = OwnCheck(

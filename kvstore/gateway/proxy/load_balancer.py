@@ -16,6 +16,7 @@ only the clients that it gains or loses.
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 from bisect import bisect_right
 from collections import Counter
@@ -46,8 +47,11 @@ from kvstore.shared.http.head_parser import HeadCache, Request, ResponseHead
 from kvstore.shared.http.server_state import READING_SECONDS
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.types.load_options import ignored_options, slow_start_seconds
 from kvstore.types.service_health import passing_statuses
 from kvstore.util.time_slicing import ClockBudget
+
+log = logging.getLogger("kvstore.gateway")
 
 FAILURES_MAX: Final = 5
 """The number of consecutive failures after which an instance is ejected."""
@@ -374,7 +378,10 @@ class LoadBalancer:
             is_new = self._follow_change(key, entry, now)
             if not is_available(entry):
                 shrunk.add(key.split(b"/")[1].decode(errors="replace"))
-            elif seconds := slow_start.period_seconds(entry):
+                continue
+            for problem in ignored_options(entry.metadata):
+                log.warning("instance %s/%s: %s", entry.service, entry.name, problem)
+            if seconds := slow_start_seconds(entry.metadata):
                 state = self.of(entry)
                 state.slow_start_seconds, self._has_slow_start = seconds, True
                 if is_new:

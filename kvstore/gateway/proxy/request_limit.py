@@ -13,8 +13,6 @@ collision does no harm. Two workers that take the last slot simultaneously admit
 
 from __future__ import annotations
 
-import logging
-import re
 from collections.abc import Callable
 from hashlib import blake2b
 from mmap import mmap
@@ -22,10 +20,8 @@ from typing import Final, NamedTuple
 
 from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.shared_memory import REQUESTS_ROW_BYTES
+from kvstore.types.load_options import max_requests
 
-log = logging.getLogger("kvstore.gateway")
-
-MAX_REQUESTS: Final = "max_requests"
 _COLUMNS: Final = REQUESTS_ROW_BYTES // 4
 
 
@@ -37,23 +33,13 @@ class RequestLimit(NamedTuple):
 
 
 def limit_of(instance: ServiceInstance) -> RequestLimit | None:
-    """Return an instance's limit, or None if it has none. An invalid one is logged."""
-    text = instance.metadata.get(MAX_REQUESTS)
-    if text is None:
-        return None
-    if not re.fullmatch(r"[1-9][0-9]{0,5}", text):
-        log.warning(
-            "ignoring the metadata %s of instance %s/%s: expected a number from 1 to 999999, "
-            "not %.40r",
-            MAX_REQUESTS,
-            instance.service,
-            instance.name,
-            text,
-        )
+    """Return an instance's limit, or None if it has none."""
+    requests = max_requests(instance.metadata)
+    if requests is None:
         return None
     digest = blake2b(repr(instance_id(instance)).encode(), digest_size=8).digest()
     first, second = (1 + int.from_bytes(half) % (_COLUMNS - 1) for half in (digest[:4], digest[4:]))
-    return RequestLimit(int(text), (first, second))
+    return RequestLimit(requests, (first, second))
 
 
 class RequestCounts:

@@ -14,40 +14,13 @@ nearly everything. So whenever an instance leaves, the slow starts skip ahead as
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from typing import Final
 
-from kvstore.gateway.discovery.instances import ServiceInstance
-from kvstore.util.durations import nanoseconds
-
-log = logging.getLogger("kvstore.gateway")
-
-SLOW_START: Final = "slow_start"
-PERIOD_SECONDS_MAX: Final = 3600
 STEPS: Final = 10
 """The weight rises in steps, so that gateways nearly always agree on a sticky client's instance."""
 LOAD_MAX: Final = 1.2
 """After an instance has left, no other gets more than this multiple of its usual share."""
-
-
-def period_seconds(instance: ServiceInstance) -> float:
-    """Return an instance's slow start period, or 0 if it has none. An invalid one is logged."""
-    text = instance.metadata.get(SLOW_START)
-    if text is None:
-        return 0.0
-    duration_ns = nanoseconds(text)
-    if duration_ns is not None and 0 <= duration_ns <= PERIOD_SECONDS_MAX * 10**9:
-        return duration_ns / 1e9
-    log.warning(
-        "ignoring the metadata %s of instance %s/%s: expected a duration up to 1h, such as 30s, "
-        "not %.40r",
-        SLOW_START,
-        instance.service,
-        instance.name,
-        text,
-    )
-    return 0.0
 
 
 def progress_needed(instances: Sequence[tuple[int, float]]) -> float:

@@ -60,6 +60,18 @@ def test_instance_is_registered_until_the_command_is_signaled(run, ran):
     assert instance.metadata == {"k": "v=w"}
 
 
+@pytest.mark.parametrize(
+    ("pair", "warnings"),
+    [("max_requests=4", 0), ("max_requests=0", 1), ("slow_start=0s", 0), ("slow_start=30", 1)],
+)
+def test_invalid_load_option_is_registered_with_a_warning(run, ran, caplog, pair, warnings):
+    name, value = pair.split("=")
+    assert run(*REGISTER, "--address=127.0.0.1:1", f"--metadata={pair}", "serve")[0] == 7
+    (_, [instance]), _ = ran
+    assert instance.metadata == {name: value}
+    assert caplog.text.count(f"gateways ignore the metadata {name}: expected") == warnings
+
+
 def test_health_check_options_are_registered(run, ran):
     (port,) = free_ports(1)
     options = ["--health=/up", "--health-host=a.test", f"--health-port={port}"]

@@ -12,6 +12,7 @@ from kvstore.client.models import item_of
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
+from kvstore.gateway.config import older_gateways
 from kvstore.gateway.config.document_types import GATEWAY, READERS, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value, search_history
 from kvstore.gateway.config.route_parser import ROUTES, read_route
@@ -130,29 +131,18 @@ def _route_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
 
 def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     # Only the new values are read here, so that other writes need no further permission.
-    names = [
-        name
-        for put in changes.puts
-        if put.key.startswith(ROUTES.encode())
-        and not validation_error(put.key, value := put.resolve(reader))
-        and read_route(name := _name(put.key, ROUTES), value).policy.buffer is not None
-    ]
+    puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
+    routes = {put.key: put.resolve(reader) for put in puts}
+    names = older_gateways.buffered_routes(routes)
     if not names:
         return
     records = reader.under(GATEWAYS.encode()).items()
     parsed = (Gateway.of(item_of(t.KeyValue(key, value=value))) for key, value in records)
     running = [each for each in parsed if each is not None]
-    effect = (
-        f"reject {_listed('route', names)} because of the field buffer, and then keep an earlier "
-        "version or drop the route, including its allow"
-    )
-    if older := sorted({each.gateway for each in running if not each.knows_buffer}):
-        yield (
-            f"gateways older than 0.7.0 are running ({some_of(older)}); they {effect}; upgrade "
-            "them first, or remove the field"
-        )
-    elif not running:
-        yield f"no gateway is running; if you start any older than 0.7.0, they {effect}"
+    yield from older_gateways.rejection_warnings(routes, running)
+    if not running:
+        effect = older_gateways.rejection_effect(names)
+        yield f"no gateway is running; if you start any older than 0.7.0, {effect}"
 
 
 def _consumer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -60,6 +60,32 @@ def test_status_shows_invalid_documents(run, db):
     assert 'line 2: unknown field "servce"' in run("gateway", "status")[1].decode()
 
 
+def test_route_that_a_rolled_back_gateway_rejects_is_reported(run, db):
+    db.put("gateway/routes/shop", "service: web\nbuffer: true\nallow: {groups: [staff]}")
+    db.put("gateway/routes/plain", "host: plain\nservice: web")
+    record = '{"revisions": {"": 99}, "knows_buffer": %s}'
+    commands = [("gateway", "status"), ("gateway", "explain", "GET", "http://shop/")]
+    db.put("gateway/members/g/1", record % "true")
+    assert [run(*command)[2] for command in commands] == ["", ""]
+    db.put("gateway/members/g/1", record % "false")
+    (warning,) = json.loads(run("gateway", "status", "-w=json")[1])["warnings"]
+    assert "older than 0.7.0 are running (g); they reject route shop because" in warning
+    assert all(warning in run(*command)[2] for command in commands)
+
+
+def test_status_shows_metadata_that_gateways_ignore(run, db):
+    for name, limit in enumerate([4, "four"]):
+        value = {"address": "10.0.0.7:80", "metadata": {"max_requests": limit}}
+        db.put(f"services/web/{name}", json.dumps(value))
+    report = json.loads(run("gateway", "status", "-w=json")[1])
+    assert report["services"][0]["up"] == 2
+    assert [row["state"] for row in report["instances"]] == [
+        "up",
+        "up; gateways ignore the metadata max_requests: expected a number from 1 to 999999, "
+        "not 'four'",
+    ]
+
+
 def test_gateway_that_is_not_following_the_store_is_stale(run, db):
     db.put("gateway/members/g/1", '{"revisions": {"": 99}, "stale": "no leader"}')
     code, out, _ = run("gateway", "status", "-w=json")

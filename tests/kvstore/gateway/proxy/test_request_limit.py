@@ -21,6 +21,7 @@ from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.proxy.request_queue import WAIT_SECONDS, WAITING_MAX
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
+from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.shared_memory import SharedBuffers
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Responder, Writer, gateway
 from tests.kvstore.gateway.workers import running_gateways
@@ -159,8 +160,11 @@ async def test_each_gateway_uses_its_share(gateways: int, share: int) -> None:
 async def test_invalid_limit_is_logged_and_ignored(
     text: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert sent(Service(a=text).send(9)) == {"a": 9}
-    assert caplog.text.count("ignoring the metadata max_requests of instance web/a") == 1
+    service = Service(a=text)
+    changes = {b"services/web/a": service.instances[0]}
+    service.workers[0].balancer.follow(RoutingTable().with_instances(changes).services, changes, 0)
+    assert sent(service.send(9)) == {"a": 9}
+    assert caplog.text.count("instance web/a: gateways ignore the metadata max_requests") == 1
 
 
 async def test_changed_limit_applies_to_the_requests_in_flight() -> None:
