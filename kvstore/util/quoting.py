@@ -44,6 +44,11 @@ def some_of(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
+def noun_with_names(noun: str, names: Sequence[str]) -> str:
+    """List names after their noun: ``route a``, ``routes a, b``."""
+    return f"{noun}{'s' if len(names) > 1 else ''} {some_of(names)}"
+
+
 def counted(number: int, noun: str) -> str:
     """Format a count with its noun: ``1 key``, ``1,300 keys``."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"

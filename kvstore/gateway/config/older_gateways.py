@@ -3,25 +3,20 @@
 from collections.abc import Mapping, Sequence
 
 from kvstore.client.recipes.gateway_status import Gateway
-from kvstore.gateway.config.document_types import validation_error
-from kvstore.gateway.config.route_parser import ROUTES, read_route
-from kvstore.util.quoting import some_of
+from kvstore.gateway.config.route_parser import changed_routes
+from kvstore.util.quoting import noun_with_names, some_of
 
 
 def buffered_routes(documents: Mapping[bytes, bytes]) -> list[str]:
     """Return the names of the valid routes that have the field ``buffer``."""
-    routes = {
-        key.decode(errors="replace").removeprefix(ROUTES): value
-        for key, value in documents.items()
-        if key.startswith(ROUTES.encode()) and not validation_error(key, value)
-    }
-    return [name for name in routes if read_route(name, routes[name]).policy.buffer is not None]
+    routes, _ = changed_routes(documents)
+    return [name for name, route in routes.items() if route and route.policy.buffer is not None]
 
 
 def rejection_effect(names: list[str]) -> str:
     """Describe what those gateways do with these routes."""
     return (
-        f"they reject route{'s' if len(names) > 1 else ''} {some_of(names)} because of the field "
+        f"they reject {noun_with_names('route', names)} because of the field "
         "buffer, and then keep an earlier version or drop the route, including its allow"
     )
 

@@ -21,7 +21,7 @@ from kvstore.gateway.routing.exposure import exposure_warnings
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.consequences.changes import KeyChanges
 from kvstore.tools.common.consequences.reader import Reader, checked
-from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_names
 
 D = TypeVar("D")
 _Credential: TypeAlias = tuple[str, object]
@@ -187,7 +187,7 @@ def _lost_routes(
         and not (new and rules.allow(new.consumer.name, new.consumer.groups))
     ]
     if lost:
-        yield f"consumer {old.consumer.name} loses access to {_listed('route', lost)}"
+        yield f"consumer {old.consumer.name} loses access to {noun_with_names('route', lost)}"
 
 
 def _issuer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
@@ -209,7 +209,8 @@ def _references(reader: Reader, issuer: str) -> Iterator[str]:
         if any(source == issuer for source, _ in document.tokens)
     ]
     if consumers:
-        yield f"the tokens of issuer {issuer} no longer identify {_listed('consumer', consumers)}"
+        named = noun_with_names("consumer", consumers)
+        yield f"the tokens of issuer {issuer} no longer identify {named}"
     routes = [
         name
         for name, route in routing_table(reader).routes.by_name.items()
@@ -217,7 +218,7 @@ def _references(reader: Reader, issuer: str) -> Iterator[str]:
         and any(each.startswith(f"{issuer}:") for each in route.policy.rules.consumers)
     ]
     if routes:
-        yield f"the subjects of issuer {issuer} lose access to {_listed('route', routes)}"
+        yield f"the subjects of issuer {issuer} lose access to {noun_with_names('route', routes)}"
 
 
 def _consumers(reader: Reader) -> Mapping[str, ConsumerDocument]:
@@ -226,7 +227,3 @@ def _consumers(reader: Reader) -> Mapping[str, ConsumerDocument]:
         for key, value in reader.under(CONSUMERS.encode()).items()
         if (valid := _valid(reader, key, value)) is not None
     }
-
-
-def _listed(noun: str, names: list[str]) -> str:
-    return f"{noun}{'s' if len(names) > 1 else ''} {some_of(names)}"
