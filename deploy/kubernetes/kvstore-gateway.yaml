@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -83,7 +83,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 automountServiceAccountToken: false
 
@@ -97,7 +97,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     # Backups outlive the release.
@@ -118,7 +118,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway
 spec:
@@ -141,7 +141,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   type: ClusterIP
@@ -164,7 +164,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: members
 spec:
@@ -196,7 +196,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   replicas: 2
@@ -213,7 +213,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: gateway
     spec:
@@ -246,7 +246,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -324,7 +324,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   # The next upgrade is checked against these.
   annotations:
@@ -347,7 +347,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: member
     spec:
@@ -382,7 +382,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: kvstore
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -541,7 +541,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway-user
 spec:
@@ -551,7 +551,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: gateway-user
     spec:
@@ -566,7 +566,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: gateway-user
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -639,7 +639,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   schedule: "0 * * * *"
@@ -655,7 +655,7 @@ spec:
           labels:
             app.kubernetes.io/name: "kvstore"
             app.kubernetes.io/instance: "kvstore"
-            app.kubernetes.io/version: "0.7.0"
+            app.kubernetes.io/version: "0.8.0"
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/component: backup
         spec:
@@ -670,7 +670,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "kvstore:0.7.0"
+              image: "kvstore:0.8.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 runAsNonRoot: true
@@ -727,7 +727,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: "kvstore-tls"
@@ -758,7 +758,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -785,7 +785,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -818,7 +818,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     helm.sh/hook: post-install,post-upgrade
@@ -830,7 +830,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: users
     spec:
@@ -845,7 +845,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: users
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true

@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 automountServiceAccountToken: false
 
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     # Backups outlive the release.
@@ -98,7 +98,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   type: ClusterIP
@@ -121,7 +121,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: members
 spec:
@@ -153,7 +153,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   # The next upgrade is checked against these.
   annotations:
@@ -176,7 +176,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: member
     spec:
@@ -211,7 +211,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: kvstore
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -367,7 +367,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   schedule: "0 * * * *"
@@ -383,7 +383,7 @@ spec:
           labels:
             app.kubernetes.io/name: "kvstore"
             app.kubernetes.io/instance: "kvstore"
-            app.kubernetes.io/version: "0.7.0"
+            app.kubernetes.io/version: "0.8.0"
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/component: backup
         spec:
@@ -398,7 +398,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "kvstore:0.7.0"
+              image: "kvstore:0.8.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 runAsNonRoot: true
@@ -455,7 +455,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: "kvstore-tls"
@@ -486,7 +486,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -514,7 +514,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     helm.sh/hook: post-install,post-upgrade
@@ -526,7 +526,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: users
     spec:
@@ -541,7 +541,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: users
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true

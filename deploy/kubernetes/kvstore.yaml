@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 automountServiceAccountToken: false
 
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     # Backups outlive the release.
@@ -98,7 +98,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   type: ClusterIP
@@ -121,7 +121,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: members
 spec:
@@ -153,7 +153,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
   # The next upgrade is checked against these.
   annotations:
@@ -175,7 +175,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/version: "0.8.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: member
     spec:
@@ -210,7 +210,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: kvstore
-          image: "kvstore:0.7.0"
+          image: "kvstore:0.8.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -322,7 +322,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   schedule: "0 * * * *"
@@ -338,7 +338,7 @@ spec:
           labels:
             app.kubernetes.io/name: "kvstore"
             app.kubernetes.io/instance: "kvstore"
-            app.kubernetes.io/version: "0.7.0"
+            app.kubernetes.io/version: "0.8.0"
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/component: backup
         spec:
@@ -353,7 +353,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "kvstore:0.7.0"
+              image: "kvstore:0.8.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 runAsNonRoot: true
