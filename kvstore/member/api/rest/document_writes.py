@@ -13,6 +13,7 @@ from kvstore.documents.parsing.flattened import assigns_any, first_value, is_fla
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest import uploads
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import opaque_tags
 from kvstore.member.api.rest.query import Bytes, Flag, Query, Seconds, Syntax
 from kvstore.member.api.rest.request import RestRequest, bad_request
@@ -38,7 +39,8 @@ _FORMAT_OF: Final = {
     # RFC 9512 §2.1 lists the deprecated names.
     **dict.fromkeys(("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml"), "yaml"),
 }
-_ROLLOUT_PARAMETERS: Final = ("bake", "timeout", "id", "no_health", "ignore", "require_traffic")
+_ROLLOUT_OPTIONS: Final = "bake timeout id no_health ignore require_traffic"
+_PUT_OPTIONS: Final = "prefix dry_run format profile prune stored whole"
 
 
 def _text(value: bytes, _: str) -> str:
@@ -59,6 +61,11 @@ class _PatchQuery(Query, frozen=True):
     ignore: Annotated[_Text, "with 'steps', the signals not to judge by (comma-separated)"] = ""
     require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
 
+    modes = (
+        Mode("steps", f"prefix dry_run {_ROLLOUT_OPTIONS}", "start a rollout"),
+        Mode("", "prefix dry_run", "write one revision"),
+    )
+
 
 class _PutQuery(_PatchQuery, frozen=True):
     format: Annotated[
@@ -70,6 +77,11 @@ class _PutQuery(_PatchQuery, frozen=True):
     prune: Annotated[Flag, "if false, keep the keys that the document lacks"] = True
     stored: Annotated[Flag, "the body is an edit of the text from GET with 'stored'"] = False
     whole: Annotated[Flag, "store a YAML or JSON body as one key, with its comments"] = False
+
+    modes = (
+        Mode("steps", f"{_PUT_OPTIONS} {_ROLLOUT_OPTIONS}", "start a rollout"),
+        Mode("", _PUT_OPTIONS, "write one revision"),
+    )
 
 
 class _Change(msgspec.Struct, kw_only=True):
@@ -209,9 +221,6 @@ def _tags(value: str | None, header: str) -> list[str]:
 
 def _rollout(query: _PatchQuery) -> t.Rollout | None:
     if "steps" not in query.given:
-        for name in _ROLLOUT_PARAMETERS:
-            if name in query.given:
-                raise bad_request(f"parameter {name!r} requires 'steps'")
         return None
     if problem := t.steps_problem(steps := query.steps.split(",")):
         raise bad_request(problem)

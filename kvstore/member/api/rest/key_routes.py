@@ -9,6 +9,7 @@ from kvstore.member.api.response import HttpResponse, PendingCall, PreparedCall
 from kvstore.member.api.rest import keys
 from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.keys import KeyQuery
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import conditions_of
 from kvstore.member.api.rest.prefixes import LINES, Deleted, delete_below, lines
 from kvstore.member.api.rest.query import Flag, LeaseId, Query, Seconds
@@ -44,10 +45,6 @@ from kvstore.types.rows import Rest
 _KEY: Final = PATH + "{key}"
 _RECORD: Final = (*TAGGED, "X-Kvstore-Create-Revision", "X-Kvstore-Version", "X-Kvstore-Lease")
 
-_WITH_WATCH: Final = ("watch", "prefix", "revision")
-_WITH_HISTORY: Final = ("history", "revision", "limit", "serializable", "reveal")
-_ONLY_WITH: Final = {"separator": "children", "in": "search", "ignore_case": "search"}
-
 # Spelled out, because generated clients reduce a union with "any value" to an unknown type.
 _StoredJson = dict | list[Any] | str | float | bool | None  # type: ignore[type-arg]
 
@@ -56,13 +53,15 @@ class _PutQuery(Query, frozen=True):
     ttl: Annotated[Seconds, "expire the key after this duration, unless it is written again"] = 0
     lease: Annotated[LeaseId, "attach the key to this lease (decimal, or hexadecimal with 0x)"] = 0
 
+    modes = (Mode("", "lease|ttl", "store the value"),)
+
 
 class _DeleteQuery(Query, frozen=True):
     prefix: Annotated[Flag, "delete all keys that start with the path"] = False
 
 
-def _streams(request: RestRequest, query: KeyQuery) -> bool:
-    return "search" in query.given or (query.prefix and LINES in request.accepted()) or query.watch
+def _asks_for_lines(request: RestRequest, query: KeyQuery) -> bool:
+    return query.prefix and request.method == "GET" and LINES in request.accepted()
 
 
 def _prepare_get(service: Service, request: RestRequest, query: KeyQuery) -> PreparedCall | None:
@@ -102,7 +101,7 @@ class RestKeys(Handlers):
         ),
         Returns(None, _RECORD, 304, "The ETag matches, or nothing changed before the timeout."),
         headers=(*CONDITIONS, "Last-Event-ID"),
-        streams=_streams,
+        streams=_asks_for_lines,
         prepare=_prepare_get,
     )
     async def get_key(self, request: RestRequest, query: KeyQuery, caller: CallContext) -> Response:
@@ -116,24 +115,15 @@ class RestKeys(Handlers):
             return await await_response(children(service, request, query, caller))
         if "search" in query.given:
             return await search(service, request, query, caller)
-        for name, other in _ONLY_WITH.items():
-            if name in query.given:
-                raise bad_request(f"parameter {name!r} requires {other!r}")
-        if query.skip_reserved:
-            raise bad_request("parameter 'skip_reserved' requires 'children' or 'search'")
-        if "reveal" in query.given and not query.history:
-            raise bad_request("parameter 'reveal' requires 'history', 'children' or 'search'")
-        if request.method == "GET" and query.prefix and LINES in request.accepted():
-            query.reject(("watch", "wait"), LINES)
+        if _asks_for_lines(request, query):
+            if query.watch or query.wait:
+                name = "watch" if query.watch else "wait"
+                raise bad_request(f"parameter {name!r} cannot be combined with {LINES!r}")
             return await lines(service, keys.list_request(request, query), caller)
         if query.watch:
-            if request.method == "HEAD":
-                raise bad_request("parameter 'watch' requires GET")
-            query.reject_others(_WITH_WATCH, "watch")
             after = after_revision(request, query)
             return self._watches.stream(_watched(request, query), after, caller)
         if query.history:
-            query.reject_others(_WITH_HISTORY, "history")
             return await await_response(keys.history(service, request, query, caller))
         seconds = query.wait
         # Validate before waiting, so that an invalid request fails immediately.
@@ -159,7 +149,6 @@ class RestKeys(Handlers):
         """Store the body as the key's value."""
         service = self._service
         if query.ttl:
-            query.reject(("lease",), "ttl")
             response = await put_for(service, request, query.ttl, caller)
         else:
             response = await _call(keys.put(service, request, query.lease, caller), caller)

@@ -22,6 +22,7 @@ from kvstore.member.api.response import (
 from kvstore.member.api.rest.body_cache import BodyCache
 from kvstore.member.api.rest.errors import CORS, NO_SNIFF, rest_error
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import Tags, conditions_of, precondition_error
 from kvstore.member.api.rest.query import (
     Bytes,
@@ -104,6 +105,8 @@ def _place(value: bytes, what: str) -> SearchPlace:
 
 
 _Place = Annotated[SearchPlace, Syntax(_place, {"type": "string", "enum": ["", "keys", "values"]})]
+_BROWSING: Final = "limit revision|time serializable reveal skip_reserved"
+_LISTING: Final = "from limit keys_only serializable"
 
 
 class KeyQuery(Query, frozen=True):
@@ -127,6 +130,21 @@ class KeyQuery(Query, frozen=True):
     time: Annotated[UnixMs, "read at this time, such as 2026-12-22T14:03:00Z"] = 0
     reveal: Annotated[Flag, "with 'history', 'children' or 'search', do not mask secrets"] = False
     raw: Annotated[Flag, "return only the value (the default)"] = False
+
+    modes = (
+        Mode("children", f"separator from {_BROWSING}", "list one level of keys"),
+        Mode("search", f"in ignore_case {_BROWSING}", "search keys and values", streams=True),
+        Mode("watch", "prefix revision", "stream the changes", streams=True),
+        Mode(
+            "history",
+            "revision limit serializable reveal",
+            "list one key's versions; /v1/history/PREFIX lists those of a prefix",
+        ),
+        Mode("prefix wait", f"{_LISTING} revision", "list the keys after their next change"),
+        Mode("prefix", f"{_LISTING} revision|time", "list the keys that start with the path"),
+        Mode("wait", "revision serializable raw", "read the value after its next change"),
+        Mode("", "revision|time serializable raw", "read the value"),
+    )
 
 
 class Listing(Page, kw_only=True):
@@ -161,9 +179,6 @@ def get(
         return PendingCall(
             partial(service.range, read, caller), partial(_list_response, listings, read, limit)
         )
-    for name in ("from", "limit", "keys_only") if query.given else ():
-        if name in query.given:
-            raise bad_request(f"parameter {name!r} requires 'prefix'")
     value = ValueRead(service, request, query)
     return PendingCall(partial(value.begin, b"", caller), value.finish)
 

@@ -13,6 +13,7 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import LEASE_PATTERN, Number, Query, Syntax, matching
 from kvstore.member.api.rest.request import RestRequest, bad_request, parse_lease
 from kvstore.member.api.rest.route import Handlers, Response, Returns, route
@@ -43,6 +44,8 @@ class _LeasesQuery(Query, frozen=True):
         Syntax(_ids, matching(f"{LEASE_PATTERN}(,{LEASE_PATTERN})*")),
         "return the remaining TTL and first keys of these leases (comma-separated IDs)",
     ] = ()
+
+    modes = (Mode("ids", "", "describe these leases"), Mode("", "limit skip", "list the leases"))
 
 
 class _Key(msgspec.Struct):
@@ -85,7 +88,6 @@ class RestLeases(Handlers):
     ) -> Response:
         """List leases, soonest expiry first."""
         if "ids" in query.given:
-            query.reject(("limit", "skip"), "ids")
             rows = await self._details(query.ids, caller)
             return _response(Leases(len(rows), []), rows)
         limit, skip = query.limit, query.skip

@@ -1,7 +1,7 @@
 """The OpenAPI paths and schemas of the REST API, generated from the route declarations."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, TypeAlias, Union, get_args, get_origin
 
@@ -10,7 +10,8 @@ import msgspec
 from kvstore.member.api.error_map import HTTP_STATUS, reason
 from kvstore.member.api.rest.errors import RestError
 from kvstore.member.api.rest.fields import Base64
-from kvstore.member.api.rest.keys import Listing
+from kvstore.member.api.rest.keys import KeyQuery, Listing
+from kvstore.member.api.rest.modes import Mode, select_mode
 from kvstore.member.api.rest.rollouts import ConfigView
 from kvstore.member.api.rest.route import JSON, REVISION, TAGGED, Returns, Route
 from kvstore.member.api.rest.router import GROUPS
@@ -21,7 +22,7 @@ Json: TypeAlias = dict[str, Any]
 TAG: Final = "REST"
 
 _BYTES: Final = "application/octet-stream"
-_LIST_PARAMETERS: Final = ("from", "limit", "keys_only", "revision", "serializable", "time")
+_LIST: Final = select_mode(KeyQuery.modes, ["prefix"])
 
 _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "If-Match": (str, 'Proceed only if the revision matches one of these tags ("42"), or *.'),
@@ -91,7 +92,7 @@ class RestDescription:
         parameters += [
             {"name": name, "in": "query", "description": f"{text[0].upper()}{text[1:]}."}
             | {"required": syntax.repeats > 0, "schema": syntax.schema}
-            for name, (_, _, syntax, text) in route.query.parameters.items()
+            for name, (_, _, syntax, text, _) in route.query.parameters.items()
         ]
         parameters += [{"name": it, "in": "header", **self._header(it)} for it in route.headers]
         declared = {it.status for it in route.returns}
@@ -104,6 +105,8 @@ class RestDescription:
             "responses": {str(it.status): self._response(it) for it in responses},
             "security": [{}, {"token": []}, {"password": []}],
         }
+        if route.query.modes[-1].summary:
+            operation["description"] = _describe_modes(route.query.modes)
         if route.body:
             operation["requestBody"] = {"content": self._content(route.body)}
         if "wait" in route.query.parameters:
@@ -114,13 +117,15 @@ class RestDescription:
         """Describe a list on its own, for clients that decode one media type per operation."""
         get_key: Json = self.paths["/v1/kv/{key}"]["get"]
         prefix = {"type": "boolean", "enum": [True], "default": True}
+        options = _LIST.names - {"prefix"}
         return get_key | {
+            "description": _describe_modes([_LIST]),
             "operationId": "list_keys",
             "summary": "List the keys that start with a directory and a slash.",
             "parameters": [
                 {"name": "directory", "in": "path", "required": True, "schema": self.schema(str)},
                 {"name": "prefix", "in": "query", "required": True, "schema": prefix},
-                *(each for each in get_key["parameters"] if each["name"] in _LIST_PARAMETERS),
+                *(each for each in get_key["parameters"] if each["name"] in options),
             ],
             "responses": get_key["responses"] | {"200": self._response(Returns(Listing, REVISION))},
         }
@@ -186,6 +191,15 @@ class RestDescription:
                     required.append(name)
         closed = {"type": "object", "additionalProperties": False}
         return closed | {"properties": properties, "required": required}
+
+
+def _describe_modes(modes: Sequence[Mode]) -> str:
+    """Return a route's modes as a Markdown table."""
+    lines = ["| Mode | Effect | Options |", "|---|---|---|"]
+    for mode in reversed(modes):
+        selectors = " and ".join(mode.selectors) or "default"
+        lines.append(f"| {selectors} | {mode.summary} | {mode.describe_options()} |")
+    return "\n".join([*lines, "", "Any other combination of parameters gets 400."])
 
 
 def _is_record(kind: type) -> bool:

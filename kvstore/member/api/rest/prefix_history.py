@@ -10,6 +10,7 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import Bytes, Flag, Number, Query, Seconds, Serializable, UnixMs
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
@@ -50,6 +51,10 @@ class _StateQuery(_PointQuery, frozen=True):
     reveal: Annotated[Flag, "do not mask secret values"] = False
     serializable: Serializable = False
 
+    modes = (
+        Mode("", "revision|time changes for_revert from limit reveal serializable", "list keys"),
+    )
+
 
 class _RevertQuery(_PointQuery, frozen=True):
     steps: Annotated[Bytes, "start a rollout with these steps (comma-separated) instead"] = b""
@@ -57,6 +62,11 @@ class _RevertQuery(_PointQuery, frozen=True):
     no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
     ignore: Annotated[Bytes, "with 'steps', the signals not to judge by (comma-separated)"] = b""
     require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
+
+    modes = (
+        Mode("steps", "revision|time bake no_health ignore require_traffic", "start a rollout"),
+        Mode("", "revision|time", "restore the keys in one revision"),
+    )
 
 
 class PrefixHistory(msgspec.Struct, kw_only=True):
@@ -152,9 +162,6 @@ class RestPrefixHistory(Handlers):
         reject_conditions(request, "a revert")
         if not (query.revision or query.time):
             raise bad_request("parameter 'revision' or 'time' is missing")
-        for name in ("bake", "no_health", "ignore", "require_traffic"):
-            if name in query.given and "steps" not in query.given:
-                raise bad_request(f"parameter {name!r} requires 'steps'")
         read = _state_request(request, query)
         read.changes = read.reveal = read.for_revert = True
         page = await read_state(self._service, read, caller)
@@ -212,8 +219,6 @@ async def read_state(
 
 
 def _state_request(request: RestRequest, query: _PointQuery) -> t.PrefixStateRequest:
-    if "time" in query.given:
-        query.reject(("revision",), "time")
     return t.PrefixStateRequest(decode_key(request.path), query.revision, query.time)
 
 

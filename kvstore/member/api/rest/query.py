@@ -2,18 +2,17 @@
 
 import math
 import re
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
-from typing import Annotated, Any, Final, NamedTuple, TypeAlias, get_args
+from typing import Annotated, Any, ClassVar, Final, NamedTuple, TypeAlias, get_args
 
 import msgspec
 
-from kvstore.errors import KvError
 from kvstore.member.api.rest.fields import INT64_MAX
+from kvstore.member.api.rest.modes import Mode, select_mode
 from kvstore.member.api.rest.request import DECIMAL, bad_request, parse_lease, percent_decoded
-from kvstore.util.cycles import copy_of
 from kvstore.util.durations import nanoseconds
 
 WAIT_SECONDS_MAX: Final = 600.0
@@ -132,36 +131,15 @@ class Query(msgspec.Struct, frozen=True, gc=False):
     underscore is not part of the parameter's name.
 
     Attributes:
+        modes: The valid combinations of parameters. Without a table, all of them combine.
         given: The decoded values in the request, by name.
+        mode: The row of ``modes`` that the request selects.
     """
+
+    modes: ClassVar[tuple[Mode, ...]] = ()
 
     given: dict[str, Any]
-
-    def reject(self, names: Iterable[str], other: str) -> None:
-        """Raise a 400 error if one of ``names``, which conflict with ``other``, is present."""
-        for name in names:
-            if name in self.given:
-                raise bad_request(f"parameter {name!r} cannot be combined with {other!r}")
-
-    def reject_others(self, names: Container[str], other: str) -> None:
-        """Raise a 400 error for any parameter but ``names``, which may accompany ``other``."""
-        self.reject([name for name in self.given if name not in names], other)
-
-
-class _PartlyInvalid:
-    """A query whose invalid values raise their errors when they are read.
-
-    A handler can thus report a misplaced parameter before its malformed value.
-    """
-
-    def __init__(self, valid: Query, errors: dict[str, KvError]) -> None:
-        self._valid = valid
-        self._errors = errors
-
-    def __getattr__(self, name: str) -> Any:
-        if name in self._errors:
-            raise copy_of(self._errors[name])
-        return getattr(self._valid, name)
+    mode: Mode
 
 
 class Parameter(NamedTuple):
@@ -172,6 +150,7 @@ class Parameter(NamedTuple):
     """How errors refer to it."""
     syntax: Syntax
     description: str
+    default: object
 
 
 class QueryParser:
@@ -182,41 +161,47 @@ class QueryParser:
         self._parsed: dict[str, Any] = {}
         """Recent queries, which clients repeat. Handlers must not modify them."""
         self.parameters: dict[str, Parameter] = {}
-        for field in msgspec.structs.fields(kind)[1:]:
+        for field in msgspec.structs.fields(kind)[len(Query.__struct_fields__) :]:
             name = field.name.removesuffix("_")
             *_, syntax, description = get_args(field.type)
             self.parameters[name] = Parameter(
-                field.name, f"parameter {name!r}", syntax, description
+                field.name, f"parameter {name!r}", syntax, description, field.default
             )
         self._list = next((name for name, it in self.parameters.items() if it.syntax.repeats), "")
+        self.modes = kind.modes or (Mode("", " ".join(self.parameters), ""),)
+        declared = {name for mode in self.modes for name in mode.names}
+        assert declared == self.parameters.keys(), f"the modes of {kind} list all its parameters"
+        assert not self.modes[-1].selectors, "the last mode is the default"
 
     def parse(self, text: str) -> Any:
         """Parse an undecoded query string.
 
         Raises:
-            KvError: A name is unknown or repeated, or an escape is invalid. Ignoring a misspelled
-                parameter would silently change the meaning of the request.
+            KvError: A parameter is unknown, repeated, misplaced or invalid. Ignoring it would
+                silently change the meaning of the request.
         """
         query = self._parsed.get(text)
         if query is None:
-            query = self.convert(self._split_with_list(text) if self._list else self._split(text))
-            if len(text) <= CACHED_LENGTH_MAX and isinstance(query, Query):
+            query = self._convert(self._split_with_list(text) if self._list else self._split(text))
+            if len(text) <= CACHED_LENGTH_MAX:
                 if len(self._parsed) >= CACHED_QUERIES_MAX:
                     self._parsed.clear()
                 self._parsed[text] = query
         return query
 
-    def convert(self, given: dict[str, Any]) -> Any:
-        """Build the query from decoded values."""
-        values, errors = {}, {}
+    def _convert(self, given: dict[str, Any]) -> Query:
+        """Build the query. A misplaced parameter is reported before a malformed value."""
+        names = [name for name, value in given.items() if not self._is_off(name, value)]
+        mode = select_mode(self.modes, names)
+        values = {}
         for name, value in given.items():
-            attribute, label, syntax, _ = self.parameters[name]
-            try:
-                values[attribute] = syntax.parse(value, label)
-            except KvError as error:
-                errors[attribute] = copy_of(error)
-        query = self._kind(given, **values)
-        return _PartlyInvalid(query, errors) if errors else query
+            parameter = self.parameters[name]
+            values[parameter.attribute] = parameter.syntax.parse(value, parameter.label)
+        return self._kind(given, mode, **values)
+
+    def _is_off(self, name: str, value: object) -> bool:
+        """Return whether a parameter asks for nothing, like ``watch=false`` or ``limit=0``."""
+        return value in (b"0", b"false") and self.parameters[name].default == 0
 
     def _split(self, text: str) -> dict[str, Any]:
         pairs = text.split("&", _PARAMETERS_MAX)
@@ -240,7 +225,7 @@ class QueryParser:
 
     def _split_with_list(self, text: str) -> dict[str, Any]:
         name, start = self._list, f"{self._list}="
-        _, label, syntax, _ = self.parameters[name]
+        label, syntax = self.parameters[name].label, self.parameters[name].syntax
         items, others = [], []
         for pair in text.split("&", syntax.repeats + len(self.parameters)):
             if pair.startswith(start):

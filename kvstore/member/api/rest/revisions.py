@@ -10,6 +10,7 @@ from kvstore import types as t
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
 from kvstore.member.api.rest.keys import KeyQuery
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import (
     Flag,
     Number,
@@ -18,7 +19,6 @@ from kvstore.member.api.rest.query import (
     Syntax,
     UnixMs,
     matching,
-    parser_of,
 )
 from kvstore.member.api.rest.request import DECIMAL, RestRequest, bad_request
 from kvstore.member.api.rest.route import Handlers, Response, Returns, route
@@ -33,7 +33,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import calls
 
-_NOT_WITH_TIME: Final = ("revision", "watch", "wait", "history")
+_WITH_CHANGES: Final = "reveal for_revert revisions serializable"
 
 
 def _numbers(value: bytes, what: str) -> list[int]:
@@ -55,6 +55,12 @@ class _RevisionsQuery(Query, frozen=True):
     reveal: Annotated[Flag, "with 'changes', do not mask secret values"] = False
     for_revert: Annotated[Flag, "with 'changes', list all that a revert must write"] = False
     serializable: Serializable = False
+
+    modes = (
+        Mode("changes time", _WITH_CHANGES, "list the keys of the last write before a time"),
+        Mode("changes revision", _WITH_CHANGES, "list the keys that a revision changed"),
+        Mode("", "revision|time revisions serializable", "map between revisions and times"),
+    )
 
 
 class _Revision(msgspec.Struct):
@@ -93,10 +99,6 @@ class RestRevisions(Handlers):
         self, _: RestRequest, query: _RevisionsQuery, caller: CallContext
     ) -> Response:
         """Get the range of readable revisions, or the revision at a given time."""
-        if "time" in query.given:
-            query.reject(("revision",), "time")
-        elif query.changes and not query.revision:
-            raise bad_request("parameter 'changes' requires 'revision' or 'time'")
         lookup = t.RevisionsRequest(
             time=query.time,
             revision=query.revision,
@@ -123,14 +125,10 @@ async def with_revision(service: Service, query: KeyQuery, caller: CallContext) 
     Raises:
         KvError: The time is invalid, or its revision has been compacted.
     """
-    query.reject(_NOT_WITH_TIME, "time")
     lookup = t.RevisionsRequest(query.time, serializable=query.serializable, reveal=query.reveal)
     response = await response_to(service.revisions, lookup, caller)
     assert response.asked is not None, "the request has a time"
-    given = query.given | {"revision": b"%d" % response.asked.revision}
-    del given["time"]
-    resolved: KeyQuery = parser_of(KeyQuery).convert(given)
-    return resolved
+    return msgspec.structs.replace(query, time=0, revision=response.asked.revision)
 
 
 def _revision(entry: t.RevisionTime | None) -> _Revision:

@@ -21,6 +21,7 @@ from kvstore.member.api.rest.documents import (
 )
 from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
 from kvstore.member.api.rest.rollout_actions import (
@@ -57,6 +58,8 @@ from kvstore.types import calls
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
 _REFRESH: Final = "X-Kvstore-Refresh"
 _DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
+_READER: Final = "prefix instance session"
+_PAST: Final = "/v1/state/PREFIX?revision=N reads past values"
 
 
 def _text(value: bytes, _: str = "") -> str:
@@ -83,13 +86,23 @@ class _ReporterQuery(Query, frozen=True):
 
 class _ConfigQuery(_ReporterQuery, frozen=True):
     instance: Annotated[_Text, "the instance's name, so that a canary gets the candidates"] = ""
-    revision: Annotated[Number, "the revision of the previous response"] = 0
+    revision: Annotated[Number, "with 'wait', the revision of the previous response"] = 0
     digest: Annotated[_Text, "the previous response's digest; equal values are not sent again"] = ""
     wait: Wait = 0
     format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
     watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
     stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
     required: Annotated[Flag, "with 'format', a prefix without keys is an error"] = False
+
+    modes = (
+        Mode("stored format", "prefix", "read one prefix's text for editing"),
+        Mode("watch format", f"{_READER} required", "stream each document", streams=True),
+        Mode("wait format", f"{_READER} required revision", "wait for the next document"),
+        Mode("format", f"{_READER} required", f"read the current document; {_PAST}"),
+        Mode("digest", f"{_READER} revision wait", "read the layers if they have changed"),
+        Mode("wait", f"{_READER} revision", "wait for the layers to change"),
+        Mode("", _READER, f"read the current layers; {_PAST}"),
+    )
 
 
 class _ReportQuery(_ReporterQuery, frozen=True):
@@ -110,6 +123,11 @@ class _RolloutsQuery(Query, frozen=True):
     keys_only: Annotated[Flag, "omit the values of changes"] = False
     id: Annotated[_Text, "list only the rollout with this ID"] = ""
     wait: Wait = 0
+
+    modes = (
+        Mode("history", "keys_only id wait", "list past rollouts, which keep no secret values"),
+        Mode("", "reveal|keys_only id wait", "list the instances and the latest rollouts"),
+    )
 
 
 class _StartQuery(Query, frozen=True):
@@ -271,7 +289,6 @@ class RestRollouts(Handlers):
         Returns(None, _DOCUMENT_HEADERS, 304, "The tag matches, or nothing changed in time."),
         Returns(RestError, _DOCUMENT_HEADERS, INVALID_STATUS, "The values form no valid document."),
         headers=("If-None-Match", _REFRESH),
-        streams=lambda _, query: query.watch,
     )
     async def get_config(
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
@@ -280,14 +297,9 @@ class RestRollouts(Handlers):
         if _REFRESH in request.headers:
             caller = RefreshContext(*msgspec.structs.astuple(caller))
         if query.stored:
-            query.reject_others(("prefix", "format", "stored"), "stored")
             return await self._documents.stored(query.prefix, query.format, caller)
         if query.format:
             return await self._get_document(request, query, caller)
-        if query.watch:
-            raise bad_request("parameter 'watch' requires 'format'")
-        if query.required:
-            raise bad_request("parameter 'required' requires 'format'")
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
         read = t.ConfigViewRequest(
             reporter, query.revision, query.digest, math.ceil(query.wait * 1000), hints=True
@@ -306,14 +318,9 @@ class RestRollouts(Handlers):
     async def _get_document(
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
-        query.reject(("digest",), "format")
         reporter = document_reporter(list(query.prefix), query.instance, query.session)
         if query.watch:
-            query.reject(("wait", "revision"), "watch")
-            if request.method == "GET":
-                return self._documents.watch(
-                    reporter, query.format, caller, is_required=query.required
-                )
+            return self._documents.watch(reporter, query.format, caller, is_required=query.required)
         read = t.ConfigViewRequest(reporter, query.revision, "", math.ceil(query.wait * 1000))
         tags = request.header("If-None-Match")
         return await self._documents.get(
@@ -358,8 +365,6 @@ class RestRollouts(Handlers):
         self, request: RestRequest, query: _RolloutsQuery, caller: CallContext
     ) -> Response:
         """List the instances that read keys under a prefix, and its rollouts or their results."""
-        if query.history and query.reveal:
-            raise bad_request("a history keeps no secret values, so 'reveal' does not apply")
         read = t.RolloutStatusRequest(
             decode_key(request.path),
             values=not query.keys_only,

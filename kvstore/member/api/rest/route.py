@@ -89,7 +89,7 @@ def route(
         returns: The successful responses.
         body: The type of the JSON body, or the type for each media type.
         headers: The names of the request headers that the route reads.
-        streams: Returns whether a request and its query get a ``Streaming`` response.
+        streams: Returns whether a request's headers ask for a ``Streaming`` response.
         prepare: Returns the call that the method would make for a head, if that is all it would do.
             The server then makes the call itself, which is faster. Only the most frequent requests
             need this.

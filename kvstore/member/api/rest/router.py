@@ -16,7 +16,7 @@ from kvstore.member.api.rest.leases import RestLeases
 from kvstore.member.api.rest.policies import RestPolicies
 from kvstore.member.api.rest.prefix_history import RestPrefixHistory
 from kvstore.member.api.rest.readers import RestReaders
-from kvstore.member.api.rest.request import PATH, RestRequest
+from kvstore.member.api.rest.request import PATH, RestRequest, bad_request
 from kvstore.member.api.rest.revisions import RestRevisions
 from kvstore.member.api.rest.rollouts import RestRollouts
 from kvstore.member.api.rest.route import Handlers, Response, Route
@@ -87,17 +87,21 @@ class RestRoute(NamedTuple):
         Raises:
             KvError: The query string is invalid.
         """
-        return self.declared.handler(self.handlers, request, self.query(request), caller)
+        query = self.query(request)
+        if query.mode.streams and request.method == "HEAD":
+            raise bad_request(f"parameter {query.mode.selectors[0]!r} requires GET")
+        return self.declared.handler(self.handlers, request, query, caller)
 
     def streams(self, request: RestRequest) -> bool:
         """Return whether the response may be ``Streaming``."""
-        streams = self.declared.streams
-        if streams is None or not request.query or request.method != "GET":
+        if not request.query or request.method != "GET":
             return False
         try:
-            return streams(request, self.query(request))
+            query = self.query(request)
         except KvError:
             return False
+        streams = self.declared.streams
+        return query.mode.streams or (streams is not None and streams(request, query))
 
     def waits(self, request: RestRequest) -> bool:
         """Return whether the request is a long poll."""

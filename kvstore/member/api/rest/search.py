@@ -37,10 +37,6 @@ from kvstore.types import (
 CHILDREN_DEFAULT: Final = 1000
 """The default ``limit`` for children."""
 
-_SHARED_PARAMETERS: Final = ("limit", "revision", "serializable", "reveal", "skip_reserved")
-_CHILDREN_PARAMETERS: Final = ("children", "separator", "from", *_SHARED_PARAMETERS)
-_SEARCH_PARAMETERS: Final = ("search", "in", "ignore_case", *_SHARED_PARAMETERS)
-
 
 class _Folder(msgspec.Struct, kw_only=True):
     prefix: Maybe[str] = UNSET
@@ -75,7 +71,6 @@ def children(
     Raises:
         KvError: The request is invalid.
     """
-    query.reject_others(_CHILDREN_PARAMETERS, "children")
     if "separator" in query.given and not query.separator:
         raise bad_request("parameter 'separator' must not be empty; use 'prefix' for a flat list")
     prefix = decode_key(request.path)
@@ -123,9 +118,6 @@ async def search(
     Raises:
         KvError: The request is invalid, or the search cannot start.
     """
-    query.reject_others(_SEARCH_PARAMETERS, "search")
-    if request.method == "HEAD":
-        raise bad_request("parameter 'search' requires GET")
     read = SearchRequest(
         query.search,
         place=query.in_,

@@ -22,6 +22,7 @@ from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.keys import delete, renewed, stored
+from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
 from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, decode_key
 from kvstore.member.api.rest.route import (
@@ -81,12 +82,19 @@ def _selector(value: bytes, what: str) -> str:
 
 
 _SELECTOR: Final = Syntax(_selector, {"type": "string", "minLength": 1})
+_FILTERS: Final = "tag version zone passing"
 
 
 class _ReadQuery(Query, frozen=True):
     watch: Watch = False
     wait: Wait = 0
     revision: Annotated[Number, "with 'watch' or 'wait', report changes after this revision"] = 0
+
+    modes = (
+        Mode("watch", "revision", "stream the changes", streams=True),
+        Mode("wait", "revision", "read the instance after its next change"),
+        Mode("", "", "read the instance"),
+    )
 
 
 class _ListQuery(_ReadQuery, frozen=True):
@@ -100,10 +108,21 @@ class _ListQuery(_ReadQuery, frozen=True):
     zone: Annotated[str, _SELECTOR, "select the instances in this zone"] = ""
     passing: Annotated[Flag, "select the instances that may receive traffic"] = False
 
+    modes = (
+        Mode("watch", f"revision {_FILTERS}", "stream the changes", streams=True),
+        Mode("wait", f"revision format {_FILTERS}", "read the list after its next change"),
+        Mode("", f"format {_FILTERS}", "read the list"),
+    )
+
 
 class _WriteQuery(Query, frozen=True):
     ttl: Annotated[Seconds, "expire the instance after this time, unless it registers again"] = 0
-    draining: Annotated[Flag, "stop new requests to it, or resume if false (takes no body)"] = False
+    draining: Annotated[Flag, "stop new requests to it, or resume if false (takes no body)"] = True
+
+    modes = (
+        Mode("draining", "", "start or end a drain"),
+        Mode("", "ttl", "register the instance, or renew it"),
+    )
 
 
 class Registration(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -175,7 +194,6 @@ def _read_route(path: str, state: object) -> Callable[[Handler], Route]:
         Returns(state, REVISION, description="The current state, or events.", media=(EVENTS,)),
         TIMED_OUT,
         headers=("Last-Event-ID",),
-        streams=lambda _, query: query.watch,
     )
 
 
@@ -217,8 +235,7 @@ class RestServices(Handlers):
         after = after_revision(request, query)
         lists_instances = bool(name or as_targets)
         chosen = _filter(query, name, lists_instances=lists_instances) if query.given else _ALL
-        if request.method == "GET" and query.watch:
-            query.reject(("wait", "format"), "watch")
+        if query.watch:
             events = ServiceEvents(self._service, watched, caller, chosen, self._encode_event)
             return self._watches.stream(watched, after, caller, events)
         if query.wait:
@@ -226,8 +243,8 @@ class RestServices(Handlers):
             statuses = events if name else None
             if not await self._watches.changes_within(query.wait, watched, after, caller, statuses):
                 return unchanged(after)
-        elif after is not None:
-            raise bad_request("parameter 'revision' requires 'watch' or 'wait'")
+        elif after:
+            raise bad_request("Last-Event-ID requires 'watch' or 'wait'")
         read = t.RangeRequest(*watched, keys_only=not lists_instances)
         response: t.RangeResponse = await response_to(self._service.range, read, caller)
         revision = revision_of(response)
@@ -272,7 +289,6 @@ class RestServices(Handlers):
     ) -> Response:
         """Register an instance, or renew it."""
         if "draining" in query.given:
-            query.reject(("ttl",), "draining")
             change = mark_draining if query.draining else clear_draining
             return await self._change(_instance_key(request.path), change, caller)
         if not query.ttl:

@@ -142,7 +142,7 @@ REJECTED = [
     ("time=yesterday", "a time with a time zone"),
     ("time=2026-12-22T14:03:00", "a time with a time zone"),
     ("time=2026-12-22T14:03:00Z&revision=3", "'revision' cannot be combined with 'time'"),
-    ("time=2026-12-22T14:03:00Z&watch", "'watch' cannot be combined with 'time'"),
+    ("time=2026-12-22T14:03:00Z&watch", "'time' cannot be combined with 'watch'"),
 ]
 
 

@@ -1,0 +1,76 @@
+"""No query parameter is silently ignored."""
+
+import re
+from itertools import combinations
+
+import pytest
+
+from kvstore.errors import KvError
+from kvstore.member.api.rest.modes import select_mode
+from kvstore.member.api.rest.router import GROUPS
+from tests.kvstore.member.api.rest.watch_client import Client
+from tests.kvstore.member.api.rest_conformance import DOCUMENT
+
+ROUTES = [route for group in GROUPS for route in group.routes() if len(route.query.modes) > 1]
+each_route = pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.handler.__name__)
+
+
+@pytest.mark.parametrize(
+    ("target", "message"),
+    [
+        ("config?prefix=a/&revision=3", "'revision' requires 'wait'.*/v1/state/"),
+        ("config?prefix=a/&format=json&revision=3", "'revision' requires 'wait'.*/v1/state/"),
+        ("config?prefix=a/&stored", "'stored' requires 'format'"),
+        ("config?prefix=a/&format=json&watch&wait=1", "'wait' cannot be combined with 'watch'\\."),
+        ("kv/a?prefix&history", "'prefix' cannot be combined with 'history'.*/v1/history/"),
+        ("kv/a?prefix&raw", "'raw' cannot be combined with 'prefix'"),
+        ("revisions?revision=3&reveal", "'reveal' requires 'changes'"),
+        ("revisions?changes", "'changes' requires 'revision' or 'time'"),
+        ("rollouts/a?reveal&keys_only", "'reveal' cannot be combined with 'keys_only'"),
+    ],
+)
+@pytest.mark.parametrize("accept", ["*/*", "application/x-ndjson"])
+async def test_parameter_without_an_effect_is_rejected(target, message, accept):
+    path, _, query = target.partition("?")
+    with pytest.raises(KvError) as raised:
+        await Client().ask("GET", f"/v1/{path}", query, Accept=accept)
+    assert re.search(message, raised.value.hint)
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "selectors"),
+    [
+        ("/v1/kv/a", "prefix=true&watch=false&history=0", ["prefix"]),
+        ("/v1/kv/a", "search=false", ["search"]),
+        ("/v1/config", "prefix=a/&format=json&revision=0", ["format"]),
+    ],
+)
+def test_parameter_that_is_off_fits_any_mode(path, query, selectors):
+    assert (
+        Client().router.route("GET", path).declared.query.parse(query).mode.selectors == selectors
+    )
+
+
+@each_route
+def test_each_mode_is_reachable_with_its_options_and_documented(route):
+    method, path = route.rest
+    for mode in route.query.modes:
+        names = mode.selectors + [group[0] for group in mode.options]
+        assert select_mode(route.query.modes, names) is mode
+        assert mode.summary in DOCUMENT["paths"][path][method.lower()]["description"]
+
+
+@each_route
+def test_any_combination_is_used_in_full_or_explained(route):
+    for size in (1, 2, 3):
+        for names in combinations(route.query.parameters, size):
+            try:
+                outcome = select_mode(route.query.modes, names)
+            except KvError as error:
+                outcome = error
+            if isinstance(outcome, KvError):
+                misplaced, other, *_ = re.findall(r"'(\w+)'", outcome.message)
+                assert misplaced in names
+                assert (other in names) == ("cannot be combined" in outcome.message)
+            else:
+                assert outcome.names.issuperset(names)
