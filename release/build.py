@@ -19,6 +19,7 @@ CLIENT_FILES: Final = (
     "kvstore/documents/hints.py",
     "kvstore/documents/keys.py",
     "kvstore/documents/layers.py",
+    "kvstore/documents/list_items.py",
     "kvstore/documents/marker_format.py",
     "kvstore/documents/merging.py",
     "kvstore/documents/properties.py",

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from kvstore.documents.layers import EXTENSIONS, Layer, merge_layers
-from kvstore.documents.merging import merged_by_property, values_by_path
+from kvstore.documents.layers import EXTENSIONS, Layer, ParsedLayers
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.schema_shape import Shape
-from kvstore.documents.spelling import with_one_spelling
 
 
 def assemble(
@@ -17,7 +15,7 @@ def assemble(
     shape: Shape,
     format_name: str,
     tick: Callable[[], None],
-    validate: Callable[[dict[str, Any]], None] = lambda _: None,
+    validate: Callable[[dict[str, Any]], None] | None = None,
 ) -> dict[str, Any]:
     """Return the object to encode in a format.
 
@@ -31,27 +29,27 @@ def assemble(
     Raises:
         ValueError: The keys do not form an object. The message quotes no value.
     """
+    parsed = parse_layers(layers, shape, format_name, tick)
+    document: dict[str, Any] = parsed.document(format_name)
+    if validate is not None:
+        validate(parsed.document() if format_name in PROPERTY_OF else document)
+    return document
+
+
+def parse_layers(
+    layers: Sequence[Layer], shape: Shape, format_name: str, tick: Callable[[], None]
+) -> ParsedLayers:
+    """Parse layers for a format. Raises ``ValueError`` as ``assemble`` does."""
     for prefix, values, _ in layers:
         for key in values:
             tick()
             if not key.isascii() and key.decode(errors="ignore").encode() != key:
                 name = (prefix + key).decode(errors="backslashreplace")
                 raise ValueError(f"{name!r}: the key is not UTF-8 text")
-    is_flat = format_name in PROPERTY_OF
-    spelled = with_one_spelling(layers, is_flat=is_flat, tick=tick)
-    objects: list[Any] = []
-    document = merge_layers(spelled, shape, tick, is_flat=is_flat, on_layer=objects.append)
-    if not isinstance(document, dict):
-        raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
-    validate(document)
-    filled = [values_by_path(each) for each in objects if each and isinstance(each, dict)]
-    if not is_flat or len(filled) < 2:
-        return document
-    return merged_by_property(filled, PROPERTY_OF[format_name], _is_heading, tick)
-
-
-def _is_heading(value: Any) -> bool:
-    return value is None or isinstance(value, dict)
+    parsed = ParsedLayers(layers, shape, tick, is_flat=format_name in PROPERTY_OF)
+    if not parsed.is_object:
+        raise ValueError("the key that equals a prefix must hold a JSON or YAML object")
+    return parsed
 
 
 class DocumentShape(Shape):

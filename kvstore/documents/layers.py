@@ -6,12 +6,16 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from functools import cached_property, reduce
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
-from kvstore.documents.merging import UNCHECKED, merged, overridden_path, respelled_override
+from kvstore.documents.merging import Merge, Setting, document_of
+from kvstore.documents.properties import PROPERTY_OF, Path, dotted_key, spellings_in
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
@@ -25,6 +29,8 @@ from kvstore.documents.values import (
 EXTENSIONS: Final = (".json", ".yaml", ".yml")
 """Without a schema or a type, a key with one of these endings holds a document."""
 NOT_AN_OBJECT: Final = "a key above this one holds a value that is not an object"
+UNCHECKED: Final = object()
+"""A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
 
 _LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")
 _DESCRIPTIONS: Final = {
@@ -33,7 +39,7 @@ _DESCRIPTIONS: Final = {
     "null": "null",
     "number": "a number",
 }
-_INHERITED_KINDS: Final = {
+INHERITED_KINDS: Final = {
     bool: "boolean",
     int: "number",
     float: "number",
@@ -81,49 +87,126 @@ class _Entry(NamedTuple):
     hint: Hint
 
 
-def merge_layers(
-    layers: Iterable[Layer],
-    shape: Shape,
-    tick: Callable[[], None] = lambda: None,
-    *,
-    is_flat: bool = False,
-    on_layer: Callable[[Any], None] = lambda _: None,
-) -> Any:
-    """Parse each layer into an object, and merge later objects into earlier ones.
+class _ParsedLayer(NamedTuple):
+    """A layer's object, and the value of each key by its path, which several keys may share."""
+
+    document: Any
+    sources: dict[Path, list[tuple[_Entry, Any]]]
+
+
+class ParsedLayers:
+    """The typed objects of some layers, and their merge.
 
     Args:
         layers: The layers, in order.
         shape: Decides which dots in a key nest, and the type of each value before its hint does.
-        tick: Called for each step of the work. It may raise to stop the merge.
+        tick: Called for each step of the work. It may raise to stop it.
         is_flat: Whether the result becomes text, in which a number keeps its digits, as in 1.10.
-        on_layer: Receives the object of each layer.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
     """
-    document: Any = {}
-    for layer in with_inherited_hints(layers, tick):
-        own = _layer_document(layer, document, shape, tick, is_flat=is_flat)
-        on_layer(own)
-        document = merged(document, respelled_override(document, own, tick), tick)
-    return document
+
+    def __init__(
+        self,
+        layers: Iterable[Layer],
+        shape: Shape,
+        tick: Callable[[], None] = lambda: None,
+        *,
+        is_flat: bool = False,
+    ) -> None:
+        self._shape = shape
+        self._tick = tick
+        self._merges: dict[object, Merge] = {}
+        self._parsed: list[_ParsedLayer] = []
+        for layer in with_inherited_hints(layers, tick):
+            earlier = [each.document for each in reversed(self._parsed)]
+            self._parsed.append(_parse_layer(layer, earlier, shape, tick, is_flat=is_flat))
+
+    @property
+    def is_object(self) -> bool:
+        """Whether the result is an object. The key that equals a prefix may hold anything."""
+        return not self._parsed or isinstance(self._parsed[-1].document, dict)
+
+    def document(self, format_name: str = "json") -> Any:
+        """Return the merged object."""
+        if len(self._parsed) == 1 or not self.is_object:
+            return self._parsed[-1].document
+        return document_of(self.settings(format_name), self._tick)
+
+    def settings(self, format_name: str) -> list[Setting]:
+        """Return the leaves of the merged object."""
+        return list(map(self._retyped, self.merge(format_name).settings()))
+
+    def merge(self, format_name: str) -> Merge:
+        """Return the merge by the rules of a format."""
+        if (rules := PROPERTY_OF.get(format_name)) not in self._merges:
+            self._merges[rules] = Merge(self._layer_settings, format_name, self._tick)
+        return self._merges[rules]
+
+    @cached_property
+    def _layer_settings(self) -> list[list[Setting]]:
+        return [_settings_of(layer, self._tick) for layer in self._parsed]
+
+    def _retyped(self, setting: Setting) -> Setting:
+        """Apply the schema of the object into which a name from a properties file has moved."""
+        self._tick()
+        if not (setting.is_dotted and isinstance(setting.value, str)):
+            return setting
+        shape = reduce(lambda at, name: at.child(name), setting.path, self._shape)
+        if not shape.names_type or "string" in (shape.types or ()):
+            return setting
+        try:
+            return setting._replace(value=_parse(setting.value.encode(), shape.types, self._tick))
+        except ValueError as error:
+            raise ValueError(f"{_quoted(setting.keys[0])}: {error}") from None
+
+
+def _settings_of(layer: _ParsedLayer, tick: Callable[[], None]) -> list[Setting]:
+    """Return a layer's leaves. A key overrides the value that a file above it has at its path."""
+    is_dotted = any(entry.hint.dotted for each in layer.sources.values() for entry, _ in each)
+    settings = []
+    pending: list[tuple[Path, Any, list[tuple[_Entry, Any]]]] = [((), layer.document, [])]
+    while pending:
+        tick()
+        path, value, inherited = pending.pop()
+        sources = inherited + layer.sources.get(path, [])
+        if value and isinstance(value, dict):
+            files = [(entry, each) for entry, each in sources if isinstance(each, dict)]
+            for name, child in reversed(value.items()):
+                members = [(entry, each[name]) for entry, each in files if name in each]
+                pending.append(((*path, name), child, members))
+        elif path:
+            entry, _ = sources.pop()
+            overrides = tuple(Setting(path, each, (old.key,)) for old, each in reversed(sources))
+            is_untyped = not entry.hint.kind and path in layer.sources
+            settings.append(Setting(path, value, (entry.key,), overrides, is_dotted, is_untyped))
+    return settings
 
 
 def with_inherited_hints(
     layers: Iterable[Layer], tick: Callable[[], None] = lambda: None
 ) -> Iterator[Layer]:
     """Give each override the type and the names of the key that it replaces, unless it has any."""
-    earlier: dict[bytes, Hint] = {}
+    # By dotted name, because an override may have another spelling.
+    kinds: dict[bytes, str] = {}
+    slashes: dict[bytes, tuple[int, ...]] = {}
+    hints: dict[bytes, Hint] = {}
     for layer in layers:
-        hints = dict(layer.hints)
-        for key in layer.values.keys() & earlier.keys():
+        for key, hint in hints.items():
             tick()
-            own, base = hints.get(key, NO_HINT), earlier[key]
-            kind = own.kind or ("" if base.kind == "null" else base.kind)
-            # A key with a rank comes from a file, which decides where its names end.
-            slashes = own.slashes if own.rank else own.slashes or base.slashes
-            hints[key] = Hint(kind, own.rank, slashes, own.dotted)
-        earlier |= hints
+            kinds[dotted_key(key)] = "" if hint.kind == "null" else hint.kind
+            slashes[key] = hint.slashes
+            if hint.dotted and b"[0]" in key:
+                kinds[dotted_key(key.partition(b"[0]")[0])] = "json"
+        hints = dict(layer.hints)
+        for key in layer.values if kinds else ():
+            tick()
+            if (kind := kinds.get(dotted_key(key))) is not None:
+                own = hints.get(key, NO_HINT)
+                # A key with a rank comes from a file, which decides where its names end.
+                literal = own.slashes if own.rank else own.slashes or slashes.get(key, ())
+                hints[key] = Hint(own.kind or kind, own.rank, literal, own.dotted)
         yield layer._replace(hints=hints)
 
 
@@ -158,28 +241,33 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
     return ""
 
 
-def _layer_document(
-    layer: Layer, earlier: Any, shape: Shape, tick: Callable[[], None], *, is_flat: bool
-) -> Any:
+def _parse_layer(
+    layer: Layer, earlier: Sequence[Any], shape: Shape, tick: Callable[[], None], *, is_flat: bool
+) -> _ParsedLayer:
     tree = Tree()
+    sources: dict[Path, list[tuple[_Entry, Any]]] = {}
     folder: list[str] = []
     above = [shape]
-    for path, key, data, hint in _ordered_entries(layer, shape, tick):
+    for entry in _ordered_entries(layer, shape, tick):
         tick()
+        path, key, data, hint = entry
         try:
             if len(path) > DEPTH_MAX:
                 raise ValueError(f"the key has more than {DEPTH_MAX} levels")  # noqa: TRY301
             if path[:-1] != folder:
                 folder = path[:-1]
                 above = list(accumulate(folder, lambda at, name: at.child(name), initial=shape))
-            kind = hint.kind or _kind_at(path, tree.holder[""], earlier)
+            kind = hint.kind or _kind_at(path, tree.holder[""], *earlier)
             own = above[-1].child(path[-1]) if path else shape
-            value = read_value(data, "" if is_flat and kind == "number" else kind, own, tick)
+            value = read_value(data, kind, own, tick)
+            if is_flat and kind == "number" and msgspec.json.encode(value) != data:
+                value = read_value(data, "", own, tick)
         except ValueError as error:
-            raise ValueError(f"{_quoted(layer.prefix + key)}: {error}") from None
+            raise ValueError(f"{_quoted(key)}: {error}") from None
         if not tree.add(path, value, above):
-            raise NestingError(layer.prefix + key)
-    return tree.holder[""]
+            raise NestingError(key)
+        sources.setdefault(tuple(path), []).append((entry, value))
+    return _ParsedLayer(tree.holder[""], sources)
 
 
 def _quoted(key: bytes) -> str:
@@ -195,7 +283,7 @@ def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> li
         # A file's name may be empty, or end with a slash.
         if not is_folder_marker(key, data) or (key and (hint.rank or hint.kind)):
             names = [name.decode(errors="replace") for name in hint.names(key)]
-            entries.append(_Entry(shape.path_of(names), key, data, hint))
+            entries.append(_Entry(shape.path_of(names), layer.prefix + key, data, hint))
     entries.sort()
     if not layer.hints:
         return entries
@@ -214,14 +302,11 @@ def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> li
 
 def _kind_at(path: Sequence[str], *documents: Any) -> str:
     """Return the type to inherit from the first document that has a value for a property."""
+    name = ".".join(path)
     for document in documents if path else ():
-        value = document
-        for name in overridden_path(document, tuple(path)) or path:
-            if not isinstance(value, dict) or name not in value:
-                break
-            value = value[name]
-        else:
-            return _INHERITED_KINDS.get(type(value), "")
+        if spellings := dict(spellings_in(document, name)):
+            leaves = (each for each in spellings.values() if not (each and isinstance(each, dict)))
+            return INHERITED_KINDS.get(type(spellings.get(tuple(path), next(leaves, ""))), "")
     return ""
 
 

@@ -1,109 +1,284 @@
-"""The two ways in which a later document overrides an earlier one.
+"""The merge of layers, for every format, typed settings, ``kvstore run`` and Spring profiles.
 
-``merged`` serves JSON, YAML, schemas and typed settings, where a name holds either a value or
-other names. ``merged_by_property`` serves Spring profiles and the flat formats, where it can hold
-both::
+A layer is a list of *settings*, one for each leaf. ``Merge`` takes each property from the last
+layer that sets it, in any spelling. The result is again a list of settings, which know their
+keys, so a document and its explanation have one source.
 
-    earlier       later              merged             merged_by_property
-    db: {url: a}  db:                db: null           db: {url: a}
-    log: WARN     log: {sql: INFO}   log: {sql: INFO}   log: WARN, log.sql: INFO
+In JSON and YAML, a name holds either a value or other names. In a flat format, it can hold both::
+
+    earlier        later              nested             flat
+    db: {url: a}   db.url: b          db: {url: b}       the same
+    db: {url: a}   db:                db: null           db: {url: a}
+    log: WARN      log: {sql: INFO}   log: {sql: INFO}   log: WARN, log.sql: INFO
+    ids: [1, 2]    ids[0]: 3          ids: [3]           the same, as in Spring
+    ids: [1, 2]    ids[1]: 3          ids: [1, 3]        the same; Spring rejects such a gap
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from functools import reduce
-from operator import getitem
-from typing import Any, Final, TypeVar
+from __future__ import annotations
 
-from kvstore.documents.properties import (
-    Path,
-    dotted_name,
-    item_steps,
-    list_name,
-    spellings_in,
-    with_lists,
-)
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
-T = TypeVar("T")
+from kvstore.documents.list_items import Item, item_paths, with_items
+from kvstore.documents.properties import PROPERTY_OF, Path, item_steps, list_name
 
-UNCHECKED: Final = object()
-"""A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
+NAME_CHARACTERS_MAX: Final = 64 * 1024 * 1024
+"""The total length of the dotted names, each of which repeats the names of its parents."""
+_FOLDER_CHARACTERS_MAX: Final = 256
+"""Dotted names move only into objects with a name this short, which bounds the work for each."""
 
 
-def merged(base: Any, override: Any, tick: Callable[[], None]) -> Any:
-    """Merge objects by name, and replace any other value."""
-    tick()
-    if not isinstance(base, dict) or not isinstance(override, dict):
-        # An unchecked value may be an object that has the remaining properties.
-        return base if base is UNCHECKED and isinstance(override, dict) else override
-    return base | {name: merged(base.get(name), value, tick) for name, value in override.items()}
+class Setting(NamedTuple):
+    """One leaf of a document: a plain value, a list or an empty object.
 
-
-def respelled_override(base: Any, override: Any, tick: Callable[[], None]) -> Any:
-    """Move each value that overrides another spelling of its property to that spelling.
-
-    Over ``db: {host: a}``, ``db.host: b`` becomes ``db: {host: b}``. As in Spring, items such as
-    ``regions[0]`` replace the whole list.
+    Attributes:
+        keys: The key that provides the value. A list may have more, for its other items.
+        overrides: The settings that this one replaces, the latest first.
+        is_dotted: Whether it comes from a properties file, whose dots separate levels.
+        is_untyped: Whether its key is plain text, without a recorded type.
     """
-    if not (base and isinstance(base, dict) and isinstance(override, dict)):
-        return override
-    places: dict[Path, Path] = {}
-    lists: dict[Path, None] = {}
-    for path, _ in values_by_path(override):
-        tick()
-        name = dotted_name(path)
-        if place := overridden_path(base, path):
-            steps = []
-        elif steps := item_steps(name):
-            place = _list_path(base, list_name(name))
-        if place and place != path and _is_free(override, place):
-            places[path] = (*place, *steps)
-            if steps:
-                lists[place] = None
-    if not places:
-        return override
-    result: dict[str, Any] = {}
-    for path, value in values_by_path(override):
-        tick()
-        place = places.get(path, path)
-        # Of two spellings in one layer, the second stays where it is.
-        _insert(result, place if _is_free(result, place) else path, value)
-    for *parents, name in lists:
-        holder = reduce(getitem, parents, result)
-        holder[name] = with_lists(holder[name])
-    return result
+
+    path: Path
+    value: Any
+    keys: tuple[bytes, ...] = ()
+    overrides: tuple[Setting, ...] = ()
+    is_dotted: bool = False
+    is_untyped: bool = False
+
+    @property
+    def name(self) -> str:
+        """The dotted name, which all spellings of the path share."""
+        return ".".join(self.path)
+
+    def overriding(self, earlier: Iterable[Setting]) -> Setting:
+        """Record that this setting replaces others, and whatever those have replaced."""
+        overrides = list(self.overrides)
+        for each in earlier:
+            overrides += [each._replace(overrides=()), *each.overrides]
+        return self._replace(overrides=tuple(overrides))
 
 
-def overridden_path(base: Any, path: Path) -> Path:
-    """Return the path of the value that a leaf overrides, in any spelling, or an empty one."""
-    spellings = dict(spellings_in(base, dotted_name(path)))
-    leaves = (each for each, value in spellings.items() if not (value and isinstance(value, dict)))
-    return path if path in spellings else next(leaves, ())
+class ItemProblem(NamedTuple):
+    """A layer's items that drop values of an earlier list, or (with a count of 0) do not fit it."""
+
+    item: Setting
+    earlier: Setting
+    dropped_count: int
 
 
-def _list_path(base: Any, name: str) -> Path:
-    return next((path for path, value in spellings_in(base, name) if isinstance(value, list)), ())
+class _Node:
+    """A name in the merged document. It outlives its setting, so that it keeps its position."""
+
+    __slots__ = ("children", "setting")
+
+    def __init__(self) -> None:
+        self.children: dict[str, _Node] = {}
+        self.setting: Setting | None = None
+
+    def descendants(self, tick: Callable[[], None]) -> Iterator[_Node]:
+        for child in self.children.values():
+            tick()
+            yield child
+            if child.children:
+                yield from child.descendants(tick)
 
 
-def _is_free(document: Any, path: Path) -> bool:
-    """Check that a document has nothing at a path, and only objects above it."""
-    for name in path:
-        if not isinstance(document, dict):
+def is_heading(value: Any) -> bool:
+    """Recognize a value such as the null of ``db:``, which in a flat format yields to ``db.a``."""
+    return value is None or isinstance(value, dict)
+
+
+class Merge:
+    """Some layers, merged by the rules of one format.
+
+    Args:
+        layers: The settings of each layer, in order.
+        format_name: The format, which decides whether ``maxSize`` overrides ``max-size``.
+        tick: Called for each step of the work. It may raise to stop the merge.
+        as_written: Keep each override's own spelling, because the result is stored as keys.
+
+    Attributes:
+        item_problems: The overrides of list items that deserve a warning.
+
+    Raises:
+        ValueError: The names are too long.
+    """
+
+    def __init__(
+        self,
+        layers: Sequence[Sequence[Setting]],
+        format_name: str = "json",
+        tick: Callable[[], None] = lambda: None,
+        *,
+        as_written: bool = False,
+    ) -> None:
+        self._is_flat = format_name in PROPERTY_OF
+        self._property_of = PROPERTY_OF.get(format_name, list_name)
+        self._tick = tick
+        self._as_written = as_written
+        self._root = _Node()
+        self._nodes: dict[str, dict[Path, _Node]] = {}
+        """The places at which each property has been set. A list's items are one property."""
+        self._characters = 0
+        self._folders = _folders_of(layers, tick)
+        self.item_problems: list[ItemProblem] = []
+        for layer in layers:
+            self._add(layer)
+
+    def settings(self, yields: Callable[[Any], bool] = is_heading) -> list[Setting]:
+        """Return the result in the document's order. No path is below another one.
+
+        Raises:
+            ValueError: One layer has two values for a name that can have only one spelling.
+        """
+        settings, has_parent_values = [], False
+        for node in self._root.descendants(self._tick):
+            if node.setting is None:
+                continue
+            if node.children and any(each.setting for each in node.descendants(self._tick)):
+                if yields(node.setting.value):
+                    continue
+                has_parent_values = True
+            settings.append(node.setting)
+        return _side_by_side(settings, self._tick) if has_parent_values else settings
+
+    def _add(self, layer: Sequence[Setting]) -> None:
+        groups: dict[str, list[Setting]] = {}
+        for setting in layer:
+            self._tick()
+            self._characters += len(name := setting.name)
+            if self._characters > NAME_CHARACTERS_MAX:
+                raise ValueError(f"its names exceed {NAME_CHARACTERS_MAX >> 20} MiB; shorten them")
+            groups.setdefault(self._property_of(name), []).append(setting)
+        occupied = _Occupied(layer, self._tick)
+        results: dict[Path, tuple[str, Setting]] = {}
+        for name, group in groups.items():
+            for path, setting in self._override(self._nodes.get(name, {}), group, occupied):
+                results[path] = name, setting
+        for setting in layer:
+            if setting.path in results:
+                self._insert(*results[setting.path])
+
+    def _override(
+        self, nodes: Mapping[Path, _Node], group: list[Setting], occupied: _Occupied
+    ) -> Iterator[tuple[Path, Setting]]:
+        """Remove the earlier values of one property, and yield its new ones by written path."""
+        earlier = [node.setting for node in nodes.values() if node.setting]
+        paths = [setting.path for setting in group]
+        if earlier and not self._as_written and all(item_steps(each.name) for each in group):
+            group, earlier = self._combine_items(group, earlier)
+        # An earlier value counts as overridden by its namesake, or else by the first new one.
+        positions = {setting.name: position for position, setting in enumerate(group)}
+        replaced: list[list[Setting]] = [[] for _ in group]
+        for old in earlier:
+            nodes[old.path].setting = None
+            replaced[positions.get(old.name, 0)].append(old)
+        for path, setting, olds in zip(paths, group, replaced, strict=False):
+            self._tick()
+            place = self._reconciled(setting, olds, occupied)
+            placed = setting if place == setting.path else setting._replace(path=place)
+            yield path, placed.overriding(olds) if olds else placed
+
+    def _reconciled(self, setting: Setting, earlier: list[Setting], occupied: _Occupied) -> Path:
+        """Return the one spelling of a setting's property, unless its own layer is in the way.
+
+        That is the spelling of the value that it overrides. A new name from a properties file
+        moves into the objects that other layers have: ``db.user`` joins ``db: {url: a}``.
+        """
+        name = setting.name
+        places = [old.path for old in earlier if old.name == name]
+        if self._as_written or setting.path in places:
+            return setting.path
+        end = _FOLDER_CHARACTERS_MAX + 1
+        while setting.is_dotted and (end := name.rfind(".", 0, end)) > 0:
+            if len(folder := self._folders.get(name[:end], ())) >= len(setting.path):
+                places.append((*folder, name[end + 1 :]))
+        return next(filter(occupied.claim, places), setting.path)
+
+    def _combine_items(
+        self, group: list[Setting], earlier: list[Setting]
+    ) -> tuple[list[Setting], list[Setting]]:
+        """Return the settings that a layer's items amount to, and those that they replace.
+
+        Items that form a list replace the earlier one. Items with a gap can only update it.
+        """
+        first, items, tick = group[0], _items_of(group), self._tick
+        whole = next((old for old in earlier if not item_steps(old.name)), None)
+        sources = group
+        if (value := with_items([], items, tick)) is not None:
+            if dropped := item_paths(_items_of(earlier), tick) - item_paths(items, tick):
+                self.item_problems.append(ItemProblem(first, earlier[0], len(dropped)))
+            if whole is None:
+                return group, earlier
+        elif whole is not None and (value := with_items(whole.value, items, tick)) is not None:
+            kept = item_paths([Item("", value)], tick)
+            if dropped := item_paths(_items_of(earlier), tick) - kept:
+                self.item_problems.append(ItemProblem(first, whole, len(dropped)))
+            sources = [*group, whole]
+        else:
+            if whole is not None:
+                self.item_problems.append(ItemProblem(first, whole, 0))
+            steps = {item_steps(each.name) for each in group}
+            return group, [old for old in earlier if item_steps(old.name) in steps]
+        keys = tuple(dict.fromkeys(key for each in sources for key in each.keys))
+        depth = next(at for at, name in enumerate(first.path) if item_steps(name))
+        path = (*first.path[:depth], list_name(first.path[depth]))
+        return [Setting(path, value, keys)], earlier
+
+    def _insert(self, name: str, setting: Setting) -> None:
+        self._tick()
+        node, conflicts = self._root, []
+        for step in setting.path:
+            if node.setting:
+                conflicts.append(node)
+            node = node.children.get(step) or node.children.setdefault(step, _Node())
+        if node.children and not self._is_flat and not isinstance(setting.value, dict):
+            conflicts += node.descendants(self._tick)
+        if conflicts and not self._is_flat:
+            setting = setting.overriding(each.setting for each in conflicts if each.setting)
+            for each in conflicts:
+                each.setting = None
+        node.setting = setting
+        self._nodes.setdefault(name, {})[setting.path] = node
+
+
+class _Occupied:
+    """The paths of one layer, to which or below which none of its other settings may move."""
+
+    def __init__(self, layer: Sequence[Setting], tick: Callable[[], None]) -> None:
+        self._values: set[Path] = set()
+        self._objects: set[Path] = set()
+        for setting in layer:
+            tick()
+            self._add(setting.path)
+
+    def claim(self, path: Path) -> bool:
+        above = (path[:end] for end in range(1, len(path) + 1))
+        if path in self._objects or not self._values.isdisjoint(above):
             return False
-        if name not in document:
-            return True
-        document = document[name]
-    return False
+        self._add(path)
+        return True
+
+    def _add(self, path: Path) -> None:
+        self._values.add(path)
+        while (path := path[:-1]) and path not in self._objects:
+            self._objects.add(path)
 
 
-def _insert(document: dict[str, Any], path: Path, value: Any) -> None:
-    for name in path[:-1]:
-        document = document.setdefault(name, {})
-    # An empty object may be shared through a YAML alias, and may still get members.
-    document.setdefault(path[-1], {} if value == {} else value)
+def document_of(settings: Iterable[Setting], tick: Callable[[], None] = lambda: None) -> Any:
+    """Nest the result of a merge."""
+    root: dict[str, Any] = {}
+    for setting in settings:
+        tick()
+        parent = root
+        for name in setting.path[:-1]:
+            parent = parent.setdefault(name, {})
+        parent[setting.path[-1]] = setting.value
+    return root
 
 
 def values_by_path(document: Mapping[str, Any], parent: Path = ()) -> Iterator[tuple[Path, Any]]:
-    """Yield the input of ``merged_by_property`` for an object."""
+    """Yield the path and value of each leaf of an object."""
     for name, value in document.items():
         if value and isinstance(value, dict):
             yield from values_by_path(value, (*parent, name))
@@ -111,61 +286,32 @@ def values_by_path(document: Mapping[str, Any], parent: Path = ()) -> Iterator[t
             yield (*parent, name), value
 
 
-def merged_by_property(
-    documents: Iterable[Iterable[tuple[Path, T]]],
-    property_of: Callable[[str], str],
-    is_heading: Callable[[T], bool],
-    tick: Callable[[], None] = lambda: None,
-) -> dict[str, Any]:
-    """Take each property from the last document that sets it. Names keep their first position.
+def _items_of(settings: Iterable[Setting]) -> list[Item]:
+    return [Item(each.name, each.value, each.is_untyped) for each in settings]
 
-    Args:
-        documents: The path and value of each document's leaves. An empty ``dict`` may be omitted.
-        property_of: Returns the same name for all dotted names that override each other.
-        is_heading: Recognizes a value such as the null of ``db:``, which yields to names below it.
-        tick: Called for each step of the work. It may raise to stop the merge.
 
-    Raises:
-        ValueError: One document has two values for a name that can have only one spelling.
-    """
-    values: dict[Path, T] = {}
-    latest: dict[str, list[Path]] = {}
-    for document in documents:
-        own: dict[str, list[Path]] = {}
-        for path, value in document:
+def _folders_of(layers: Sequence[Sequence[Setting]], tick: Callable[[], None]) -> dict[str, Path]:
+    """Return the objects into which the names of properties files move, by dotted name."""
+    folders: dict[str, Path] = {}
+    if len(layers) > 1 and any(each.is_dotted for layer in layers for each in layer):
+        for parent in dict.fromkeys(each.path[:-1] for layer in layers for each in layer):
             tick()
-            values[path] = value
-            own.setdefault(property_of(dotted_name(path)), []).append(path)
-        latest |= own
-    kept = {path for paths in latest.values() for path in paths}
-    folders = {path[:end] for path in {path[:-1] for path in kept} for end in range(len(path) + 1)}
-    kept -= {path for path in kept & folders if is_heading(values[path])}
-    places = _places(kept, values, tick) if kept & folders else {path: path for path in kept}
-    taken = set(places.values())
-    root: dict[str, Any] = {}
-    for path, value in values.items():
-        tick()
-        # An overridden value still decides the position of the objects above it.
-        *names, name = places.get(path) or _beside(path, taken)
-        mapping = root
-        for each in names:
-            mapping = mapping.setdefault(each, {})
-        if path in places:
-            mapping[name] = value
-    return root if len(places) == len(values) else _pruned(root)
+            for end in range(1, len(parent) + 1):
+                if len(name := ".".join(parent[:end])) > _FOLDER_CHARACTERS_MAX:
+                    break
+                folders.setdefault(name, parent[:end])
+    return folders
 
 
-def _places(
-    paths: Collection[Path], values: Mapping[Path, object], tick: Callable[[], None]
-) -> dict[Path, Path]:
-    """Return a place for each path, such that none is below another."""
-    owners: dict[Path, Path] = {}
-    for path in sorted(paths, key=lambda path: (len(".".join(path)), path)):
+def _side_by_side(settings: Sequence[Setting], tick: Callable[[], None]) -> list[Setting]:
+    """Move each setting that is below a value beside it: ``log/sql`` becomes ``log.sql``."""
+    owners: dict[Path, Setting] = {}
+    for setting in sorted(settings, key=lambda each: (len(each.name), each.path)):
         tick()
-        other = owners.setdefault(_beside(path, owners), path)
-        if values[other] != values[path]:
-            raise ValueError(f"{'.'.join(path)[:200]!r} is set twice; remove one")
-    return {path: place for place, path in owners.items()}
+        if owners.setdefault(_beside(setting.path, owners), setting).value != setting.value:
+            raise ValueError(f"{setting.name[:200]!r} is set twice; remove one")
+    places = {setting.path: place for place, setting in owners.items()}
+    return [each._replace(path=places[each.path]) for each in settings if each.path in places]
 
 
 def _beside(path: Path, taken: Collection[Path]) -> Path:
@@ -174,8 +320,3 @@ def _beside(path: Path, taken: Collection[Path]) -> Path:
     for name in path[1:]:
         place = (*place[:-1], f"{place[-1]}.{name}") if place in taken else (*place, name)
     return place
-
-
-def _pruned(mapping: dict[str, Any]) -> dict[str, Any]:
-    children = {name: _pruned(it) if isinstance(it, dict) else it for name, it in mapping.items()}
-    return {name: child for name, child in children.items() if child != {}}

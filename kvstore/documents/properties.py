@@ -43,18 +43,10 @@ def list_name(name: str) -> str:
     return INDEX.split(name, maxsplit=1)[0] if "[" in name else name
 
 
-def item_steps(name: str) -> list[str]:
-    """Return the path of an item within its list: ``a[0].b`` has ``[0]`` and ``b``."""
-    return list(filter(None, INDEX.split(name, maxsplit=DEPTH_MAX // 2)[1:]))
-
-
-def with_lists(value: Any) -> Any:
-    """Convert each object whose names are all indexes to a list."""
-    if not (value and isinstance(value, dict)):
-        return value
-    if all(map(INDEX.fullmatch, value)):
-        return [with_lists(value[name]) for name in sorted(value, key=lambda name: int(name[1:-1]))]
-    return {name: with_lists(each) for name, each in value.items()}
+def item_steps(name: str) -> ItemPath:
+    """Return the path of an item within its list: ``a[0].b`` has 0 and ``b``."""
+    parts = INDEX.split(name, maxsplit=DEPTH_MAX // 2)[1:] if "[" in name else []
+    return tuple(part if at % 2 else int(part[1:-1]) for at, part in enumerate(parts) if part)
 
 
 def spellings_in(document: Any, name: str) -> Iterator[tuple[Path, Any]]:

@@ -49,12 +49,12 @@ class Model(Generic[T]):
             ValueError: The view violates a policy, or a value cannot be parsed.
         """
         # Imported here because it loads the YAML parser.
-        from kvstore.documents.layers import Layer, merge_layers
+        from kvstore.documents.layers import Layer, ParsedLayers
 
         if view.violations:
             raise ValueError(describe_violations(view))
         layers = [Layer.of(at, *each) for at, each in zip(prefixes, view.contents(), strict=True)]
-        return msgspec.json.encode(merge_layers(layers, self._shape))
+        return msgspec.json.encode(ParsedLayers(layers, self._shape).document())
 
 
 def describe_failure(error: Exception, *, has_secrets: bool) -> str:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from kvstore.documents.merging import merged_by_property
+from kvstore.documents.merging import Merge, Setting, document_of
 from kvstore.documents.parsing.nested import Entry, FormatError, Node, Scalar, Table, flatten
 from kvstore.documents.properties import Path, spring_property
 from kvstore.util.quoting import escape_text
@@ -117,10 +117,10 @@ def _condition(table: Table) -> str:
 
 def _merged(tables: Sequence[Table]) -> Table:
     """Merge documents as Spring does, without their conditions."""
-    documents = (
-        [(path, entry) for name, path, entry in _properties(table) if name not in _CONDITIONS]
+    layers = [
+        [Setting(at, entry) for name, at, entry in _properties(table) if name not in _CONDITIONS]
         for table in tables
-    )
+    ]
     originals = {path: entry for table in reversed(tables) for path, entry in _entries(table)}
 
     def table_of(mapping: dict[str, Any], parent: Path) -> Table:
@@ -135,7 +135,8 @@ def _merged(tables: Sequence[Table]) -> Table:
         return Table(entries)
 
     try:
-        return table_of(merged_by_property(documents, spring_property, _is_heading), ())
+        merge = Merge(layers, "properties", as_written=True)
+        return table_of(document_of(merge.settings(_is_heading)), ())
     except ValueError as error:
         raise FormatError(str(error)) from None
 

@@ -124,7 +124,7 @@ def _in_stored_spelling(source: SourceKeys, listing: Listing) -> tuple[SourceKey
         leaves, removed, warnings = respelled_keys(stored_leaves(prefix, listing), written)
     except FormatError as error:
         raise ConfigError(str(error)) from None
-    if leaves != written:
+    if leaves != written or warnings:
         source = source._replace(
             values={leaf.name: leaf.value for leaf in leaves},
             hints={leaf.name: leaf.hint.encode() for leaf in leaves},

@@ -21,7 +21,7 @@ from kvstore.documents.layers import EXTENSIONS, type_warning
 from kvstore.documents.parsing.leaves import Leaf, format_of_value, members_of, typed, with_digits
 from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.parsing.reader import parse_file
-from kvstore.documents.properties import INDEX, list_name
+from kvstore.documents.properties import INDEX, item_steps, list_name
 from kvstore.util.quoting import escape_bytes, some_of
 
 
@@ -111,6 +111,8 @@ class _Speller:
         self._lists: dict[NamePath, list[Any]] = {}
         self._removed: dict[NamePath, Leaf] = {}
         self._undeleted: dict[bytes, Leaf] = {}
+        self._itemized = {list_name(name) for name, _ in self._sorted}
+        self._new_items: list[Leaf] = []
 
     def add(self, leaf: Leaf) -> None:
         name, deletes = leaf.dotted_name, self._is_patch and leaf.hint.kind == "null"
@@ -126,6 +128,8 @@ class _Speller:
                     self._set_item(each, leaf, deletes=deletes)
                 return
             items += holders if not deletes else ()
+            if not (deletes or leaf.hint.dotted or list_name(name) in self._itemized):
+                self._new_items.append(leaf)
         if deletes and not (targets or items):
             for each in self._below(name):
                 if each.hint.dotted or _has_level(each, name):
@@ -152,6 +156,12 @@ class _Speller:
             warnings.append(
                 f"{some_of(kept)}: not deleted, because the dots may be part of the name; "
                 "to delete it, set the full name to null"
+            )
+        # A member that knows no reader cannot tell which layers precede this one.
+        if firsts := [each for each in self._new_items if item_steps(each.dotted_name)[0] == 0]:
+            warnings.append(
+                f"{some_of([escape_bytes(each.name) for each in firsts])}: this prefix has no such "
+                "list; if an earlier layer has it, its other items and fields are dropped"
             )
         return Respelled(leaves, list(self._removed.values()), warnings)
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kvstore.documents.building import DocumentShape, assemble
+from kvstore.documents.explanation import Explanation, explain
 from kvstore.documents.layers import Layer
 from kvstore.documents.output import encode_document
 from kvstore.documents.schema_shape import Shape
@@ -87,8 +88,21 @@ def build_document(
         if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
             raise InvalidDocument(violations)
 
-    document = assemble(layers, _shape(mounts, validator_of), format_name, limit.tick, validate)
+    shape = _shape(mounts, validator_of)
+    document = assemble(layers, shape, format_name, limit.tick, validate if mounts else None)
     return encode_document(document, format_name, limit.tick)
+
+
+def explain_document(
+    layers: Sequence[Layer],
+    policies: Sequence[Policy],
+    format_name: str,
+    validator_of: Callable[[Policy], PolicyValidator],
+    limit: TimeLimit,
+) -> Explanation:
+    """Like ``build_document``, but return the settings, even if they violate a schema."""
+    mounts = (at for each in layers for at in _mounts(each.prefix, policies, validator_of, limit))
+    return explain(layers, _shape(mounts, validator_of), format_name, limit.tick)
 
 
 def document_shape(

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import jsonschema
 from jsonschema import ValidationError
 
-from kvstore.documents.merging import UNCHECKED
+from kvstore.documents.layers import UNCHECKED
 from kvstore.shared.policy.formats import FORMATS
 from kvstore.shared.policy.schema import Node, Schema
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded

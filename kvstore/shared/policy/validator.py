@@ -11,8 +11,7 @@ from typing import Any, Final, TypeAlias
 from jsonschema import ValidationError
 
 from kvstore.documents.hints import NO_HINT, Hint
-from kvstore.documents.layers import NOT_AN_OBJECT, Tree, typed_value
-from kvstore.documents.merging import UNCHECKED, merged
+from kvstore.documents.layers import NOT_AN_OBJECT, UNCHECKED, Tree, typed_value
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import is_marker
 from kvstore.documents.values import (
@@ -124,7 +123,7 @@ class PolicyValidator:
                     keys[tuple(names)] = key
                 elif not is_inherited:
                     violations.append(Violation(key, "", "type", NOT_AN_OBJECT))
-            document = merged(document, layer.holder[""], limit.tick)
+            document = _merged(document, layer.holder[""], limit)
         for error in self._errors(self._schema, document, limit):
             path = tuple(error.absolute_path)
             # The innermost key whose value contains the error.
@@ -289,3 +288,12 @@ def _readings(text: str, types: frozenset[str] | None, limit: TimeLimit) -> Iter
     if not plain and types is not None and "null" in types:
         yield None
     yield plain
+
+
+def _merged(base: Any, override: Any, limit: TimeLimit) -> Any:
+    """Merge objects whose names the schema has already spelled, and replace any other value."""
+    limit.tick()
+    if not isinstance(base, dict) or not isinstance(override, dict):
+        # An unchecked value may be an object that has the remaining properties.
+        return base if base is UNCHECKED and isinstance(override, dict) else override
+    return base | {name: _merged(base.get(name), value, limit) for name, value in override.items()}

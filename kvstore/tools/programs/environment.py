@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.documents.hints import NO_HINT
+from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
-from kvstore.documents.layers import Layer, typed_value, with_inherited_hints
+from kvstore.documents.layers import INHERITED_KINDS, Layer, typed_value, with_inherited_hints
+from kvstore.documents.merging import Merge, Setting, values_by_path
 from kvstore.documents.output import variable_values
-from kvstore.documents.properties import variable_property
-from kvstore.documents.spelling import with_one_spelling
-from kvstore.documents.values import parse_document, parse_json, without_newline
+from kvstore.documents.values import DEPTH_MAX, parse_document, parse_json, without_newline
 from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
 from kvstore.tools.programs.feed import Rejected, merged_keys
 
@@ -27,21 +26,52 @@ VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
 TOTAL_BYTES_MAX: Final = 1024 * 1024
 """Half of Linux's usual limit for the arguments and the environment together."""
 
+_KINDS: Final = {**INHERITED_KINDS, type(None): "null"}
+
 
 def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
     """Merge a view as ``format=env`` does, where a file's null is empty. Raises ``Rejected``."""
     layers = [_expanded(Layer.of(b"", *each)) for each in view.contents()]
-    converted = [
-        {key: _text(value, hints.get(key, NO_HINT).kind) for key, value in values.items()}
-        for _, values, hints in with_inherited_hints(with_one_spelling(layers, is_flat=True))
-    ]
-    overridden: set[str] = set()
-    layers_left = []
-    for values in reversed(converted):
-        names = {key: variable_property(key.decode(errors="replace")) for key in values}
-        layers_left.append({key: values[key] for key in values if names[key] not in overridden})
-        overridden.update(names[key] for key in values if not is_folder_marker(key, values[key]))
-    return merged_keys(replace(view, layers=tuple(reversed(layers_left))))
+    layers = list(with_inherited_hints(layers))
+    if len(layers) == 1:
+        _, values, hints = layers[0]
+        keys = {key: _text(value, hints.get(key, NO_HINT).kind) for key, value in values.items()}
+    else:
+        keys = _merged(layers)
+    return merged_keys(replace(view, layers=(keys,)))
+
+
+def _merged(layers: Sequence[Layer]) -> dict[bytes, bytes]:
+    """Merge layers. Each value keeps its text, except for a list whose items are overridden."""
+    settings: list[list[Setting]] = []
+    originals: dict[bytes, tuple[Any, bytes]] = {}
+    for _, values, hints in layers:
+        # A whole file's empty object has only a hint. It overrides, but sets no variable.
+        settings.append([Setting(_path(key), {}) for key in hints if key not in values])
+        for key, data in values.items():
+            if is_folder_marker(key, data):
+                continue
+            kind = hints.get(key, NO_HINT).kind
+            value: Any = without_newline(data.decode(errors="surrogateescape"))
+            with suppress(ValueError):
+                value = typed_value(data.decode(), kind) if kind else value
+            settings[-1].append(Setting(_path(key), value, (key,), is_untyped=not kind))
+            originals[key] = value, _text(data, kind)
+    try:
+        merged = Merge(settings, "env").settings(lambda value: value in (None, {}))
+    except ValueError as error:
+        raise Rejected(f"cannot merge the layers: {error}") from None
+    keys = {}
+    for setting in (each for each in merged if each.keys):
+        original, text = originals[setting.keys[0]]
+        if setting.value is not original:
+            text = json.dumps(setting.value, ensure_ascii=False).encode(errors="replace")
+        keys["/".join(setting.path).encode(errors="surrogateescape")] = text
+    return keys
+
+
+def _path(key: bytes) -> tuple[str, ...]:
+    return tuple(key.decode(errors="surrogateescape").split("/", DEPTH_MAX))
 
 
 def _expanded(layer: Layer) -> Layer:
@@ -54,7 +84,13 @@ def _expanded(layer: Layer) -> Layer:
     except ValueError as error:
         reason = "it is not UTF-8 text" if isinstance(error, UnicodeError) else error
         raise Rejected(f"cannot read the file in the key that equals a prefix: {reason}") from None
-    return layer._replace(values=values | {key: it for key, it in layer.values.items() if key})
+    hints = {
+        key: Hint(_KINDS[type(value)])
+        for path, value in values_by_path(document)
+        if type(value) in _KINDS and (key := "/".join(path).encode()) not in layer.values
+    }
+    values |= {key: value for key, value in layer.values.items() if key}
+    return Layer(layer.prefix, values, hints | {key: it for key, it in layer.hints.items() if key})
 
 
 def _text(value: bytes, kind: str) -> bytes:

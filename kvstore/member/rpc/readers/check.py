@@ -13,6 +13,7 @@ from kvstore.documents.keys import describe_empty_layers
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents.errors import DocumentConflictError
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Document, Documents
@@ -118,9 +119,11 @@ class ReaderCheck:
             changes = await self._access.sliced(partial(self._changes, snapshot))
             after = await self._values(snapshot, changes, self._hints)
             problem, empty = await self._problem(reader, after), _empty_layers(after)
-            if not (problem or empty):
+            surprises = [] if problem else await self._merge_warnings(reader, after)
+            if not (problem or empty or surprises):
                 return ""
             before = await self._values(snapshot, self._undone(snapshot.revision), {})
+            known = set(await self._merge_warnings(reader, before) if surprises else ())
             was_served = not await self._problem(reader, before)
         except KvError as error:
             if ErrorKind.STOPPED.matches(error):
@@ -141,7 +144,22 @@ class ReaderCheck:
             return f"with this change, reading it fails: {reason}"
         if emptied:
             return f"with this change, {some_of(emptied)} has no keys"
+        if new := [each for each in surprises if each not in known]:
+            if not may_read:
+                return f"with this change, an override may lose values: {HIDDEN}"
+            more = f" (and {len(new) - 1} more; see 'kvstore explain')" if new[1:] else ""
+            return f"with this change, {new[0]}{more}"
         return ""
+
+    async def _merge_warnings(self, reader: t.ConfigReader, values: Values) -> list[str]:
+        """Describe the overrides that drop list items, or that apply in some formats only."""
+        if not reader.format or len(values.layers) < 2:
+            return []
+        try:
+            explanation = await self._documents.explain(values.layers, reader.format, self._client)
+        except DocumentConflictError:
+            return []
+        return explanation.warnings
 
     def _changes(self, snapshot: Snapshot, budget: Budget) -> Sliced[Changes]:
         changes: Changes = {}

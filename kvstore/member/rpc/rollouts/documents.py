@@ -1,14 +1,17 @@
 """The merged documents of views, which are built on the validation threads."""
 
 import hashlib
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
 from kvstore import types as t
+from kvstore.documents.explanation import Explanation
 from kvstore.documents.layers import Layer
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
+from kvstore.member.rpc.documents.errors import DocumentConflictError
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.spanning_rules import range_of
@@ -19,8 +22,12 @@ from kvstore.shared.policy.document import (
     TOO_SLOW,
     InvalidDocument,
     build_document,
+    explain_document,
 )
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.util.cycles import copy_of
+
+T = TypeVar("T")
 
 
 class Document(NamedTuple):
@@ -68,6 +75,39 @@ class Documents:
 
         return SharedResult(self._tasks, work())
 
+    async def explain(
+        self, layers: Sequence[t.ConfigLayer], format_name: str, client: str
+    ) -> Explanation:
+        """Return the settings of a document. Raises ``KvError`` if its keys form none."""
+        overlapping = self._backend.machine.policies.overlapping
+        policies = {it.prefix: it for each in layers for it in overlapping(*range_of(each.prefix))}
+
+        def work(limit: TimeLimit) -> Explanation:
+            validator_of = partial(self._checker.validator, limit=limit)
+            decoded = _decoded(layers, limit)
+            return explain_document(
+                decoded, list(policies.values()), format_name, validator_of, limit
+            )
+
+        return await self.compute(work, format_name, client)
+
+    async def compute(self, work: Callable[[TimeLimit], T], format_name: str, client: str) -> T:
+        """Run work on a document. Its ``ValueError`` becomes a ``DocumentConflictError``."""
+
+        def guarded(limit: TimeLimit) -> T | KvError:
+            try:
+                return work(limit)
+            except ValueError as error:
+                return _unbuildable(format_name, str(error))
+
+        try:
+            result = await self._checker.run(client, guarded, DOCUMENT_SECONDS)
+        except TimeLimitExceeded:
+            raise _unbuildable(format_name, TOO_SLOW) from None
+        if isinstance(result, KvError):
+            raise copy_of(result)
+        return result
+
     def _build(
         self,
         view: t.ConfigViewResponse,
@@ -77,16 +117,8 @@ class Documents:
         *,
         as_json: bool,
     ) -> Document:
-        layers, has_secrets = [], False
-        for layer in view.layers:
-            values, hints = {}, {}
-            for item in layer.items:
-                limit.tick()
-                values[item.key] = item.value
-                if item.hint:
-                    hints[item.key] = item.hint
-                has_secrets = has_secrets or item.secret
-            layers.append(Layer.of(layer.prefix, values, hints, limit.tick))
+        layers = _decoded(view.layers, limit)
+        has_secrets = any(item.secret for layer in view.layers for item in layer.items)
         validator_of = partial(self._checker.validator, limit=limit)
         try:
             body = build_document(
@@ -102,6 +134,22 @@ class Documents:
         return Document(body, digest)
 
 
+def _decoded(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Layer]:
+    decoded = []
+    for layer in layers:
+        values, hints = {}, {}
+        for item in layer.items:
+            limit.tick()
+            values[item.key] = item.value
+            if item.hint:
+                hints[item.key] = item.hint
+        decoded.append(Layer.of(layer.prefix, values, hints, limit.tick))
+    return decoded
+
+
 def _failure(format_name: str, reason: str) -> Document:
-    message = f"cannot build the {format_name} document: {reason[:1000]}"
-    return Document(problem=KvError(Code.FAILED_PRECONDITION, message))
+    return Document(problem=_unbuildable(format_name, reason))
+
+
+def _unbuildable(format_name: str, reason: str) -> KvError:
+    return DocumentConflictError(f"cannot build the {format_name} document: {reason[:1000]}")

@@ -45,6 +45,23 @@ async def listing(host: Host, prefix: str = "", caller: CallContext = ANONYMOUS_
     return (await RestClient(host, caller)("GET", f"/v1/readers/{prefix}")).json
 
 
+def test_item_override_warns_once_if_it_drops_other_items() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(leader := await ready(cluster))
+        await patch(client, "base/", {"ids": [1, 2, 3], "zones": ["eu", "us"]})
+        (without_reader,) = await patch(client, "prod/", {"zones[0]": "ap"})
+        assert "other items and fields are dropped" in without_reader
+        assert await read(leader, f"{LAYERS}&format=env") == 200
+        assert await patch(client, "prod/", {"ids[1]": 9}) == []
+        (warning,) = await patch(client, "prod/", {"ids[0]": 8})
+        assert "drops 1 other value of the list base/ids" in warning
+        assert await patch(client, "prod/", {"ids[0]": 7}) == []
+        (warning,) = await patch(client, "prod/", {"db": {"Port": 2}})
+        assert "base/db/port has no effect in properties" in warning
+
+    run_scenario(work, 1)
+
+
 def test_members_merge_their_readers_without_a_write() -> None:
     async def work(cluster: Cluster) -> None:
         leader = await ready(cluster)
