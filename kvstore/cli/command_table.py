@@ -114,7 +114,7 @@ SECTIONS: Final = {
         "snapshot": Entry("backup.snapshot:snapshot", "Save, verify and restore snapshots."),
         "backup": Entry("backup.backup:backup", "Take verified backups, once or on a schedule."),
         "recover": Entry(
-            "backup.recover:recover", "Recover a cluster that has permanently lost quorum."
+            "backup.recover:recover", "Recover a lost cluster from a backup or a survivor."
         ),
         "import": Entry(
             "migrate.import_:import_", "Import data from an etcd snapshot or a running etcd."

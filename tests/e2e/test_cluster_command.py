@@ -13,10 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from kvstore import connect
 from kvstore.client import Client
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import KVSTORE, Foreground, kvstore, log_is_clean
 from tests.e2e.processes import wait_for
+from tests.support.backups import SAVED
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 LAST_STARTUP_LINE = "Ctrl-C stops all nodes."
@@ -38,9 +40,9 @@ class LocalCluster:
         self._output = directory / "output"
         self.command: Foreground | None = None
 
-    def start(self) -> Foreground:
+    def start(self, *options: str) -> Foreground:
         """Start the cluster and wait until it is ready."""
-        self.command = Foreground(self._arguments, self._output)
+        self.command = Foreground((*self._arguments, *options), self._output)
         self.command.wait_output(LAST_STARTUP_LINE)
         return self.command
 
@@ -150,3 +152,18 @@ def test_modules_in_the_current_directory_are_not_imported(tmp_path: Path) -> No
         assert command.stop() == 0
     finally:
         command.discard()
+
+
+def test_cluster_starts_from_a_backup_only_once(
+    local_cluster: LocalCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "backup").write_bytes(SAVED)
+    option = f"--from-backup={tmp_path / 'backup'}"
+    local_cluster.start(option)
+    for port in reversed(local_cluster.ports):
+        with connect(f"127.0.0.1:{port}") as store:
+            assert len(list(store.items())) == 2
+    client_port, peer_port = free_ports(2)
+    ports = f"--client-ports={client_port}", f"--peer-ports={peer_port}"
+    again = kvstore("cluster", f"--base-dir={local_cluster.base_dir}", *ports, option)
+    assert b"already has data: omit --from-backup" in again.stderr

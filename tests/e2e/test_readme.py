@@ -36,7 +36,6 @@ SHOWN: Final = {
         "Snapshot saved at ",
         "| HASH ",
     ),
-    "docs/operations/recovery.md": ("as member ", "-0000000000000"),
     "docs/reference/api.md": ('"value":"Yg=="',),
     "docs/reference/cli.md": ("-hello\n+bonjour\n", "| 10.0.0.7:8080 | 10.0.0.7:8080 | b    |"),
     "docs/reference/console.md": ('"authentication":false',),

@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -25,6 +25,29 @@ decryption_option = click.option(
     metavar="FILE",
     multiple=True,
     help="The key file of a member whose encrypted log or snapshot is read. Repeatable.",
+)
+
+
+def _read_identities(_context: object, _option: object, paths: tuple[str, ...]) -> list[Any]:
+    from kvstore.member.node.backup.encryption import read_identities
+
+    identities = []
+    for path in paths:
+        try:
+            identities += read_identities(path)
+        except OSError as error:
+            raise click.ClickException(f"{path}: {error.strerror}") from error
+    return identities
+
+
+identity_option = click.option(
+    "--identity",
+    "identities",
+    metavar="FILE",
+    type=click.Path(dir_okay=False),
+    multiple=True,
+    callback=_read_identities,
+    help="Decrypt with the age or SSH private key in this file. Repeatable.",
 )
 
 

@@ -1,17 +1,20 @@
-"""The ``kvstore recover`` command, which rebuilds a cluster from its most up-to-date member."""
+"""The ``kvstore recover`` command, which rebuilds a cluster from a backup or a survivor."""
 
 from __future__ import annotations
 
+import os
 import random
 import secrets
 import sys
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
+from typing import Any
 
 import click
 
-from kvstore.cli.backup.keys import decryption_option, reading_keys, writing_keys
+from kvstore.cli.backup.keys import decryption_option, identity_option, reading_keys, writing_keys
+from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import (
     cluster_options,
     disk_errors,
@@ -19,6 +22,15 @@ from kvstore.cli.backup.restore import (
     no_loop,
     print_restored,
     print_start_command,
+)
+from kvstore.cli.backup.running_member import stop_member
+from kvstore.cli.backup.seed import (
+    Confirmation,
+    create_seed,
+    join_seed,
+    print_next_steps,
+    print_voters,
+    restore_backup,
 )
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
@@ -36,6 +48,7 @@ from kvstore.member.node.backup.quorum_recovery import (
     recover_state,
 )
 from kvstore.member.node.backup.restore import check_unused, restore_state
+from kvstore.member.node.backup.seed import BUMP_REVISION, clock_revision, with_former_voters
 from kvstore.shared.http.addresses import is_https
 from kvstore.store.apply import StateMachine
 from wal.disk import OsDisk
@@ -43,48 +56,104 @@ from wal.encryption import Keyring
 from wal.errors import EncryptionKeyError, WalError
 from wal.lock import lock_to_read
 
-BUMP_REVISION: Final = 1_000_000_000
-"""More revisions than a cluster creates in a day."""
-
 
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("directories", nargs=-1, metavar="[DIR…]")
+@click.option("--from-backup", metavar="FILE", help="Restore this member from a file or a URL.")
+@click.option("--join", metavar="URL", help="Join the restored member that has this peer URL.")
+@click.option(
+    "--keep-members", is_flag=True, help="With DIR, keep the other voters, which then use --join."
+)
 @cluster_options
+@identity_option
 @decryption_option
+@point_in_time_options
 @click.option(
     "--bump-revision",
     metavar="N",
     type=click.IntRange(min=0),
-    default=BUMP_REVISION,
-    show_default=True,
     help="Raise the revision by N and compact the history, so that clients that saw lost changes "
-    "reload all keys. Use 0 to keep the revision and history.",
+    "reload all keys. Use 0 to keep the revision and history. [default: beyond the old cluster's]",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @dry_run_option
 def recover(
     directories: tuple[str, ...],
     *,
+    from_backup: str | None,
+    join: str | None,
+    keep_members: bool,
+    identities: list[Any],
     key_files: tuple[str, ...],
-    bump_revision: int,
+    log_of: str,
+    revision: int | None,
+    moment: str | None,
+    bump_revision: int | None,
     yes: bool,
     dry_run: bool,
     **member: str | None,
 ) -> None:
-    """Recover a cluster that has permanently lost quorum.
+    """Recover a lost cluster from a backup or a survivor.
+
+    To restore a backup, use --from-backup on one member and --join on the others, and start them
+    all. Both options stop the member and archive its data.
 
     Each DIR is the --data-dir of a stopped member of the cluster. The member with the newest log
     becomes a new single-member cluster, with the same name and URLs, and its old data is archived.
     With --data-dir and --initial-cluster, its directory is left untouched and a new one is created,
     as with 'kvstore snapshot restore'.
 
-    Without DIR, the command reports how far each member at --endpoints has progressed, and changes
-    nothing.
+    Without any of these, the command reports how far each member at --endpoints has progressed, and
+    changes nothing.
     """
-    if not directories:
+    if sum((bool(directories), from_backup is not None, join is not None)) > 1:
+        raise click.UsageError("pass only one of DIR, --from-backup and --join")
+    if from_backup is None and (identities or log_of or revision or moment):
+        raise click.UsageError("--identity, --log, --revision and --time need --from-backup")
+    if keep_members and not directories:
+        raise click.UsageError("--keep-members needs DIR")
+    if join is not None and (bump_revision is not None or key_files):
+        raise click.UsageError("--bump-revision and --decryption-key-file do not apply to --join")
+    confirmation = Confirmation(yes=yes, dry_run=dry_run)
+    if from_backup is not None:
+        read = BackupReader(identities, log_of, revision, moment)
+        restore_backup(
+            from_backup,
+            read,
+            member,
+            confirmation,
+            key_files=key_files,
+            bump_revision=bump_revision,
+        )
+    elif join is not None:
+        join_seed(join, member, confirmation)
+    elif directories:
+        _recover_survivor(
+            directories,
+            member,
+            confirmation,
+            key_files=key_files,
+            bump_revision=bump_revision,
+            keep_members=keep_members,
+        )
+    else:
         with connect(current_options()) as client:
             _report_members(client)
-        return
+
+
+def _recover_survivor(
+    directories: Sequence[str],
+    member: dict[str, str | None],
+    confirmation: Confirmation,
+    *,
+    key_files: Sequence[str],
+    bump_revision: int | None,
+    keep_members: bool,
+) -> None:
+    """Create a member of a new cluster from the newest of these directories."""
+    for path in directories:
+        if "://" in path or os.path.isfile(path):
+            print(f"hint: if {path} is a backup, pass it with --from-backup", file=sys.stderr)
     disk = OsDisk(no_loop)
     keys = _reading_keys(key_files, member)
     survivors = [each for path in directories if (each := _try_examine(disk, path, keys))]
@@ -98,17 +167,26 @@ def recover(
         backup = recover_state(disk, survivor, keys)
     config = _config_of(survivor, backup, member)
     new_keys = writing_keys(config)
-    if config.data_dir != survivor.data_dir:
+    is_archiving = keep_members or config.data_dir == survivor.data_dir
+    if not is_archiving:
         check_unused(disk, config.data_dir)
-    _explain(survivors, survivor, backup.machine, bump_revision)
-    if dry_run:
-        archiving = ", and archive its current data" if config.data_dir == survivor.data_dir else ""
-        print(f"would create the new member {config.name} in {config.data_dir}{archiving}")
+    _explain(survivors, survivor, backup.machine, is_bumped=bump_revision != 0)
+    if keep_members:
+        if not member["initial_cluster"]:
+            config = with_former_voters(config, backup.machine.roster.listed())
+        print_voters(config)
+    archiving = ", and archive its current data" if is_archiving else ""
+    action = f"create the new member {config.name} in {config.data_dir}{archiving}"
+    if not confirmation.ask(action, config.data_dir):
         return
-    if not yes:
-        if not sys.stdin.isatty():
-            raise click.UsageError("cannot prompt without a terminal: pass --yes to continue")
-        click.confirm("Create the new cluster?", abort=True, err=True)
+    with disk_errors(config.data_dir):
+        stop_member(config.data_dir)
+    if keep_members:
+        create_seed(survivor.data_dir, backup, config, bump_revision)
+        print_next_steps(config)
+        return
+    if bump_revision is None:
+        bump_revision = _default_bump(config, backup.machine.store.revision)
     own = own_member(survivor, backup.machine)
     has_tls = any(map(is_https, (*own.peerURLs, *own.clientURLs)))
     rng = random.Random(secrets.randbits(64))
@@ -133,6 +211,15 @@ def recover(
             "--replace NAME', or with 'kvstore member add'",
             file=sys.stderr,
         )
+
+
+def _default_bump(config: ServerConfig, revision: int) -> int:
+    """Return the bump for a survivor, which must not overtake the revision of a later restore."""
+    headroom = clock_revision(datetime.now(UTC).timestamp()) - revision
+    # Members that are recovered separately must all get the same revision.
+    if headroom <= 0 or len(config.initial_cluster) > 1:
+        return BUMP_REVISION
+    return min(headroom, BUMP_REVISION)
 
 
 def _report_members(client: Client) -> None:
@@ -220,7 +307,7 @@ def _config_of(survivor: Survivor, backup: Backup, options: dict[str, str | None
 
 
 def _explain(
-    survivors: Sequence[Survivor], survivor: Survivor, machine: StateMachine, bump_revision: int
+    survivors: Sequence[Survivor], survivor: Survivor, machine: StateMachine, *, is_bumped: bool
 ) -> None:
     """Print what the new cluster will contain, and what may be lost."""
     recovered = survivor.recovered
@@ -255,13 +342,10 @@ def _explain(
             f"The last {count} entries of its log are kept, although they were not known to be "
             "committed."
         )
-    if bump_revision:
-        lines.append(
-            f"Revisions continue from {store.revision + bump_revision}, and the history is "
-            "compacted, so that clients reload their keys."
-        )
+    if is_bumped:
+        lines.append("The revision rises and the history is compacted, so that clients reload.")
     lines.append(
-        "The old cluster's other members must never run again: stop them and move their data "
-        "directories aside. Keep the directories until you have verified the new cluster."
+        "The old cluster's other members must never run again on their old data: archive it with "
+        "'kvstore recover --join', and keep it until you have verified the new cluster."
     )
     print("\n".join(lines), file=sys.stderr)

@@ -74,8 +74,7 @@ def restore_member(
 
     if bool(bump_revision) != mark_compacted:
         raise click.UsageError("--bump-revision and --mark-compacted must be used together")
-    flags = {name.replace("_", "-"): text for name, text in options.items() if text is not None}
-    config = load(flags, {}, lambda path: Path(path).read_bytes()).config
+    config = member_config(options)
     with disk_errors(file):
         restored = restore_into(
             OsDisk(no_loop),
@@ -94,22 +93,38 @@ def restore_member(
     return restored
 
 
+def member_config(options: Mapping[str, str | None]) -> ServerConfig:
+    """Return the settings that ``cluster_options`` describe. Variables are not read."""
+    flags = {name.replace("_", "-"): text for name, text in options.items() if text is not None}
+    return load(flags, {}, lambda path: Path(path).read_bytes()).config
+
+
 def inherit_owner(data_dir: str) -> None:
     """Give the files that root restored to the data directory's owner, who runs the member."""
+    from kvstore.member.node.storage.archive import former_clusters
+    from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
+    from wal.disk import OsDisk
+
     owner = Path(data_dir).stat()
     if os.geteuid() != 0 or owner.st_uid == 0:
         return
     try:
-        # Bottom-up, so that the owner cannot change a directory while it is being walked.
-        for _, _, names, parent in os.fwalk(Path(data_dir, "member"), topdown=False):
-            for name in (*names, "."):
-                os.chown(name, owner.st_uid, owner.st_gid, dir_fd=parent, follow_symlinks=False)
+        for name in ("member", CLUSTER_EXISTS, *former_clusters(OsDisk(no_loop), data_dir)):
+            if Path(data_dir, name).exists():
+                _change_owner(Path(data_dir, name), owner.st_uid, owner.st_gid)
     except OSError as error:
         print(
             f"warning: cannot change the owner of the files in {data_dir}: {error.strerror}. The "
             "member's user must own them (chown -R)",
             file=sys.stderr,
         )
+
+
+def _change_owner(directory: Path, uid: int, gid: int) -> None:
+    # Bottom-up, so that the owner cannot change a directory while it is being walked.
+    for _, _, names, parent in os.fwalk(directory, topdown=False):
+        for name in (*names, "."):
+            os.chown(name, uid, gid, dir_fd=parent, follow_symlinks=False)
 
 
 def print_restored(file: Path | str, config: ServerConfig, restored: Restored) -> None:
@@ -119,6 +134,8 @@ def print_restored(file: Path | str, config: ServerConfig, restored: Restored) -
         f"Restored {file}, revision {restored.revision} with {restored.key_count} keys, as member "
         f"{identity.member_id:x} of cluster {identity.cluster_id:x} in {config.data_dir}"
     )
+    if restored.archive:
+        print(f"the old data is in {restored.archive}", file=sys.stderr)
     for alarm in restored.alarms:
         raised = f"{alarm_name(alarm)} of member {alarm.memberID:x}"
         print(f"cleared the old cluster's alarm {raised}", file=sys.stderr)
@@ -154,6 +171,11 @@ def print_start_command(config: ServerConfig, options: Mapping[str, str | None])
     print(f"start it with: {shlex.join(start)} …", file=sys.stderr)
     if not options.get("config_file") and any(map(is_https, config.own_peer_urls)):
         print("add the member's --config-file, or its TLS flags", file=sys.stderr)
+    warn_of_other_directory(config, options)
+
+
+def warn_of_other_directory(config: ServerConfig, options: Mapping[str, str | None]) -> None:
+    """Warn if the data directory came from a configuration file, which a variable may override."""
     if options.get("config_file") and not options.get("data_dir"):
         print(
             f"warning: the data is in {config.data_dir}. If a systemd unit, a container or a "

@@ -8,15 +8,19 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from datetime import datetime
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
 
-from kvstore.cli.backup.keys import decryption_option, reading_keys, unencrypted_backup_warning
+from kvstore.cli.backup.keys import (
+    decryption_option,
+    identity_option,
+    reading_keys,
+    unencrypted_backup_warning,
+)
+from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, restore_member
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
 from kvstore.cli.common.output import size_text, write_line, write_table
@@ -62,30 +66,9 @@ def save(client: Client, file: str) -> None:
         print(f"Server version {saved.version}", file=sys.stderr)
 
 
-def _read_identities(_context: object, _option: object, paths: tuple[str, ...]) -> list[Any]:
-    from kvstore.member.node.backup.encryption import read_identities
-
-    identities = []
-    for path in paths:
-        with disk_errors(path):
-            identities += read_identities(path)
-    return identities
-
-
-_identity_option = click.option(
-    "--identity",
-    "identities",
-    metavar="FILE",
-    type=click.Path(dir_okay=False),
-    multiple=True,
-    callback=_read_identities,
-    help="Decrypt with the age or SSH private key in this file. Repeatable.",
-)
-
-
 @snapshot.command(forms=("simple", "json", "table"))
 @click.argument("file", type=click.Path())
-@_identity_option
+@identity_option
 @decryption_option
 def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None:
     """Verify a snapshot, and print a summary.
@@ -128,28 +111,9 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
 @snapshot.command()
 @click.argument("file", type=click.Path())
 @member_options
-@_identity_option
+@identity_option
 @decryption_option
-@click.option(
-    "--log",
-    "log_of",
-    metavar="DIR",
-    default="",
-    help="Also replay the log in this data directory of an old member, or in a copy of it.",
-)
-@click.option(
-    "--revision",
-    metavar="N",
-    type=click.IntRange(min=1),
-    default=None,
-    help="With --log, stop at this revision.",
-)
-@click.option(
-    "--time",
-    "moment",
-    metavar="TIME",
-    help="With --log, stop at this time, such as 2026-12-21T23:00:00Z.",
-)
+@point_in_time_options
 def restore(
     file: str,
     *,
@@ -163,40 +127,18 @@ def restore(
 
     Run it for each member of the new cluster, with the same file and flags except for the name,
     directory and URLs. Then start all members. FILE may be a URL such as s3://bucket/path/name.
+    These are etcd's steps; 'kvstore recover --from-backup' needs fewer.
     """
-    from kvstore.member.node.backup.destinations import read_path_or_url
-
-    if not log_of and revision is None and moment is None:
-        restore_member(file, partial(read_path_or_url, identities=identities), **current_options)
-        return
-    from kvstore.member.node.backup.point_in_time import PointInTimeReader
-    from kvstore.member.node.backup.replay import ReplayBound
-    from wal.lock import lock_to_read
-
-    until = ReplayBound(revision or 0, 0 if moment is None else _milliseconds(moment))
-    read = PointInTimeReader(log_of, until, identities)
-    with contextlib.ExitStack() as stack:
-        if log_of:
-            with disk_errors(Path(log_of)):
-                stack.enter_context(lock_to_read(f"{log_of}/member/wal"))
-        restore_member(file, read, **current_options)
-    for note in read.notes:
-        print(note, file=sys.stderr)
-
-
-def _milliseconds(text: str) -> int:
-    """Convert an ISO 8601 time to Unix milliseconds."""
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError as error:
-        raise click.UsageError(
-            f"--time: {text!r} is not of the form 2026-12-21T23:00:00Z"
-        ) from error
-    if moment.tzinfo is None:
-        raise click.UsageError(
-            f"--time: {text!r} has no time zone: add Z, or an offset like +01:00"
+    read = BackupReader(identities, log_of, revision, moment)
+    restore_member(file, read, **current_options)
+    read.print_notes()
+    if not current_options["bump_revision"]:
+        print(
+            "warning: the revision was not bumped, so clients that saw later revisions can miss "
+            "changes. Use 'kvstore recover --from-backup', or add --bump-revision=1000000000 "
+            "--mark-compacted",
+            file=sys.stderr,
         )
-    return round(moment.timestamp() * 1000)
 
 
 class _DownloadProgress:

@@ -41,7 +41,7 @@ _COMMANDS: Final = {
     "mkdir": "folders exist implicitly, so use 'kvstore put FOLDER/KEY VALUE'",
     "rmdir": "use 'kvstore del --prefix FOLDER/'",
     "log": "use 'kvstore history KEY'",
-    "restore": "use 'kvstore snapshot restore' for a backup, or 'kvstore revert' for keys",
+    "restore": "use 'kvstore recover --from-backup' for a backup, or 'kvstore revert' for keys",
 }
 """Alternatives to top-level commands, by their first one or two words."""
 

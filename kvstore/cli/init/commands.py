@@ -196,7 +196,7 @@ def cluster(
             if files.has_setting(source, "encryption-key-file"):
                 option += " --decryption-key-file OLD_KEY_FILE…"
             print(f"  kvstore recover OLD_DATA_DIR… --bump-revision 0 {option}")
-        print("If only a backup is left, use 'kvstore snapshot restore' with each --config-file.")
+        print("If only a backup is left, use 'kvstore recover --from-backup' on one member.")
         for folder in files.client_folders(directory):
             print(f"Copy {folder} to the client's machine.")
     print("Copy each member's folder to its machine, and start it there:")

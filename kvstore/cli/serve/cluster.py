@@ -10,10 +10,11 @@ import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import click
 
+from kvstore.cli.backup.keys import identity_option
 from kvstore.cli.common.examples import CommandWithExample
 from kvstore.cli.serve.cluster_nodes import (
     CLIENT_PORTS,
@@ -104,12 +105,21 @@ class StopSignals:
     show_default=",".join(map(str, PEER_PORTS)),
     help="Peer ports, one per node.",
 )
+@click.option(
+    "--from-backup",
+    metavar="FILE",
+    help="Start from this backup file or URL, with its users. Needs a new --base-dir.",
+)
+@identity_option
 @click.argument("serve_options", nargs=-1)
 def cluster(
     base_dir: Path,
     client_ports: tuple[int, ...],
     peer_ports: tuple[int, ...],
     serve_options: tuple[str, ...],
+    *,
+    from_backup: str | None,
+    identities: list[Any],
 ) -> int:
     """Run a local cluster for development.
 
@@ -124,6 +134,10 @@ def cluster(
         )
     nodes = plan(base_dir, client_ports, peer_ports)
     check_ports(nodes)
+    if from_backup is not None:
+        _restore(nodes, from_backup, identities)
+    elif identities:
+        raise click.UsageError("--identity needs --from-backup")
     view = LiveView() if sys.stdout.isatty() else PlainView()
     with StopSignals() as stop:
         children = start(nodes, serve_options)
@@ -139,6 +153,24 @@ def cluster(
         return 1
     print("stopped; the data is kept for the next start", flush=True)
     return 0
+
+
+def _restore(nodes: Sequence[LocalNode], file: str, identities: Sequence[Any]) -> None:
+    # Imported here because an ordinary start does not need the server's modules.
+    from kvstore.cli.backup.seed import restore_locally
+    from kvstore.member.config.server import ServerConfig
+
+    if used := [node.data_dir for node in nodes if (node.data_dir / "member").exists()]:
+        raise click.UsageError(
+            f"{used[0]} already has data: omit --from-backup to start that cluster, or choose "
+            "another --base-dir"
+        )
+    urls: dict[str, tuple[str, ...]] = {node.name: (node.peer_url,) for node in nodes}
+    configs = [
+        ServerConfig(name=node.name, data_dir=str(node.data_dir), initial_cluster=urls)
+        for node in nodes
+    ]
+    restore_locally(file, identities, configs)
 
 
 def _supervise(

@@ -138,6 +138,15 @@ class NodeOpener:
 
     async def _open(self) -> Node:
         config, disk = self._config, self._environment.disk
+        while not has_log(disk, config.data_dir) and (url := self._known.seed_url()):
+            self._known.load()
+            try:
+                identity = join.find_own_at_seed(config, await self._known.query([url]))
+            except ConfigError as error:
+                self._log_once(f"waiting to join {url}: {error}")
+                await asyncio.sleep(join.RETRY_SECONDS)
+            else:
+                return self._new_node(identity)
         if has_log(disk, config.data_dir):
             return self._new_node(None)
         self._known.load()
@@ -146,7 +155,11 @@ class NodeOpener:
             raise join.LostMemberError(
                 f"{config.data_dir} has no log, only archived member directories"
             )
-        leftovers = archive.remains(disk, config.data_dir) or archive.kept(disk, config.data_dir)
+        leftovers = (
+            archive.remains(disk, config.data_dir)
+            or archive.kept(disk, config.data_dir)
+            or archive.former_clusters(disk, config.data_dir)
+        )
         if leftovers and config.initial_cluster_state != "existing":
             # This holds even if no peer responds. A joining member gets a new ID, so it is exempt.
             raise join.LostMemberError(
@@ -213,11 +226,19 @@ class NodeOpener:
                 f"{failure}. --replace-damaged-member cannot recover a single-member cluster: no "
                 "other member has the data"
             ) from failure
+        disk, data_dir = self._environment.disk, self._config.data_dir
+        former_clusters = archive.former_clusters(disk, data_dir)
+        was_empty = not archive.remains(disk, data_dir)
         pause = RETRY_SECONDS_MIN
         try:
             while True:
                 views = await self._known.query(self._urls)
-                if not archive.remains(self._environment.disk, self._config.data_dir):
+                is_empty = not archive.remains(disk, data_dir)
+                is_archived = archive.former_clusters(disk, data_dir) > former_clusters
+                if is_archived or (was_empty and not is_empty) or self._known.seed_url():
+                    # A waiting member holds no lock, so the restore could not stop it.
+                    raise ConfigError(f"'kvstore recover' changed {data_dir}; restart this member")
+                if is_empty:
                     self._known.save()
                 identity = await self._advance(failure, views)
                 if identity is not None:

@@ -89,7 +89,7 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
         advice=f"{reasons}. If --endpoints is correct, the members are down. Start at least a "
         "majority of them, with the same flags and data. If a member exits, its log has the "
         "cause. Do not start a member whose data is lost: if a majority is, run 'kvstore recover' "
-        f"on a survivor or, without one, 'kvstore snapshot restore'. {SYSTEMD_NOTE}",
+        f"on a survivor or, without one, 'kvstore recover --from-backup'. {SYSTEMD_NOTE}",
         command="systemctl start kvstore",
         runbook="docs/runbooks/members.md#etcdinsufficientmembers",
     )

@@ -59,7 +59,7 @@ def test_survivor_becomes_a_single_member_cluster_in_place(run, survivor_dir: Su
     assert code == 0, err
     assert f"Restored {directory}, revision 1000000003 with 2 keys" in out.decode()
     assert f"--name=n2 --data-dir={directory} --initial-cluster=n2=http://b:2380 " in err
-    assert sorted(path.name for path in directory.iterdir()) == ["member", "member.damaged-1"]
+    assert sorted(path.name for path in directory.iterdir()) == ["before-restore-1", "member"]
 
 
 def test_new_members_share_a_cluster_and_the_survivor_is_untouched(
@@ -122,3 +122,75 @@ def test_member_that_requires_a_login_is_not_taken_for_lost(run, fake):
     assert code == 1
     assert "KVSTORE_USER" in err
     assert "--data-dir" not in err
+
+
+def from_backup(directory: Path) -> list[str]:
+    flags = [f"--data-dir={directory}", "--name=n1", f"--initial-cluster={MEMBERS}"]
+    return ["recover", f"--from-backup={directory.with_name('backup')}", *flags]
+
+
+def restored_revision(output: bytes) -> int:
+    return int(output.split(b", revision ")[1].split()[0])
+
+
+def test_each_restore_has_a_higher_revision_and_deletes_nothing(run, survivor_dir: SurvivorFactory):
+    directory = survivor_dir("n1")
+    restore, recover = from_backup(directory), ["recover", str(directory)]
+    undo = ["recover", f"{directory}/before-restore-1", "--keep-members", f"--data-dir={directory}"]
+    on_new_disk = from_backup(directory.with_name("new"))
+    revisions = []
+    for command in (restore, restore, recover, on_new_disk, undo):
+        code, out, err = run(*command, "--yes")
+        assert (code, "warning" in err) == (0, False), err
+        revisions.append(restored_revision(out))
+    assert revisions == sorted(set(revisions))
+    assert "on n2, n3, run: kvstore recover --join=http://a:2380 " in err
+    assert len(list(directory.glob("before-restore-?/member/snap/*"))) == 4
+
+
+def test_revision_exceeds_old_data_that_is_ahead_of_the_clock(run, survivor_dir: SurvivorFactory):
+    command = from_backup(survivor_dir("n1"))
+    assert restored_revision(run(*command, "--yes", f"--bump-revision={10**15}")[1]) == 10**15 + 3
+    _, out, err = run(*command, "--yes")
+    assert restored_revision(out) == 10**15 + 10**9 + 3
+    assert "is ahead of this machine's clock" in err
+
+
+def test_rejected_restore_changes_nothing(run, survivor_dir: SurvivorFactory, tmp_path: Path):
+    directory = survivor_dir("n1")
+    restore = from_backup(directory)
+    for command in (restore, ["recover", "--join=http://b:2380", f"--data-dir={directory}"]):
+        assert run(*command, "--dry-run")[1].startswith(b"would archive any data in ")
+        assert "pass --yes" in run(*command)[2]
+        lock = OsLock(str(directory / "member" / "wal"))
+        assert "a member that this command cannot stop" in run(*command, "--yes")[2]
+        lock.release()
+    (tmp_path / "backup").write_bytes(SAVED[:-1])
+    assert "a corrupt backup cannot be used" in run(*restore, "--yes")[2]
+    assert [path.name for path in directory.iterdir()] == ["member"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("dir --from-backup=file", "only one of"),
+        ("--from-backup=file --data-dir=dir", "needs the member's --config-file"),
+        ("--join=http://a:2380", "needs the member's --data-dir"),
+        ("--join=n1 --data-dir=dir", "--join: "),
+        ("--join=http://a:2380 --bump-revision=0", "do not apply to --join"),
+        ("dir --revision=3", "need --from-backup"),
+        ("--keep-members", "needs DIR"),
+    ],
+)
+def test_incomplete_or_conflicting_options_are_rejected(run, arguments: str, message: str):
+    code, _, err = run("recover", *arguments.split())
+    assert code == 2
+    assert message in err
+
+
+def test_snapshot_restore_warns_only_without_a_bump(run, tmp_path: Path):
+    (tmp_path / "backup").write_bytes(SAVED)
+    command = ("snapshot", "restore", str(tmp_path / "backup"))
+    assert "warning: the revision was not bumped" in run(*command, f"--data-dir={tmp_path}/a")[2]
+    bump = ("--bump-revision=5", "--mark-compacted")
+    assert "warning" not in run(*command, f"--data-dir={tmp_path}/b", *bump)[2]

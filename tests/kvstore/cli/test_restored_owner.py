@@ -20,6 +20,7 @@ def test_restored_files_belong_to_the_owner_of_the_directory(run, tmp_path):
     for command in (
         ("snapshot", "restore", str(backup), f"--data-dir={data}"),
         ("recover", str(data), "--yes"),
+        ("recover", "--join=http://127.0.0.1:2380", f"--data-dir={data}", "--yes"),
     ):
         assert run(*command)[0] == 0
         assert {(path.stat().st_uid, path.stat().st_gid) for path in data.rglob("*")} == {OWNER}

@@ -50,6 +50,9 @@ class Summary(msgspec.Struct, frozen=True):
     size_bytes: int
     state_hash: int
     cluster_version: str
+    members: tuple[Member, ...] = ()
+    time: int = 0
+    """The time of the last change in Unix milliseconds, or 0 if it is unknown."""
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -160,7 +163,15 @@ def summarize(
         read, path, loader, lambda _: None, keys, check_hash=check_hash
     )
     revision = machine.store.revision
-    return Summary(revision, counter.key_count, size_bytes, crc, machine.cluster_version)
+    return Summary(
+        revision,
+        counter.key_count,
+        size_bytes,
+        crc,
+        machine.cluster_version,
+        tuple(machine.roster.listed()),
+        machine.store.time,
+    )
 
 
 def _parse(

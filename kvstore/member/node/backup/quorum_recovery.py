@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 
 import msgspec
@@ -12,7 +11,7 @@ from kvstore.member.node.backup.file import Backup, new_machine, read_backup
 from kvstore.member.node.backup.replay import ReplayBound, replay, state_digest
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.storage import quarantine
-from kvstore.member.node.storage.archive import kept
+from kvstore.member.node.storage.archive import member_directories
 from kvstore.member.node.storage.bootstrap import Layout, layout_of
 from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.member.node.storage.rebuild import choose_start
@@ -60,9 +59,8 @@ class Survivor(msgspec.Struct, frozen=True):
 
 def member_directory(disk: Disk, data_dir: str) -> str:
     """Return the active member directory, or else the most recently archived one."""
-    names = ["member", *reversed(kept(disk, data_dir))]
-    with_log = [name for name in names if disk.list(layout_of(os.path.join(data_dir, name)).wal)]
-    return os.path.join(data_dir, with_log[0] if with_log else "member")
+    paths = member_directories(disk, data_dir)
+    return next((path for path in paths if disk.list(layout_of(path).wal)), paths[0])
 
 
 def read_log(

@@ -4,7 +4,7 @@ Each member restores offline from the same file with the same flags, and derives
 from them: the member and cluster IDs (``identity.py``), the state with its membership replaced
 (``apply/new_cluster.py``), and each member's log ID. Members therefore know each other's log IDs
 from the start (``PeerHandler.check_link``), and reject a peer that was restored from another file
-or not at all.
+or not at all. Alternatively, only one member restores, and the others join it (``seed.py``).
 
 data-dir/member.restoring    while the restore is in progress
 data-dir/member              once it is complete and durable
@@ -23,7 +23,7 @@ from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.backup.file import Backup, read_backup
 from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity, derive, member_rows
-from kvstore.member.node.storage.archive import archive_member
+from kvstore.member.node.storage.archive import archive_cluster
 from kvstore.member.node.storage.bootstrap import (
     CLUSTER_EXISTS,
     RESTORING,
@@ -42,6 +42,7 @@ from kvstore.store.mvcc.store import Store
 from kvstore.types import HEALTH_PREFIX, RESTORED_KEY, ROLLOUTS_PREFIX, AlarmMember, MemberId
 from raft.types import Index, SnapshotMeta, Term
 from wal.encryption import NO_KEYS, Keyring
+from wal.format import Metadata
 from wal.interfaces import Disk
 from wal.lock import LOCK_NAME
 from wal.open import create_after_snapshot
@@ -66,6 +67,7 @@ class Restored(msgspec.Struct, frozen=True):
     """The result of a restore. ``alarms`` are the old cluster's alarms, which were discarded.
 
     ``has_new_root`` is set if authentication was enabled with the configured root password.
+    ``archive`` is the directory with the member's old data, if it had any.
     """
 
     identity: MemberIdentity
@@ -73,6 +75,7 @@ class Restored(msgspec.Struct, frozen=True):
     key_count: int
     alarms: tuple[AlarmMember, ...]
     has_new_root: bool = False
+    archive: str = ""
 
 
 def restore(
@@ -121,10 +124,12 @@ def restore_state(
     *,
     bump_revision: int = 0,
     keys: Keyring = NO_KEYS,
+    is_seed: bool = False,
 ) -> Restored:
     """Create a member's directory from a loaded state, archiving any existing one.
 
-    See ``restore`` for the arguments and errors.
+    See ``restore`` for the arguments and errors. With ``is_seed``, the other members are yet to
+    join, so they have no log IDs and are not initial members.
     """
     machine = backup.machine
     # Members with different hashes would start from different states, so their IDs must differ.
@@ -138,13 +143,27 @@ def restore_state(
     is_marked = _mark_restore(machine.store)
     log_ids = _log_ids(backup, identity, bump_revision + is_marked)
     convert_to_new_cluster(machine, identity.members, log_ids, bump_revision=bump_revision)
+    voters = initial_configuration(identity)
+    meta = SnapshotMeta(Index(machine.applied_index), Term(machine.applied_term), voters)
+    if is_seed:
+        own_id, roster = MemberId(identity.member_id), machine.roster
+        roster.log_ids = {own_id: log_ids[own_id]}
+        roster.version = machine.applied_index
+        identity = msgspec.structs.replace(identity, members=(roster.members[own_id],))
+    metadata = new_log(
+        config,
+        identity,
+        log_id=log_ids[MemberId(identity.member_id)],
+        first_incarnation=new_incarnation(rng),
+        restored=(machine.applied_index, machine.applied_term),
+    )
     with _temporary_directory(disk, config.data_dir) as directory:
-        _write(disk, directory, config, identity, machine, rng, keys)
-        archive_member(disk, config.data_dir)
+        _write(disk, directory, config, machine, meta, metadata, keys)
+        archive = archive_cluster(disk, config.data_dir)
         disk.rename(directory, os.path.join(config.data_dir, "member"))
         disk.sync_directory(config.data_dir)
     return Restored(
-        identity, machine.store.revision, machine.store.key_count, alarms, bool(root_hash)
+        identity, machine.store.revision, machine.store.key_count, alarms, bool(root_hash), archive
     )
 
 
@@ -216,14 +235,12 @@ def _write(
     disk: Disk,
     directory: str,
     config: ServerConfig,
-    identity: MemberIdentity,
     machine: StateMachine,
-    rng: random.Random,
+    meta: SnapshotMeta,
+    metadata: Metadata,
     keys: Keyring,
 ) -> None:
     paths = layout_of(directory)
-    index, term = machine.applied_index, machine.applied_term
-    meta = SnapshotMeta(Index(index), Term(term), initial_configuration(identity))
     capture = machine.capture()
     writer = SnapshotWriter(disk, paths.snapshots, meta, keys)
     try:
@@ -235,12 +252,5 @@ def _write(
         raise
     finally:
         capture.close()
-    metadata = new_log(
-        config,
-        identity,
-        log_id=machine.roster.log_ids[MemberId(identity.member_id)],
-        first_incarnation=new_incarnation(rng),
-        restored=(index, term),
-    )
     segment_bytes = log_options(config).segment_bytes_for(disk.free_bytes(paths.wal))
     create_after_snapshot(disk, paths.wal, segment_bytes, metadata, meta, keys)

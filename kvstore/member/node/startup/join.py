@@ -38,7 +38,7 @@ REPLACE = (
     "a copy or a volume snapshot taken before it last stopped: the cluster could silently lose "
     f"acknowledged writes. Replace it: {replacement_advice('{member}')}. "
     "If no majority is left, run 'kvstore recover' on a "
-    "surviving member, or else restore a backup with 'kvstore snapshot restore'"
+    "surviving member, or else restore a backup with 'kvstore recover --from-backup'"
 )
 
 
@@ -161,6 +161,30 @@ def find_own(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
         )
     others = tuple([other for other in newest.members if other.ID != member.ID])
     return MemberIdentity(newest.cluster_id, member.ID, newest.founders, others, root_hash)
+
+
+def find_own_at_seed(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
+    """Find this member's identity in the view of a restored member (``backup/seed.py``).
+
+    Raises:
+        ConfigError: That member does not respond, or does not expect this one.
+    """
+    if not views:
+        raise ConfigError(
+            "no member responds there. Start it, or run 'kvstore recover --join' with the peer URL "
+            "of a running member"
+        )
+    try:
+        identity = find_own(config, views)
+    except LostMemberError as error:
+        raise ConfigError(
+            "this member has already run in that cluster. If it is the old cluster, restore that "
+            f"member. Otherwise replace this one: {replacement_advice(config.name)}"
+        ) from error
+    if any(identity.member_id == member.ID for member in identity.members):
+        # For example, an empty cluster that two reinstalled machines have founded.
+        raise ConfigError("its cluster was not restored; run 'kvstore recover' there")
+    return identity
 
 
 def _lost_member_error(config: ServerConfig, member_id: int, name: str) -> LostMemberError:

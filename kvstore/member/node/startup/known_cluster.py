@@ -2,16 +2,17 @@
 
     data-dir/cluster-exists/seen     a peer has reported a started member
     data-dir/cluster-exists/<ID>     that member had this one's peer URLs, so its data is lost
+    data-dir/cluster-exists/join     holds the peer URL of a restored member (``backup/seed.py``)
 
 Otherwise, two reinstalled machines would found an empty cluster as soon as the third stops
-responding. The markers are empty files, and are removed once the member has a log again.
+responding. The markers are removed once the member has a log again.
 """
 
 import logging
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Final
 
 import msgspec
@@ -19,12 +20,45 @@ import msgspec
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
 from kvstore.member.node.startup.join import REPLACE, ClusterView, LostMemberError, MemberQuery
+from kvstore.member.node.storage.archive import remains
 from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS, layout, layout_of
 from wal.interfaces import Disk
 
 log = logging.getLogger("kvstore.server")
 
 _MEMBER_ID: Final = re.compile("[0-9a-f]{1,16}")
+_SEEN: Final = "seen"
+_JOIN: Final = "join"
+_URL_BYTES_MAX: Final = 4096
+
+
+def forbid_founding(disk: Disk, data_dir: str) -> None:
+    """Durably keep a member without data from founding a cluster."""
+    if not remains(disk, data_dir):
+        _create_markers(disk, data_dir, {_SEEN})
+
+
+def save_seed_url(disk: Disk, data_dir: str, url: str) -> None:
+    """Durably record the member that this one must join."""
+    directory = os.path.join(data_dir, CLUSTER_EXISTS)
+    _create_markers(disk, data_dir, {_SEEN})
+    temporary = os.path.join(directory, f"{_JOIN}.new")
+    if os.path.basename(temporary) in disk.list(directory):
+        disk.remove(temporary)
+    with closing(disk.create(temporary)) as file:
+        file.write([url.encode()], 0)
+        file.sync()
+    disk.rename(temporary, os.path.join(directory, _JOIN))
+    disk.sync_directory(directory)
+    disk.sync_directory(data_dir)
+
+
+def _create_markers(disk: Disk, data_dir: str, names: set[str]) -> None:
+    directory = os.path.join(data_dir, CLUSTER_EXISTS)
+    disk.make_directory(directory)
+    for name in sorted(names.difference(disk.list(directory))):
+        disk.create(os.path.join(directory, name)).close()
+        disk.sync_directory(directory)
 
 
 @contextmanager
@@ -88,6 +122,13 @@ class KnownCluster:
             )
         return views
 
+    def seed_url(self) -> str:
+        """Return the peer URL that was passed to ``kvstore recover --join``, or ""."""
+        if _JOIN not in self._disk.list(self._path):
+            return ""
+        with closing(self._disk.open_to_read(os.path.join(self._path, _JOIN))) as file:
+            return file.read(_URL_BYTES_MAX, 0).decode(errors="replace").strip()
+
     def load(self) -> None:
         """Read the evidence from earlier starts."""
         if self._is_saved():
@@ -100,11 +141,8 @@ class KnownCluster:
         if not self._exists:
             return
         with _logging_failure():
-            self._disk.make_directory(self._path)
-            names = {"seen", *(f"{member_id:x}" for member_id in self._lost_ids)}
-            for name in sorted(names.difference(self._disk.list(self._path))):
-                self._disk.create(os.path.join(self._path, name)).close()
-                self._disk.sync_directory(self._path)
+            names = {_SEEN, *(f"{member_id:x}" for member_id in self._lost_ids)}
+            _create_markers(self._disk, self._config.data_dir, names)
 
     def discard_blank_log(self, member_id: int) -> None:
         """Replace a closed log that has no term and no entries with the markers.

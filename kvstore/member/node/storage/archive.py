@@ -2,11 +2,13 @@
 
 data-dir/member               in use
 data-dir/member.damaged-1     archived; higher numbers are newer
+data-dir/before-restore-1/    all of the above from before a restore; never deleted
 """
 
 import logging
 import os
 import re
+from contextlib import ExitStack
 
 import msgspec
 
@@ -36,6 +38,7 @@ KEPT_MAX = 2
 """The number of archived directories to keep."""
 _IN_USE = "member"
 _PREFIX = "member.damaged-"
+_RESTORE_PREFIX = "before-restore-"
 _SNAPSHOT = re.compile(
     rf"[0-9a-f]{{16}}-[0-9a-f]{{16}}{re.escape(SUFFIX)}(?!.*{TEMPORARY_SUFFIX}$)"
 )
@@ -53,12 +56,30 @@ class Owner(msgspec.Struct, frozen=True):
 
 def kept(disk: Disk, data_dir: str) -> list[str]:
     """Return the names of the archived directories, oldest first."""
-    numbers = [
-        int(name.removeprefix(_PREFIX))
-        for name in disk.list(data_dir)
-        if name.startswith(_PREFIX) and name.removeprefix(_PREFIX).isdecimal()
+    return [f"{_PREFIX}{number}" for number in _numbers(disk, data_dir, _PREFIX)]
+
+
+def former_clusters(disk: Disk, data_dir: str) -> list[str]:
+    """Return the names of the data directories that restores have archived, oldest first."""
+    return [f"{_RESTORE_PREFIX}{number}" for number in _numbers(disk, data_dir, _RESTORE_PREFIX)]
+
+
+def member_directories(disk: Disk, data_dir: str) -> list[str]:
+    """Return the paths of the active and all archived member directories, newest first."""
+    former = [os.path.join(data_dir, name) for name in reversed(former_clusters(disk, data_dir))]
+    return [
+        os.path.join(directory, name)
+        for directory in (data_dir, *former)
+        for name in (_IN_USE, *reversed(kept(disk, directory)))
     ]
-    return [f"{_PREFIX}{number}" for number in sorted(numbers)]
+
+
+def _numbers(disk: Disk, data_dir: str, prefix: str) -> list[int]:
+    return sorted(
+        int(name.removeprefix(prefix))
+        for name in disk.list(data_dir)
+        if name.startswith(prefix) and name.removeprefix(prefix).isdecimal()
+    )
 
 
 def remains(disk: Disk, data_dir: str) -> list[str]:
@@ -106,6 +127,30 @@ def archive_member(disk: Disk, data_dir: str) -> str:
     finally:
         lock.release()
     log.warning("archived %s as %s", member, target)
+    return target
+
+
+def archive_cluster(disk: Disk, data_dir: str) -> str:
+    """Durably move all member directories into a nested data directory. Blocks.
+
+    See ``archive_member`` for the result and the errors.
+    """
+    names = kept(disk, data_dir)
+    with ExitStack() as stack:
+        if _IN_USE in disk.list(data_dir):
+            # It moves last, so that the member can still start after an interruption.
+            names.append(_IN_USE)
+            disk.make_directory(layout(data_dir).wal)
+            stack.callback(disk.lock(layout(data_dir).wal).release)
+        if not names:
+            return ""
+        number = max(_numbers(disk, data_dir, _RESTORE_PREFIX), default=0) + 1
+        target = os.path.join(data_dir, f"{_RESTORE_PREFIX}{number}")
+        disk.make_directory(target)
+        for name in names:
+            disk.rename(os.path.join(data_dir, name), os.path.join(target, name))
+            disk.sync_directory(target)
+            disk.sync_directory(data_dir)
     return target
 
 

@@ -228,7 +228,8 @@ def check_no_partial_restore(disk: Disk, data_dir: str) -> None:
     """Raise ``ConfigError`` if a restore into this directory was interrupted."""
     if RESTORING in disk.list(data_dir):
         raise ConfigError(
-            f"{data_dir} contains an incomplete restore; run 'kvstore snapshot restore' again, "
+            f"{data_dir} contains an incomplete restore; run 'kvstore snapshot restore' or "
+            "'kvstore recover' again, "
             f"or remove {os.path.join(data_dir, RESTORING)} to start with no keys"
         )
 

@@ -13,7 +13,7 @@ from typing import Final
 from kvstore.errors import KvError
 from kvstore.member.node.sliced_task import cancel_task, in_lane
 from kvstore.member.node.snapshots.manager import SnapshotManager
-from kvstore.member.node.storage.archive import kept
+from kvstore.member.node.storage.archive import member_directories
 from kvstore.member.node.storage.bootstrap import layout, layout_of
 from wal.encryption import NO_KEYS, Keyring
 from wal.errors import WalError
@@ -31,8 +31,8 @@ RETRY_SECONDS: Final = 30.0
 def outdated_files(disk: Disk, data_dir: str, key_id: bytes) -> list[str]:
     """Return the segments and snapshots, including archived ones, that lack this key. Blocks."""
     paths = []
-    for member in ("member", *kept(disk, data_dir)):
-        where = layout_of(os.path.join(data_dir, member))
+    for member in member_directories(disk, data_dir):
+        where = layout_of(member)
         paths += [f"{where.wal}/{name}" for name in disk.list(where.wal) if is_segment(name)]
         names = disk.list(where.snapshots)
         paths += [f"{where.snapshots}/{name}" for name in names if SUFFIX in name]

@@ -29,7 +29,7 @@ async def test_survivor_keeps_all_writes_that_it_acknowledged(cluster: Cluster) 
     host = cluster[1]
     survivor = examine(host.disk, DATA)
     assert recover(host, survivor) == revision
-    assert host.disk.list(DATA) == ["member", "member.damaged-1"]
+    assert host.disk.list(DATA) == ["before-restore-1", "member"]
     await host.start()
     await cluster.wait(lambda: host.node.ready.is_set())
     assert all_kept(host) == before

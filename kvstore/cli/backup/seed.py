@@ -1,0 +1,191 @@
+"""The forms of ``kvstore recover`` that restore one member and let the others join it."""
+
+from __future__ import annotations
+
+import random
+import secrets
+import shlex
+import sys
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+import msgspec
+
+from kvstore.cli.backup.keys import reading_keys, writing_keys
+from kvstore.cli.backup.point_in_time import BackupReader
+from kvstore.cli.backup.restore import (
+    disk_errors,
+    inherit_owner,
+    member_config,
+    no_loop,
+    print_restored,
+    warn_of_other_directory,
+)
+from kvstore.cli.backup.running_member import member_pid, stop_member
+from kvstore.member.config.server import ServerConfig
+from kvstore.member.config.urls import checked_url
+from kvstore.member.node.backup import seed
+from kvstore.member.node.backup.destinations import read_path_or_url, summarize_path_or_url
+from kvstore.member.node.backup.file import Backup
+from kvstore.member.node.backup.restore import check_unused
+from kvstore.member.node.startup.known_cluster import forbid_founding
+from kvstore.member.node.storage.data_dir import check_not_foreign
+from kvstore.shared.runtime.json_log import timestamp
+from wal.disk import OsDisk
+
+
+class Confirmation(msgspec.Struct, frozen=True, kw_only=True):
+    """The ``--yes`` and ``--dry-run`` options."""
+
+    yes: bool
+    dry_run: bool
+
+    def ask(self, action: str, data_dir: str) -> bool:
+        """Confirm an action that replaces a member's data. Return False in a dry run.
+
+        Raises:
+            click.Abort: The user declined.
+            click.ClickException: There is no terminal, or the member cannot be stopped.
+            ForeignError: The path is not a data directory.
+        """
+        with disk_errors(data_dir):
+            check_not_foreign(OsDisk(no_loop), data_dir)
+            if self.dry_run:
+                print(f"would {action}")
+                return False
+            if pid := member_pid(data_dir):
+                action = f"stop the running member (process {pid}), {action}"
+        print(f"This will {action}.", file=sys.stderr)
+        if not self.yes:
+            if not sys.stdin.isatty():
+                raise click.UsageError("cannot prompt without a terminal: pass --yes to continue")
+            click.confirm("Continue?", abort=True, err=True)
+        return True
+
+
+def restore_backup(
+    file: str,
+    read: BackupReader,
+    options: Mapping[str, str | None],
+    confirmation: Confirmation,
+    *,
+    key_files: Sequence[str],
+    bump_revision: int | None,
+) -> None:
+    """Verify a backup, stop the member, and make it the seed of a new cluster."""
+    has_flags = options["name"] and options["initial_cluster"] and options["data_dir"]
+    if not options["config_file"] and not has_flags:
+        raise click.UsageError(
+            "--from-backup needs the member's --config-file, or its --name, --initial-cluster and "
+            "--data-dir"
+        )
+    disk, config = OsDisk(no_loop), member_config(options)
+    config.check_initial_cluster()
+    keys = reading_keys(key_files, config)
+    # A running member may leave no memory for a second state, so the backup is loaded only later.
+    with disk_errors(file):
+        summary = summarize_path_or_url(disk, file, read.identities, keys)
+    if not options["initial_cluster"]:
+        config = seed.with_former_voters(config, summary.members)
+    changed = f", last changed at {timestamp(summary.time)}" if summary.time else ""
+    print(
+        f"Verified {file}: revision {summary.revision}, {summary.key_count} keys{changed}.",
+        file=sys.stderr,
+    )
+    print_voters(config)
+    action = f"archive any data in {config.data_dir}, and restore {config.name} from the backup"
+    if not confirmation.ask(action, config.data_dir):
+        return
+    with disk_errors(config.data_dir):
+        forbid_founding(disk, config.data_dir)
+        inherit_owner(config.data_dir)
+        stop_member(config.data_dir)
+    with disk_errors(file):
+        backup = read(disk, file, check_hash=True, keys=keys)
+    create_seed(file, backup, config, bump_revision)
+    read.print_notes()
+    warn_of_other_directory(config, options)
+    print_next_steps(config)
+
+
+def join_seed(url: str, options: Mapping[str, str | None], confirmation: Confirmation) -> None:
+    """Stop the member, and make it join the seed at its next start."""
+    if not options["data_dir"] and not options["config_file"]:
+        raise click.UsageError("--join needs the member's --data-dir")
+    url, config = checked_url(url, "--join"), member_config(options)
+    data_dir = config.data_dir
+    if not confirmation.ask(f"archive any data in {data_dir}, and prepare to join {url}", data_dir):
+        return
+    with disk_errors(data_dir):
+        stop_member(data_dir)
+        archive = seed.prepare_to_join(OsDisk(no_loop), data_dir, url)
+        inherit_owner(data_dir)
+    print(f"The member in {data_dir} will join {url} when you start it")
+    if archive:
+        print(f"the old data is in {archive}", file=sys.stderr)
+    warn_of_other_directory(config, options)
+
+
+def restore_locally(file: str, identities: Sequence[Any], configs: Sequence[ServerConfig]) -> None:
+    """Restore a backup into the unused directories of a cluster on this machine."""
+    disk = OsDisk(no_loop)
+    first, *others = configs
+    with disk_errors(file):
+        for config in configs:
+            check_unused(disk, config.data_dir)
+        backup = read_path_or_url(disk, file, identities=identities)
+        # The seed comes last, so that the directories count as unused after an interruption.
+        for config in others:
+            seed.prepare_to_join(disk, config.data_dir, first.own_peer_urls[0])
+    create_seed(file, backup, first, None)
+
+
+def create_seed(
+    source: str, backup: Backup, config: ServerConfig, bump_revision: int | None
+) -> None:
+    """Write a stopped member's new directory. Without a bump, the clock sets the revision."""
+    disk, keys = OsDisk(no_loop), writing_keys(config)
+    with disk_errors(config.data_dir):
+        if bump_revision is None:
+            revision = backup.machine.store.revision
+            known_revision = max(revision, seed.snapshot_revision(disk, config.data_dir, keys))
+            bump_revision = _next_revision(known_revision) - revision
+        rng = random.Random(secrets.randbits(64))
+        restored = seed.restore_seed(
+            disk, backup, config, rng, bump_revision=bump_revision, keys=keys
+        )
+        inherit_owner(config.data_dir)
+    print_restored(source, config, restored)
+
+
+def _next_revision(known_revision: int) -> int:
+    now = datetime.now(UTC).timestamp()
+    revision = seed.next_revision(known_revision, now)
+    if revision != seed.clock_revision(now):
+        print(
+            f"warning: the old revision {known_revision} is ahead of this machine's clock. If "
+            f"clients have seen a revision above {revision}, correct the clock or pass "
+            "--bump-revision, and run the command again",
+            file=sys.stderr,
+        )
+    return revision
+
+
+def print_voters(config: ServerConfig) -> None:
+    """Print the members of the new cluster."""
+    voters = sorted(config.initial_cluster.items())
+    listing = ",".join(f"{name}={url}" for name, urls in voters for url in urls)
+    print(f"The new cluster is {listing}; --initial-cluster changes that.", file=sys.stderr)
+
+
+def print_next_steps(config: ServerConfig) -> None:
+    """Print how to complete a seed's cluster."""
+    if others := sorted(config.initial_cluster.keys() - {config.name}):
+        url = shlex.quote(config.initial_cluster[config.name][0])
+        print(
+            f"on {', '.join(others)}, run: kvstore recover --join={url} --data-dir=DIR",
+            file=sys.stderr,
+        )
+    print("then start every member with its usual settings", file=sys.stderr)
