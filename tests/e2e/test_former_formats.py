@@ -4,7 +4,7 @@
 
 - ``first``: log 1, snapshot file 1, state 2, commands 1 and 2. Revisions have no timestamps.
 - ``second`` and ``third``: the same, but with state 3, which adds timestamps.
-- ``fourth`` to ``seventh``: states 4 to 7. ``eighth`` has state 7 too.
+- ``fourth`` to ``seventh``: states 4 to 7. ``eighth`` and ``ninth`` have state 7 too.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ HAS_TIMES = {
     "sixth": True,
     "seventh": True,
     "eighth": True,
+    "ninth": True,
 }
 
 

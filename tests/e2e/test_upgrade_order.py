@@ -21,7 +21,7 @@ from tests.e2e.versions import START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-PREVIOUS_RELEASE: Final = "85b42300"
+PREVIOUS_RELEASE: Final = "3d5b0532"
 PAUSE_SECONDS: Final = 0.05
 SERVICE: Final = "/v1/health/service/web?passing"
 

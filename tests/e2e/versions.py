@@ -27,6 +27,7 @@ FORMER = {
     "9e9facf2": 6,
     "a65fbefd": 7,
     "85b42300": 7,
+    "3d5b0532": 7,
 }
 """The commits to upgrade from, and their state formats."""
 ROOT = Path(__file__).resolve().parents[2]
