@@ -173,12 +173,14 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
         revision: The revision of the write.
         time: The time of the write, or None if it is unknown.
         item: The item that was written, or None if the key was deleted.
-        user: The authenticated user, if the write was under a policy or had a message.
+        user: The authenticated user who made the change.
         message: The reason for the change.
         commit: The Git commit that the change came from.
         masked: Whether the value is secret and was replaced with a mask.
         type: The type that the value has in documents, such as ``number``, if it has one.
         hint: That type and the value's position in its file, in the form that the API takes.
+        expired: Whether the key was deleted because its lease expired.
+        author_note: Why ``user`` is empty, while the cluster does not yet record every author.
     """
 
     revision: int
@@ -190,6 +192,8 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
     masked: bool = False
     type: str = ""
     hint: str = ""
+    expired: bool = False
+    author_note: str = ""
 
 
 class RevisionTime(msgspec.Struct, frozen=True, gc=False):
@@ -301,6 +305,8 @@ def key_version_of(key: bytes, entry: t.KeyVersion) -> KeyVersion:
         entry.masked,
         entry.type,
         entry.hint,
+        entry.expired,
+        entry.author_note,
     )
 
 

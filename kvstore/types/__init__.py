@@ -25,6 +25,7 @@ from kvstore.types.policy import *
 from kvstore.types.policy_change import *
 from kvstore.types.prefix_history import *
 from kvstore.types.readers import *
+from kvstore.types.recent_changes import *
 from kvstore.types.redaction import *
 from kvstore.types.reports import *
 from kvstore.types.rollout import *

@@ -166,12 +166,14 @@ class KeyVersion(Record):
         time: The time of the write in Unix milliseconds, or 0 if unknown.
         deleted: Whether the write deleted the key.
         version: The number of writes since the key was created, or 0 for a deletion.
-        user: The authenticated user, if the revision was under a policy or had a message.
+        user: The authenticated user who wrote it.
         message: The reason that the user gave.
         commit: The Git commit that the write came from.
         masked: Whether the value is secret and was replaced with ``MASK``.
         hint: The value's type and position in its document. Write it back to restore them.
         type: The hint's type. In a key's history, that of its type marker takes precedence.
+        expired: Whether the key was deleted because its lease expired.
+        author_note: Why ``user`` is empty, while the cluster does not yet record every author.
     """
 
     revision: Int64 = 0
@@ -187,6 +189,8 @@ class KeyVersion(Record):
     masked: bool = False
     hint: str = ""
     type: str = ""
+    expired: bool = False
+    author_note: str = ""
 
 
 class HistoryResponse(Record):
@@ -194,11 +198,13 @@ class HistoryResponse(Record):
 
     Attributes:
         more: Whether newer versions follow.
+        skipped: Has ``compacted`` if a compaction may have removed versions.
     """
 
     header: ResponseHeader | None = None
     versions: list[KeyVersion] = []
     more: bool = False
+    skipped: list[str] = []
 
 
 class RevisionsRequest(Record):
@@ -228,8 +234,8 @@ class RevisionsRequest(Record):
 class RevisionTime(Record):
     """A revision and its timestamp in Unix milliseconds, which is 0 if unknown.
 
-    ``user``, ``message`` and ``commit`` are as in ``KeyVersion``. They are empty unless the caller
-    may read a key that the revision changed.
+    The other fields are as in ``KeyVersion``. They are empty unless the caller may read a key that
+    the revision changed.
     """
 
     revision: Int64 = 0
@@ -237,6 +243,7 @@ class RevisionTime(Record):
     user: str = ""
     message: str = ""
     commit: str = ""
+    expired: bool = False
 
 
 class KeyChange(Record):

@@ -103,6 +103,12 @@ PREFIX_STATE: Final = Rpc(
     access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
+RECENT_CHANGES: Final = Rpc(
+    "recent_changes", t.RecentChangesRequest, t.RecentChangesResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/RecentChanges", path="/kv/recent-changes", rest=(),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
 
 # --- kvstorepb.Policies ---------------------------------------------------------------------------
 

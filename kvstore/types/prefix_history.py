@@ -51,12 +51,14 @@ class PrefixHistoryResponse(Record):
     Attributes:
         next_revision: The ``revision`` for the next page; 0 on the last page.
         next_key: The ``from_key`` for the next page.
+        skipped: Has ``compacted`` if a compaction may have removed versions.
     """
 
     header: ResponseHeader | None = None
     changes: list[KeyChange] = []
     next_revision: Int64 = 0
     next_key: bytes = b""
+    skipped: list[str] = []
 
 
 class PrefixStateRequest(Record):

@@ -40,6 +40,7 @@ CHECKERS = {
     "convergence": "after a rollout, every live instance soon runs the stored values",
     "outcome": "commands, records and listings report how a rollout really ended",
     "history": "a key's history has exactly the uncompacted and the retained versions",
+    "author": "from state format 8, each authenticated write keeps the name of its user",
     "time": "one wrong clock among three or more voters dates no command in the future; "
     "no retained version expires early by the true time",
     "replica": "a replica never votes or raises an alarm, and its reads have bounded staleness",

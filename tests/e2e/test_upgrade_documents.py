@@ -19,6 +19,7 @@ import pytest
 
 from kvstore import connect
 from kvstore.member.node.backup.file import read_backup
+from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.types import DOCUMENT_LEAVES_MAX
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import Member, environment
@@ -123,7 +124,7 @@ def test_types_survive_an_upgrade_a_rollback_and_the_removal_of_markers(tmp_path
                     assert all(document(each, prefix) == SHOP for prefix in prefixes)
                     writes.wait_progress()
             former.check_reads()
-            assert "from 6 to 7" in run(member, "upgrade", "finalize")
+            assert f"from 6 to {FORMAT}" in run(member, "upgrade", "finalize")
             assert "nothing to change" in run(member, "apply", "--yes", "--prefix=shop/", file)
             assert "kvstore apply --force" in run(member, "doctor")
             run(member, "apply", "--yes", "--force", "--prefix=shop/", file)

@@ -17,6 +17,7 @@ from tests.checking.all_checks import check_history
 from tests.checking.history import Outcome
 from tests.checking.leases import LATE_SECONDS
 from tests.checking.violation import ViolationError
+from tests.sim.checkers.authors import Authors
 from tests.sim.checkers.consensus import Consensus
 from tests.sim.checkers.disk_truth import DiskTruth
 from tests.sim.checkers.policies import Policies
@@ -123,6 +124,8 @@ class World(Site):
         self.observer.checkers = [self.truth, disks, consensus, self.situation_observer]
         if "policies" in profile.workloads:
             self.observer.checkers.insert(0, Policies(self))
+        if "administrator" in profile.workloads:
+            self.observer.checkers.insert(0, Authors(self))
         if "rollouts" in profile.workloads:
             self.observer.checkers.insert(0, Rollouts(self))
         self.times = Times(self)

@@ -8,7 +8,8 @@ EXAMPLES: Final = {
     "put": "kvstore put config/shop/db/host db1\nkvstore put alive/web-1 10.0.0.7 --ttl 30s",
     "get": "kvstore get config/shop/db/host\nkvstore get --prefix config/shop/",
     "edit": "kvstore edit config/shop/db/host -m 'move the database'",
-    "history": "kvstore history config/shop/db/host\nkvstore history --prefix config/shop/",
+    "history": "kvstore history config/shop/db/host\nkvstore history --prefix config/shop/\n"
+    "kvstore history --since 1h",
     "revert": "kvstore revert 4 --dry-run\nkvstore revert --prefix config/shop/ --to 2 --dry-run",
     "del": "kvstore del alive/web-1\nkvstore del --prefix config/shop/ --dry-run",
     "txn": r"""printf 'create("owner") = "0"\n\nput owner me\n\nget owner\n' | kvstore txn""",

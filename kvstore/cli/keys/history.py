@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import groupby
-from typing import Any, Final
+from typing import Any
 
 import click
 
@@ -19,10 +18,14 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.cli.common.time_options import parse_time
 from kvstore.cli.keys.diff import difference
 from kvstore.cli.keys.hints import likely_command
+from kvstore.cli.keys.recent_changes import show_recent_changes
+from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, details, local_time
 from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.client.batch import write_batch
+from kvstore.client.browse import milliseconds
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, batch_of
 from kvstore.documents.type_markers import is_implied, is_marker
@@ -32,18 +35,24 @@ from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types import MASK, calls
 
-VALUE_WIDTH: Final = 60
-_FULL_HASH: Final = re.compile(r"\A([0-9a-f]{12})[0-9a-f]{28,}")
-
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
-@click.argument("key")
+@click.argument("key", required=False)
 @click.option("--prefix", is_flag=True, help="Show the changes of all keys that begin with KEY.")
+@click.option(
+    "--since",
+    type=parse_time,
+    metavar="TIME",
+    help="List the revisions since this time: 1h (ago), 14:03 (today) or '2026-12-22 14:03'.",
+)
+@click.option(
+    "--all", "all_keys", is_flag=True, help="With --since, include leased and reserved keys."
+)
 @click.option(
     "--limit",
     type=click.IntRange(min=0),
     default=0,
-    help="With --prefix, show only this many of the latest changes.",
+    help="Show only this many of the latest changes (--prefix) or revisions (--since).",
 )
 @click.option(
     "--diff",
@@ -64,12 +73,14 @@ _FULL_HASH: Final = re.compile(r"\A([0-9a-f]{12})[0-9a-f]{28,}")
 @client_command
 def history(
     client: Client,
-    key: str,
+    key: str | None,
     revision: int | None,
     message: str,
     limit: int,
     *,
     prefix: bool,
+    since: datetime | None,
+    all_keys: bool,
     differences: bool | None,
     reveal: bool,
 ) -> None:
@@ -80,11 +91,26 @@ def history(
     is reported on standard error.
 
     With --prefix, each revision is listed with the keys that it changed.
+
+    With --since, KEY is an optional prefix. The list has every change that you may read, newest
+    first, including the rollouts that were rolled back.
     """
+    if since is not None:
+        if revision is not None or message or differences:
+            raise click.UsageError("--since cannot be combined with --restore, --message or --diff")
+        request = t.RecentChangesRequest(
+            encoded(key or ""), milliseconds(since), limit=limit, all_keys=all_keys, reveal=reveal
+        )
+        show_recent_changes(client, request)
+        return
+    if all_keys:
+        raise click.UsageError("--all requires --since")
+    if key is None:
+        raise click.UsageError("Missing argument 'KEY'. To list all recent changes, use --since 1h")
     if prefix and revision is not None:
         raise click.UsageError("to restore a prefix, use 'kvstore revert --prefix P --to REVISION'")
     if limit and not prefix:
-        raise click.UsageError("--limit requires --prefix")
+        raise click.UsageError("--limit requires --prefix or --since")
     store = Store(client.transport)
     name = encoded(key)
     if revision is not None:
@@ -95,21 +121,29 @@ def history(
     warn_about_rollouts(client.transport, name)
     if prefix:
         _show_prefix(store, name, limit, differences=differences, reveal=reveal)
-        return
+    else:
+        _show_key(client, name, differences=differences, reveal=reveal)
+
+
+def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: bool) -> None:
+    store = Store(client.transport)
     versions = store.history(name, reveal=reveal)
     oldest = store.revisions().oldest
     if oldest.revision > 1:
         has_retained = len(versions) > 1 and versions[1].revision <= oldest.revision
         first = versions[0] if has_retained else oldest
-        print_status(f"history is available from revision {first.revision}: {_time(first.time)}")
+        print_status(
+            f"history is available from revision {first.revision}: {local_time(first.time)}"
+        )
     if not versions:
         shown = escape_bytes(name)
         hint = f"for the keys under it, use: kvstore history --prefix {shlex.quote(shown)}"
         if name.startswith(b"/"):
             hint = escape_text(likely_command(client, "history", name, is_prefix=False)) or hint
         raise click.ClickException(f"no history for the key {shown}; {hint}")
+    _explain_missing_authors(versions)
     if differences is None:
-        differences = any(map(_attribution, versions))
+        differences = any(map(attribution, versions))
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
@@ -121,7 +155,7 @@ def history(
             write_lines(*_heading(version), *lines, "")
         else:
             what = "(deleted)" if value is None else escape_truncated(value, VALUE_WIDTH)
-            columns = [str(version.revision), _time(version.time), what, *_details(version)]
+            columns = [str(version.revision), local_time(version.time), what, *details(version)]
             write_lines("  ".join(columns))
         before = value
 
@@ -131,16 +165,20 @@ def _show_prefix(
 ) -> None:
     with requiring_prefix_history():
         changes = _latest_changes(store, prefix, limit, reveal=reveal)
+    is_limited = 0 < limit <= len(changes)
+    if is_limited:
+        print_status(f"stopped at --limit {limit}; any earlier changes are not listed")
     oldest = store.revisions().oldest
-    if oldest.revision > 1 and (not changes or changes[0].written.revision <= oldest.revision):
+    if oldest.revision > 1 and (not is_limited or changes[0].written.revision <= oldest.revision):
         print_status(
-            f"changes before revision {oldest.revision} ({_time(oldest.time)}) are compacted, and "
-            "listed only if they are still current or a policy keeps them"
+            f"changes before revision {oldest.revision} ({local_time(oldest.time)}) are "
+            "compacted, and listed only if they are still current or a policy keeps them"
         )
     if not changes:
         raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")
+    _explain_missing_authors([change.written for change in changes])
     if differences is None:
-        differences = any(_attribution(change.written) for change in changes)
+        differences = any(attribution(change.written) for change in changes)
     if current_options().write_out == "json":
         for change in changes:
             fields = _to_object(change.written, _diff_of(change) if differences else None)
@@ -148,7 +186,9 @@ def _show_prefix(
         return
     for revision, group in groupby(changes, lambda change: change.written.revision):
         first, *rest = group
-        write_lines(f"revision {revision}, {_time(first.written.time)}", *_details(first.written))
+        write_lines(
+            f"revision {revision}, {local_time(first.written.time)}", *details(first.written)
+        )
         for change in (first, *rest):
             item, name = change.written.item, escape_bytes(change.key_bytes)
             kind = "deleted" if item is None else "added" if item.version == 1 else "changed"
@@ -182,6 +222,11 @@ def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) ->
         count *= 4
 
 
+def _explain_missing_authors(versions: Sequence[KeyVersion]) -> None:
+    if note := next((each.author_note for each in versions if each.author_note), ""):
+        print_status(escape_text(note))
+
+
 def _type_change(old: str, new: str) -> str:
     return "" if old == new else f" (type: {old or 'none'} -> {new or 'none'})"
 
@@ -193,23 +238,9 @@ def _diff_of(change: PrefixChange) -> list[str]:
 
 
 def _heading(version: KeyVersion) -> Iterator[str]:
-    title = f"revision {version.revision}, {_time(version.time)}"
+    title = f"revision {version.revision}, {local_time(version.time)}"
     yield title if version.item is not None else f"{title}: deleted"
-    yield from _details(version)
-
-
-def _attribution(version: KeyVersion) -> dict[str, str]:
-    fields = {"user": version.user, "message": version.message, "commit": version.commit}
-    return {field: text for field, text in fields.items() if text}
-
-
-def _details(version: KeyVersion) -> Iterator[str]:
-    for field, text in _attribution(version).items():
-        yield f"{field}: " + escape_text(_FULL_HASH.sub(r"\1", text) if field == "commit" else text)
-
-
-def _time(time: datetime | None) -> str:
-    return f"{time.astimezone():%Y-%m-%d %H:%M:%S}" if time is not None else "time unknown"
+    yield from details(version)
 
 
 def _to_object(version: KeyVersion, diff: Sequence[str] | None) -> dict[str, Any]:
@@ -218,11 +249,13 @@ def _to_object(version: KeyVersion, diff: Sequence[str] | None) -> dict[str, Any
     what: dict[str, Any] = named("value", item.value) if item is not None else {"deleted": True}
     if version.masked:
         what["masked"] = True
+    if version.expired:
+        what["expired"] = True
     if version.type:
         what["type"] = version.type
     if diff is not None:
         what["diff"] = diff
-    return {"revision": version.revision, "time": version.time, **_attribution(version), **what}
+    return {"revision": version.revision, "time": version.time, **attribution(version), **what}
 
 
 def _item_at(store: Store, key: bytes, revision: int) -> Item | None:

@@ -29,6 +29,7 @@ from kvstore.types import (
     PrefixHistoryRequest,
     PrefixStateRequest,
     RangeRequest,
+    RecentChangesRequest,
     Record,
     ResponseHeader,
     RevisionsRequest,
@@ -54,6 +55,7 @@ AnyRead: TypeAlias = (
     RangeRequest
     | ChildrenRequest
     | SearchRequest
+    | RecentChangesRequest
     | HistoryRequest
     | RevisionsRequest
     | PrefixHistoryRequest

@@ -4,9 +4,8 @@ They cover the history that has not been compacted, and the versions that polici
 """
 
 from bisect import bisect_right
-from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
@@ -14,8 +13,10 @@ from kvstore import types as t
 from kvstore.documents.hints import Hint
 from kvstore.documents.type_markers import is_restored_as_hint
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.recent_changes import RecentChanges
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, readable_below
 from kvstore.store.mvcc.history import changes_at, version_at, versions_of, written_at
@@ -44,6 +45,8 @@ REVISIONS_MAX: Final = 1000
 
 KEYS_CHECKED_MAX: Final = 128
 """A caller sees a revision's attribution if it may read any of this many of the revision's keys."""
+
+_PrefixRead: TypeAlias = t.PrefixHistoryRequest | t.PrefixStateRequest | t.RecentChangesRequest
 
 
 class HistoryHandlers:
@@ -74,17 +77,19 @@ class HistoryHandlers:
         count = _page_size(request.limit)
         versions = versions_of(store, request.key, request.after + 1, count + 1)
         has_markers = had_markers(store, request.key)
+        note = author_note(self._backend.machine)
         page: list[t.KeyVersion] = []
         size = 0
         for past in versions[:count]:
-            version = _version(store, past, reveal=request.reveal)
+            version = _version(store, past, reveal=request.reveal, note=note)
             if past.record.version and has_markers:
                 _add_marked_type(self._backend.machine, past.record, version)
             size += _size_of(version)
             if page and size > self._backend.config.max_request_bytes:
                 break
             page.append(version)
-        reply(t.HistoryResponse(self._backend.header(), page, len(versions) > len(page)))
+        more, skipped = len(versions) > len(page), _skipped_after(store, request.after)
+        reply(t.HistoryResponse(self._backend.header(), page, more, skipped))
 
     def revisions(
         self, request: t.RevisionsRequest, caller: CallContext, reply: Reply[t.RevisionsResponse]
@@ -121,7 +126,7 @@ class HistoryHandlers:
         reply: Reply[t.PrefixHistoryResponse],
     ) -> None:
         """List the changes under a prefix."""
-        self._read_prefix(request, caller, reply, _history_page)
+        self._read_prefix(request, caller, reply)
 
     def prefix_state(
         self,
@@ -132,23 +137,33 @@ class HistoryHandlers:
         """Read the keys that a prefix had at a revision or time."""
         if self._backend.machine.state_format < t.FORMAT_WITH_HINTS:
             request = replace(request, for_revert=False)
-        self._read_prefix(request, caller, reply, _state_page)
+        self._read_prefix(request, caller, reply)
 
-    def _read_prefix(
+    def recent_changes(
         self,
-        request: t.PrefixHistoryRequest | t.PrefixStateRequest,
+        request: t.RecentChangesRequest,
         caller: CallContext,
-        reply: Reply[Any],
-        read: Callable[[Store, Any, int, Budget], Sliced[Any]],
+        reply: Reply[t.RecentChangesResponse],
     ) -> None:
-        backend = self._backend
+        """List the revisions since a time."""
+        self._read_prefix(request, caller, reply)
 
-        def pinned(store: Store, budget: Budget) -> Sliced[Any]:
-            pin = store.pin()
-            try:
-                return (yield from read(store, request, backend.config.max_request_bytes, budget))
-            finally:
-                store.unpin(pin)
+    def _page(self, request: _PrefixRead, identity: Identity, budget: Budget) -> Sliced[t.Record]:
+        machine, bytes_max = self._backend.machine, self._backend.config.max_request_bytes
+        pin = machine.store.pin()
+        try:
+            if isinstance(request, t.RecentChangesRequest):
+                return (
+                    yield from RecentChanges(machine, identity, request).read(bytes_max, budget)
+                )
+            if isinstance(request, t.PrefixHistoryRequest):
+                return (yield from _history_page(machine, request, bytes_max, budget))
+            return (yield from _state_page(machine.store, request, bytes_max, budget))
+        finally:
+            machine.store.unpin(pin)
+
+    def _read_prefix(self, request: _PrefixRead, caller: CallContext, reply: Reply[Any]) -> None:
+        backend = self._backend
 
         def here() -> None:
             try:
@@ -157,15 +172,16 @@ class HistoryHandlers:
                 reply(error)
                 return
             budget = backend.round_robin.new_budget()
-            backend.run_sliced(pinned(backend.machine.store, budget), budget, reply, identity)
+            backend.run_sliced(self._page(request, identity, budget), budget, reply, identity)
 
         backend.read_for(request, caller, reply, here)
 
 
 def _history_page(
-    store: Store, request: t.PrefixHistoryRequest, bytes_max: int, budget: Budget
+    machine: StateMachine, request: t.PrefixHistoryRequest, bytes_max: int, budget: Budget
 ) -> Sliced[t.PrefixHistoryResponse]:
-    count, response = _page_size(request.limit), t.PrefixHistoryResponse()
+    store, count = machine.store, _page_size(request.limit)
+    response = t.PrefixHistoryResponse(skipped=_skipped_after(store, 0))
     start = min(request.revision, store.revision) if request.revision > 0 else store.revision
     changes = PrefixChanges(store, request.prefix, start, request.from_key, count + 1)
     describe, size = partial(_version, store, reveal=request.reveal), 0
@@ -176,7 +192,7 @@ def _history_page(
             break
         previous = version_at(store, record.key, record.mod_revision - 1)
         old = describe(previous) if previous is not None and previous.record.version else None
-        new = describe(written)
+        new = describe(written, note=author_note(machine))
         response.changes.append(t.KeyChange(record.key, new, old))
         size += len(record.key) + _size_of(new) + (_size_of(old) if old else 0)
         if budget.spent():
@@ -245,6 +261,10 @@ def _requested_revision(store: Store, request: t.PrefixStateRequest, budget: Bud
     return revision
 
 
+def _skipped_after(store: Store, revision: int) -> list[str]:
+    return [] if store.has_all_after(revision) else ["compacted"]
+
+
 def _page_size(limit: int) -> int:
     return min(limit, VERSIONS_MAX) if limit > 0 else VERSIONS_MAX
 
@@ -299,7 +319,12 @@ class _RevisionLookup:
         if attribution is None or not any(map(self._may_read, versions)):
             return t.RevisionTime(revision, time)
         return t.RevisionTime(
-            revision, time, attribution.user, attribution.message, attribution.commit
+            revision,
+            time,
+            attribution.author,
+            attribution.message,
+            attribution.commit,
+            attribution.is_expiry,
         )
 
     def _add_changes(
@@ -366,7 +391,9 @@ def _undated() -> KvError:
     )
 
 
-def _version(store: Store, past: PastVersion, *, reveal: bool, hint: str = "") -> t.KeyVersion:
+def _version(
+    store: Store, past: PastVersion, *, reveal: bool, hint: str = "", note: str = ""
+) -> t.KeyVersion:
     record = past.record
     version = t.KeyVersion(
         record.mod_revision,
@@ -380,9 +407,12 @@ def _version(store: Store, past: PastVersion, *, reveal: bool, hint: str = "") -
     if hint := hint or store.hints.of(record):
         version.hint, version.type = hint, Hint.decode(hint).kind
     if past.attribution is not None:
-        version.user = past.attribution.user
+        version.user = past.attribution.author
+        version.expired = past.attribution.is_expiry
         version.message = past.attribution.message
         version.commit = past.attribution.commit
+    else:
+        version.author_note = note
     if record.version and not reveal and store.policies.is_secret(record.key):
         version.value, version.masked = t.MASK, True
     return version

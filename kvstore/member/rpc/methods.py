@@ -21,6 +21,7 @@ class RpcMethods:
 
         self.history = handlers.history.history
         self.revisions = handlers.history.revisions
+        self.recent_changes = handlers.history.recent_changes
         self.prefix_history = handlers.history.prefix_history
         self.prefix_state = handlers.history.prefix_state
         self.batch = handlers.kv.batch

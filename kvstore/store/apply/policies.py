@@ -1,28 +1,22 @@
-"""The state machine's part in policies: changing them, rejecting stale writes, and attribution.
+"""The state machine's part in policies: changing them, and rejecting stale writes.
 
 Values are validated before they are proposed, because validation is neither cheap nor guaranteed to
 be the same in all versions. Apply only checks that their policies have not changed since.
 """
 
 from bisect import bisect_left
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind
-from kvstore.store.apply.hints import attach_hints
-from kvstore.store.apply.rolling_hash import extend_by_attribution
-from kvstore.store.auth.identity import name_of
 from kvstore.store.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Body, Command
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.policies import POLICIES_MAX, PolicyTable, check_policy
 from kvstore.store.mvcc.policy_changes import EVERY_KEY, ChangedKeys
-from kvstore.store.mvcc.revision_log import Attribution
 from kvstore.types import (
     SYSTEM_PREFIX,
     DeleteRangeRequest,
-    KeyValue,
     Policy,
     PolicyDeleteRequest,
     PolicyDeleteResponse,
@@ -41,7 +35,7 @@ FORMAT_WITH_POLICY_CHANGES: Final = 5
 """From this state format (0.3.0), a policy change rejects only the writes that it can affect."""
 
 _STEP: Final = 128
-"""Versions counted between budget checks."""
+"""Leases checked between budget checks."""
 
 
 def change_policy(
@@ -150,48 +144,3 @@ def is_outdated(command: Command, policy_revision: int) -> bool:
         and command.kind in RUN_KINDS
         and command.auth_revision != SYSTEM_AUTH_REVISION
     )
-
-
-def attribute_each(state: "ReplicatedState", command: Command, records: Sequence[KeyValue]) -> None:
-    """Count and attribute the latest published revisions, which have one version each."""
-    if command.hints:
-        attach_hints(state, dict(command.hints), records)
-    has_text = bool(command.message or command.commit)
-    if state.policies.charge(records) or has_text:
-        for ordinal, record in enumerate(records, state.store.log_end - len(records)):
-            if has_text or state.policies.match(record.key) is not None:
-                _attribute(state, command, ordinal, 1, _count_unreserved([record]))
-
-
-def attribute_unpublished(
-    state: "ReplicatedState", command: Command, budget: Budget
-) -> Sliced[None]:
-    """Count and attribute the unpublished versions, which form one revision."""
-    store = state.store
-    is_attributed = bool(command.message or command.commit)
-    ordinal = store.log_end
-    end = ordinal + store.unpublished_count
-    unreserved, hints = 0, dict(command.hints)
-    while ordinal < end:
-        records, ordinal = store.log_unpublished(ordinal, _STEP)
-        if hints:
-            attach_hints(state, hints, records)
-        is_attributed |= state.policies.charge(records)
-        unreserved += _count_unreserved(records)
-        if ordinal < end and budget.spent():
-            yield
-    if is_attributed:
-        _attribute(state, command, store.log_end, store.unpublished_count, unreserved)
-
-
-def _count_unreserved(records: Sequence[KeyValue]) -> int:
-    """Count the versions that a policy can retain, so that a rollout's commit stays revertible."""
-    return len([record for record in records if not record.key.startswith(SYSTEM_PREFIX)])
-
-
-def _attribute(
-    state: "ReplicatedState", command: Command, ordinal: int, count: int, unreserved: int
-) -> None:
-    attribution = Attribution(name_of(command.user), command.message, command.commit, unreserved)
-    state.store.attribute(ordinal, count, attribution)
-    state.effects_hash = extend_by_attribution(state.effects_hash, attribution)

@@ -7,9 +7,10 @@ It is a CRC32C, extended with each effect::
     version   revision i64, create_revision i64, version i64, lease i64, key length u32, key, value
     error     revision i64, -1 i64, code i64, message
     command   revision i64, -2 i64, kind i64, body   (if it changes more than versions)
-    author    0 i64, -3 i64, versions i64, user, message and commit, each ending in a zero byte
+    details   0 i64, -3 i64, versions i64, user, message and commit, each ending in a zero byte
     retained  0 i64, -4 i64, count i64   (after a command, while any history is retained)
     hint      revision i64, -5 i64, key length i64, key, hint   (if it changes)
+    author    0 i64, -6 i64, 0 i64, user   (instead of details, for revisions that have no others)
 """
 
 import struct
@@ -34,6 +35,7 @@ _COMMAND: Final = -2
 _ATTRIBUTION: Final = -3
 _RETAINED: Final = -4
 _HINT: Final = -5
+_AUTHOR_HEAD: Final = _other_head(0, -6, 0)
 _JOINED_BYTES_MAX: Final = 4096
 """Values up to this size are concatenated with the key, which is cheaper than a second call."""
 
@@ -103,6 +105,11 @@ def extend_by_attribution(crc: int, attribution: Attribution) -> int:
     """Extend the hash with the attribution of a revision."""
     text = f"{attribution.user}\0{attribution.message}\0{attribution.commit}\0"
     return _extend(crc, _other_head(0, _ATTRIBUTION, attribution.versions) + text.encode())
+
+
+def extend_by_author(crc: int, author: str) -> int:
+    """Extend the hash with the author of the preceding revisions, which have one version each."""
+    return _extend(crc, _AUTHOR_HEAD + author.encode())
 
 
 def extend_by_retained(crc: int, count: int) -> int:

@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 7.
+"""The snapshot stream format, version 8.
 
 A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
 order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 7, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 8, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -40,8 +40,9 @@ from each key's latest version. Login tokens are not included.
 A VERSIONS row holds the first timestamp in Unix milliseconds, followed by deltas. ``time`` in HEAD
 is the latest timestamp. Unknown timestamps are 0.
 
-An attribution is ``[user, message, commit, versions in the revision]``. Empty sections
-(``snapshot_sections.py``) and empty parts in parentheses are omitted.
+An attribution is ``[user, message, commit, versions in the revision]``. From format 8, its user is
+a zero byte for a lease expiry. Empty sections (``snapshot_sections.py``) and empty parts in
+parentheses are omitted.
 
 Format 3 has no sections or attributions, and format 2 has no timestamps either. The format also
 selects the rules of the state machine. Every state starts in format 2, and a command raises it
@@ -51,7 +52,7 @@ selects the rules of the state machine. Every state starts in format 2, and a co
 import enum
 from typing import Final
 
-FORMAT: Final = 7
+FORMAT: Final = 8
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The format of the early builds of 0.1.0, in which every state starts."""

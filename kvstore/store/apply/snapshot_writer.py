@@ -3,17 +3,18 @@
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from operator import sub
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+import msgspec
 from msgpack import Packer
-from msgspec.structs import astuple
 
 from kvstore.store.apply.snapshot_format import FORMAT_WITHOUT_TIMES, Tag
 from kvstore.store.apply.snapshot_sections import SECTIONS, Row
+from kvstore.store.mvcc.revision_log import Attribution
+from kvstore.types import KeyValue
 
 if TYPE_CHECKING:
     from kvstore.store.apply.state import ReplicatedState
-    from kvstore.store.mvcc.revision_log import Attribution
 
 CHUNK_BYTES_MAX: Final = 1 << 18
 _GROUP_BYTES: Final = 1 << 16
@@ -21,6 +22,8 @@ _GROUP_ROWS: Final = 128
 _GROUP_ROLES: Final = 32
 _GROUP_SECTION_ROWS: Final = 32
 _SLOTS: Final = 256
+
+_encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class Capture:
@@ -36,7 +39,6 @@ class Capture:
     """
 
     __slots__ = (
-        "_attributions",
         "_closed",
         "_compacted",
         "_has_times",
@@ -66,7 +68,6 @@ class Capture:
         self._users = state.auth.export_users()
         self._roles = state.auth.export_roles()
         self._sections = {name: section.export(state) for name, section in SECTIONS.items()}
-        self._attributions: dict[int, Attribution] = {}
         roster = state.roster
         self._rows: list[tuple[object, ...]] = [
             (
@@ -148,30 +149,20 @@ class Capture:
             if count := (yield from _section_groups(name, section)):
                 section_counts[name] = count
         versions = 0
-        for records, times in self._version_groups():
+        for records, times, attributions in self._version_groups():
             versions += len(records)
             if not records:
                 yield b""
             elif self._has_times:
                 steps = list(map(sub, times, (0, *times)))
-                yield pack((int(Tag.VERSIONS), records, steps, *self._attributed(records)))
+                row = (int(Tag.VERSIONS), records, steps)
+                yield _encode((*row, list(attributions.items())) if attributions else row)
             else:
                 yield pack((int(Tag.VERSIONS), records))
         yield pack((int(Tag.END), *counts, versions, *([section_counts] if section_counts else [])))
 
-    def _attributed(self, records: list[tuple[Any, ...]]) -> list[list[Row]]:
-        """Return the optional last element of a VERSIONS row, and drop what later rows skip."""
-        known = self._attributions
-        if not known:
-            return []
-        revisions = dict.fromkeys([record[2] for record in records])
-        rows: list[Row] = [(each, astuple(known[each])) for each in revisions if each in known]
-        last = records[-1][2]
-        self._attributions = {each: known[each] for each in known if each >= last}
-        return [rows] if rows else []
-
-    def _version_groups(self) -> Iterator[tuple[list[tuple[object, ...]], list[int]]]:
-        """Yield groups of versions and timestamps, small enough to pack or load in one step.
+    def _version_groups(self) -> Iterator[tuple[list[Row], list[int], dict[int, Attribution]]]:
+        """Yield groups of versions, timestamps and attributions, small enough for one step.
 
         Empty groups let the caller pause while a group is slow to fill.
         """
@@ -179,6 +170,7 @@ class Capture:
         ordinal = 0
         group: list[tuple[object, ...]] = []
         times: list[int] = []
+        attributed: dict[int, Attribution] = {}
         size = 0
         while ordinal < self._log_end:
             assert not self._closed, "capture read after close"
@@ -187,9 +179,7 @@ class Capture:
             survivors = store.survivors(records, self._compacted)
             # Read the timestamps now: these versions may be swept at the next yield.
             timestamps = self._times.of(survivors) if self._has_times else [0] * len(survivors)
-            if attributions := store.attributions(start, ordinal):
-                kept = attributions.keys() & {record.mod_revision for record in survivors}
-                self._attributions.update({each: attributions[each] for each in kept})
+            attributions = store.attributions(start, ordinal)
             self._pin.read_upto = ordinal
             taken = 0
             for position, r in enumerate(survivors, 1):
@@ -198,16 +188,27 @@ class Capture:
                 )
                 size += len(r.key) + len(r.value)
                 if size >= _GROUP_BYTES or len(group) == _GROUP_ROWS:
-                    yield group, times + timestamps[taken:position]
-                    group, times = [], []
+                    attributed |= _attributions_of(survivors[taken:position], attributions)
+                    yield group, times + timestamps[taken:position], attributed
+                    group, times, attributed = [], [], {}
                     size = 0
                     taken = position
             times += timestamps[taken:]
+            attributed |= _attributions_of(survivors[taken:], attributions)
             if not taken and ordinal < self._log_end:
-                yield [], []
+                yield [], [], {}
         self.close()
         if group:
-            yield group, times
+            yield group, times, attributed
+
+
+def _attributions_of(
+    records: list[KeyValue], known: dict[int, Attribution]
+) -> dict[int, Attribution]:
+    """Return the known attributions of some versions, by revision."""
+    if not known:
+        return {}
+    return {r.mod_revision: known[r.mod_revision] for r in records if r.mod_revision in known}
 
 
 def _section_groups(name: str, rows: Iterable[Row | None]) -> Generator[bytes, None, int]:

@@ -12,18 +12,12 @@ import msgspec
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.apply.admin import administer
+from kvstore.store.apply.attribution import attribute_each, attribute_unpublished
 from kvstore.store.apply.dedup import Verdict
 from kvstore.store.apply.expiries import ExpiryLog
 from kvstore.store.apply.hints import prune_hints
 from kvstore.store.apply.leases import matching_leases, take_checkpoint
-from kvstore.store.apply.policies import (
-    attribute_each,
-    attribute_unpublished,
-    change_policy,
-    changed_since,
-    is_affected,
-    is_outdated,
-)
+from kvstore.store.apply.policies import change_policy, changed_since, is_affected, is_outdated
 from kvstore.store.apply.policy_conflicts import check_basis
 from kvstore.store.apply.put_batch import are_plain, put_each
 from kvstore.store.apply.result import Applied, CommandOutcome, RunOutcome
@@ -225,7 +219,7 @@ class StateMachine(ReplicatedState):
         if command.policy_revision != revision and is_outdated(command, revision):
             self._changed = changed_since(self.policies, command.policy_revision)
         has_details = revision or command.message or command.commit or command.hints
-        self._attributed = command if has_details else None
+        self._attributed = command if has_details or self.auth.enabled else None
 
     def _resume(
         self, work: Sliced[Record | None], command: Command, entry: "Entry"

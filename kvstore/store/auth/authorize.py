@@ -56,6 +56,7 @@ from kvstore.types import (
     ProclaimRequest,
     PutRequest,
     RangeRequest,
+    RecentChangesRequest,
     Record,
     ResignRequest,
     RolloutServicesRequest,
@@ -265,6 +266,7 @@ def _below(
     identity: Identity,
     request: ChildrenRequest
     | SearchRequest
+    | RecentChangesRequest
     | RolloutStatusRequest
     | RolloutServicesRequest
     | ConfigReadersRequest,

@@ -18,7 +18,7 @@ two bisections in C. Attributions are kept next to the records too, so they are 
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from itertools import compress
+from itertools import compress, islice
 from typing import Final
 from weakref import WeakSet
 
@@ -37,7 +37,10 @@ VERSION_OVERHEAD_BYTES: Final = 256
 in the log, history and index.
 """
 
-_SHARED_MAX: Final = 4096
+EXPIRY: Final = "\0"
+"""The user of a revision that a lease expiry wrote. No recorded name contains this character."""
+
+_SHARED_MAX: Final = 16_384
 """The number of distinct attributions without a message that are shared between revisions."""
 
 
@@ -50,14 +53,25 @@ class Attribution(FrozenRecord, frozen=True):
     """Who wrote a revision, and why.
 
     Attributes:
-        versions: The number of versions in the revision, without those of reserved keys. After a
-            compaction, it shows whether all of them are still known.
+        user: The authenticated user, or ``EXPIRY``. Display ``author`` instead.
+        versions: The number of versions in the revision. If there are several, those of reserved
+            keys do not count. After a compaction, it shows whether all of them are still known.
     """
 
     user: str
     message: str
     commit: str
     versions: int
+
+    @property
+    def is_expiry(self) -> bool:
+        """Whether the revision deleted the keys of an expired lease."""
+        return self.user == EXPIRY
+
+    @property
+    def author(self) -> str:
+        """The user's name, which is empty for an expiry or an anonymous write."""
+        return "" if self.is_expiry else self.user
 
     @property
     def size_bytes(self) -> int:
@@ -74,7 +88,7 @@ class Attribution(FrozenRecord, frozen=True):
 class _Block:
     """Up to 4,096 slots. Dense blocks mark holes with None; sparse ones set ``offsets`` instead.
 
-    ``attributions`` ends at the last version that has one, so it is usually empty.
+    ``attributions`` may be shorter than ``records``. Without authentication, it is usually empty.
     """
 
     __slots__ = ("attributions", "dead", "offsets", "records", "revisions", "times")
@@ -216,9 +230,7 @@ class RevisionLog:
         """
         size = attribution.size_bytes
         if not size:
-            if len(self._shared) >= _SHARED_MAX:
-                self._shared.clear()
-            attribution = self._shared.setdefault(attribution, attribution)
+            attribution = self.shared(attribution)
         elif self.attribution_of(self.revision_of(start)) is None:
             self.size_bytes += size
             self.free_bytes += size
@@ -229,6 +241,23 @@ class RevisionLog:
                 )
             block.attributions += [None] * (low - len(block.attributions))
             block.attributions += [attribution] * (high - low)
+
+    def shared(self, attribution: Attribution) -> Attribution:
+        """Return the object that revisions share for an attribution without text."""
+        if len(self._shared) >= _SHARED_MAX:
+            self._shared.clear()
+        return self._shared.setdefault(attribution, attribution)
+
+    def attribute_latest(self, attributions: Sequence[Attribution | None]) -> None:
+        """Give each of the last appended versions a ``shared`` attribution, or none."""
+        tail = self._tail
+        if len(tail.attributions) + len(attributions) == len(tail.records):
+            tail.attributions += attributions
+            return
+        remaining = iter(attributions)
+        for block, low, high in self._spans(self.end - len(attributions), self.end):
+            block.attributions += [None] * (low - len(block.attributions))
+            block.attributions += islice(remaining, high - low)
 
     def attribution_of(self, revision: int) -> Attribution | None:
         """Return a revision's attribution, unless it has none or is fully compacted."""

@@ -359,6 +359,14 @@ class Store:
         is_first = not revision and self.oldest_revision == FIRST_REVISION
         return FIRST_REVISION if is_first else None
 
+    def has_all_after(self, revision: int) -> bool:
+        """Return whether no compaction can have removed a version written after a revision."""
+        return self.compacted_revision <= max(revision, FIRST_REVISION) + 1
+
+    def last_revision_by(self, time: int) -> int:
+        """Return the log's last revision written by a time, or 0. It may have been compacted."""
+        return self._log.last_by(time)[0]
+
     def survivors(self, records: list[KeyValue], compacted_revision: int) -> list[KeyValue]:
         """Return the records that a compaction at this revision keeps, as a snapshot does."""
         if self.swept_revision >= compacted_revision:
@@ -470,6 +478,11 @@ class Store:
     def attribute(self, start: int, count: int, attribution: Attribution) -> None:
         """Attribute a new revision, which has ``count`` versions from the ordinal ``start``."""
         self._log.attribute(start, start + count, attribution)
+
+    def attribute_latest(self, count: int, author: str) -> None:
+        """Record the author of the last ``count`` revisions, which have one version each."""
+        log = self._log
+        log.attribute_latest([log.shared(Attribution(author, "", "", 1))] * count)
 
     def publish(self) -> None:
         """Publish all pending writes as one new revision."""

@@ -37,6 +37,7 @@ OLDEST_VERSIONS: Final = {
     5: "0.3.0",
     6: "0.4.0",
     7: "0.5.0",
+    8: "0.8.0",
 }
 """The first version that supports each state format."""
 

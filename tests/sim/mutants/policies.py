@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kvstore.store.apply import hints, policies, snapshot_sections
+from kvstore.store.apply import attribution, hints, policies, snapshot_sections
 from kvstore.store.commands import Command, Kind
 from kvstore.store.mvcc.restore import Restoration
 from kvstore.store.mvcc.retained import PastVersion, RetainedHistory
@@ -66,3 +66,20 @@ def compaction_drops_inherited_hints(
 ) -> bool:
     """A hint is dropped with the version that set it, although later puts have inherited it."""
     return original(store, key, revision, revision + 1)
+
+
+@mutant("author", attribution.author_of, "auth")
+def deletion_has_no_author(original: Original, state: Any, command: Command) -> str:
+    """Puts record their user, but deletions do not."""
+    return "" if command.kind == Kind.DELETE_RANGE else original(state, command)
+
+
+@mutant("author", attribution.author_of, "auth")
+def authors_do_not_wait_for_the_format(original: Original, state: Any, command: Command) -> str:
+    """Users are recorded before the upgrade is finalized, unlike on the previous release."""
+    return original(state, command) or (command.user if state.auth.enabled else "")
+
+
+@mutant("author", Restoration._attribute, "auth")
+def snapshot_loses_authors(*_: Any) -> None:
+    """A loaded snapshot has no authors."""

@@ -160,6 +160,7 @@ class History(msgspec.Struct, kw_only=True):
     key: Maybe[str] = UNSET
     key_base64: Maybe[Base64] = UNSET
     more: bool
+    skipped: Maybe[list[str]] = UNSET
     versions: list[Version]
 
 
@@ -427,7 +428,11 @@ def _versions(query: HistoryRequest, outcome: Outcome) -> HttpResponse:
     if not response.versions and not query.after:
         return _missing(revision)
     body = History(
-        revision=revision, **text_field("key", query.key), more=response.more, versions=[]
+        revision=revision,
+        **text_field("key", query.key),
+        more=response.more,
+        skipped=response.skipped or UNSET,
+        versions=[],
     )
     return json_as_of(revision, sliced(body, map(key_version, response.versions)))
 

@@ -12,20 +12,33 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import reject_conditions
-from kvstore.member.api.rest.query import Bytes, Flag, Number, Query, Seconds, Serializable, UnixMs
+from kvstore.member.api.rest.query import (
+    Bytes,
+    Flag,
+    Number,
+    Query,
+    Seconds,
+    Serializable,
+    TimeOrAge,
+    UnixMs,
+)
+from kvstore.member.api.rest.recent_changes import RecentRevision, revision_summary
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
 from kvstore.member.api.rest.revisions import Change, change_of
-from kvstore.member.api.rest.route import ATTRIBUTION, Handlers, Response, Returns, route
+from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import (
     Version,
     format_time,
+    json_as_of,
     json_response,
     key_version,
     revision_of,
+    sliced,
 )
 from kvstore.member.rpc.batches import check_count
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
+from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
 from kvstore.types.rows import Rest
 
@@ -33,9 +46,16 @@ from kvstore.types.rows import Rest
 class _HistoryQuery(Query, frozen=True):
     revision: Annotated[Number, "start at this revision instead of the current one"] = 0
     from_: Annotated[Bytes, "start at this key within that revision"] = b""
-    limit: Annotated[Number, "the maximum number of changes, at most 1,000"] = 0
+    limit: Annotated[Number, "the maximum number of changes or revisions, at most 1,000"] = 0
     reveal: Annotated[Flag, "do not mask secret values"] = False
     serializable: Serializable = False
+    since: Annotated[TimeOrAge, "list the revisions since this time, or of this last period"] = 0
+    all_: Annotated[Flag, "also list leased keys, and those under __kvstore/"] = False
+
+    modes = (
+        Mode("since", "all revision limit reveal serializable", "list the recent revisions"),
+        Mode("", "revision from limit reveal serializable", "list the changes of each key"),
+    )
 
 
 class _PointQuery(Query, frozen=True):
@@ -70,13 +90,17 @@ class _RevertQuery(_PointQuery, frozen=True):
 
 
 class PrefixHistory(msgspec.Struct, kw_only=True):
-    """A page of the changes under a prefix, newest first."""
+    """A page of the changes under a prefix or, with ``since``, of its revisions, newest first."""
 
-    changes: list[Change]
+    changes: Maybe[list[Change]] = UNSET
+    since: Maybe[Timestamp] = UNSET
     more: bool
+    skipped: Maybe[list[str]] = UNSET
     next_revision: Maybe[int] = UNSET
     next: Maybe[str] = UNSET
     next_base64: Maybe[Base64] = UNSET
+    warnings: Maybe[list[str]] = UNSET
+    revisions: Maybe[list[RecentRevision]] = UNSET
 
 
 class _PastKey(msgspec.Struct, kw_only=True):
@@ -112,11 +136,13 @@ class Reverted(msgspec.Struct):
 class RestPrefixHistory(Handlers):
     """REST handlers for the past of a prefix."""
 
-    @route(calls.PREFIX_HISTORY, Returns(PrefixHistory))
+    @route(calls.PREFIX_HISTORY, Returns(PrefixHistory, REVISION))
     async def get_history(
         self, request: RestRequest, query: _HistoryQuery, caller: CallContext
     ) -> Response:
         """List the changes under a prefix, including those that policies retain."""
+        if query.since:
+            return await self._recent_changes(decode_key(request.path), query, caller)
         read = t.PrefixHistoryRequest(
             decode_key(request.path),
             query.revision,
@@ -129,10 +155,38 @@ class RestPrefixHistory(Handlers):
         body = PrefixHistory(
             changes=list(map(change_of, page.changes)),
             more=bool(page.next_key),
+            skipped=page.skipped or UNSET,
             next_revision=page.next_revision or UNSET,
             **(text_field("next", page.next_key) if page.next_key else {}),
         )
         return json_response(body)
+
+    async def _recent_changes(
+        self, prefix: bytes, query: _HistoryQuery, caller: CallContext
+    ) -> Response:
+        since = query.since
+        if since < 0:
+            now = int(self._service.handlers.backend.authorizer.wall_clock() * 1000)
+            since = max(now + since, 1)
+        read = t.RecentChangesRequest(
+            prefix,
+            since,
+            query.revision,
+            query.limit,
+            all_keys=query.all_,
+            serializable=query.serializable,
+            reveal=query.reveal,
+        )
+        page = await response_to(self._service.recent_changes, read, caller)
+        body = PrefixHistory(
+            since=timestamp(since),
+            more=bool(page.next_revision),
+            next_revision=page.next_revision or UNSET,
+            skipped=page.skipped,
+            warnings=page.warnings,
+            revisions=[],
+        )
+        return json_as_of(revision_of(page), sliced(body, map(revision_summary, page.revisions)))
 
     @route(calls.PREFIX_STATE, Returns(PrefixState))
     async def get_state(

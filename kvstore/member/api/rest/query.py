@@ -10,6 +10,7 @@ from typing import Annotated, Any, ClassVar, Final, NamedTuple, TypeAlias, get_a
 
 import msgspec
 
+from kvstore.errors import KvError
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.modes import Mode, select_mode
 from kvstore.member.api.rest.request import DECIMAL, bad_request, parse_lease, percent_decoded
@@ -28,6 +29,8 @@ _DURATION_PATTERN: Final = (
 )
 _SECOND: Final = 1_000_000_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_UNIX_MS_MAX: Final = 253_402_300_799_999
+"""The end of the year 9999, the last time that a response can show."""
 _UNESCAPED_PLUS: Final = re.compile(r" (?=\d\d:?\d\d$)", re.ASCII)
 """Matches the unescaped plus sign of a UTC offset, which a query string decodes as a space."""
 _FLAGS: Final = {b"": True, b"1": True, b"true": True, b"0": False, b"false": False}
@@ -108,12 +111,24 @@ def _unix_ms(value: bytes, what: str) -> int:
     return max((moment - _EPOCH) // timedelta(milliseconds=1), 1)
 
 
+def _time_or_age(value: bytes, what: str) -> int:
+    with suppress(KvError):
+        return -math.ceil(_seconds(INT64_MAX, value, what) * 1000)
+    with suppress(KvError):
+        return min(_unix_ms(value, what), _UNIX_MS_MAX)
+    raise bad_request(
+        f"{what} must be a duration such as 1h, or a time such as 2026-12-22T14:03:00Z"
+    )
+
+
 _NUMBER: Final = {"type": "integer", "format": "int64", "minimum": 0, "maximum": INT64_MAX}
 
 Flag: TypeAlias = Annotated[bool, Syntax(_flag, {"type": "boolean"})]
 Number: TypeAlias = Annotated[int, Syntax(_number, _NUMBER)]
 Bytes: TypeAlias = Annotated[bytes, Syntax(lambda value, _: value, {"type": "string"})]
 UnixMs: TypeAlias = Annotated[int, Syntax(_unix_ms, {"type": "string", "format": "date-time"})]
+TimeOrAge: TypeAlias = Annotated[int, Syntax(_time_or_age, {"type": "string", "examples": ["1h"]})]
+"""Unix milliseconds or, if negative, milliseconds before now. Parsed queries are cached."""
 LeaseId: TypeAlias = Annotated[int, Syntax(parse_lease, matching(LEASE_PATTERN))]
 Seconds: TypeAlias = Annotated[float, duration()]
 

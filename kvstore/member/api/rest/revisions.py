@@ -69,6 +69,7 @@ class _Revision(msgspec.Struct):
     user: Maybe[str] = UNSET
     message: Maybe[str] = UNSET
     commit: Maybe[str] = UNSET
+    expired: Maybe[bool] = UNSET
 
 
 class Change(msgspec.Struct, kw_only=True):

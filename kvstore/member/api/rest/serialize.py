@@ -12,7 +12,7 @@ from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
 from kvstore.shared.runtime.json_log import timestamp
-from kvstore.types import KeyValue, KeyVersion, RevisionTime
+from kvstore.types import KeyValue, KeyVersion, RevisionSummary, RevisionTime
 
 _json: Final = msgspec.json.Encoder().encode
 
@@ -57,6 +57,8 @@ class Version(msgspec.Struct, kw_only=True):
     commit: Maybe[str] = UNSET
     hint: Maybe[str] = UNSET
     type: Maybe[str] = UNSET
+    expired: Maybe[bool] = UNSET
+    author_note: Maybe[str] = UNSET
 
 
 def revision_of(response: Any) -> int:
@@ -95,15 +97,21 @@ def key_version(item: KeyVersion) -> Version:
         masked=item.masked or UNSET,
         hint=item.hint or UNSET,
         type=item.type or UNSET,
+        author_note=item.author_note or UNSET,
         **({"deleted": True} if item.deleted else text_field("value", item.value)),
         **attribution(item),
     )
 
 
-def attribution(item: KeyVersion | RevisionTime) -> dict[str, Any]:
+def attribution(item: KeyVersion | RevisionSummary | RevisionTime) -> dict[str, Any]:
     """Return the fields that say who wrote a revision and why, if they were recorded."""
-    fields = {"user": item.user, "message": item.message, "commit": item.commit}
-    return {name: text for name, text in fields.items() if text}
+    fields = {
+        "user": item.user,
+        "message": item.message,
+        "commit": item.commit,
+        "expired": item.expired,
+    }
+    return {name: value for name, value in fields.items() if value}
 
 
 def format_time(time: int) -> str | None:

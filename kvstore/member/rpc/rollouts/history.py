@@ -1,6 +1,6 @@
 """The history of finished rollouts. The transaction that ends a rollout also writes its entry."""
 
-import os.path
+from bisect import bisect_left
 from typing import Final
 
 from msgspec.structs import replace
@@ -65,8 +65,7 @@ def _with_excerpts(machine: StateMachine, change: t.RolloutChange, room: int) ->
     old, new = (b"" if each is None else each.value for each in (before, after))
     if max(len(old), len(new)) <= room:
         return replace(change, old_value=old, value=new, truncated=bool(base) and before is None)
-    start = max(len(os.path.commonprefix([old, new])) - room // 4, 0)  # noqa: RUF071 # not paths
-    old, new = (_excerpt(each, start, start + room) for each in (old, new))
+    old, new = excerpts(old, new, room)
     return replace(change, old_value=old, value=new, truncated=True)
 
 
@@ -74,6 +73,15 @@ def masked_change(change: t.RolloutChange) -> t.RolloutChange:
     """Return a change with the mask in place of each value that it has."""
     old, new = t.MASK * bool(change.base_revision), t.MASK * (not change.deleted)
     return replace(change, old_value=old, value=new, masked=True, truncated=False)
+
+
+def excerpts(old: bytes, new: bytes, size: int) -> tuple[bytes, bytes]:
+    """Cut two values to at most ``size`` bytes around their first difference."""
+    # A bisection compares in C; a loop over a megabyte would stall the member.
+    lengths = range(1, len(old) + 1)
+    common = bisect_left(lengths, True, key=lambda end: not new.startswith(memoryview(old)[:end]))
+    start = max(common - size // 4, 0)
+    return _excerpt(old, start, start + size), _excerpt(new, start, start + size)
 
 
 def _excerpt(value: bytes, start: int, end: int) -> bytes:

@@ -143,21 +143,13 @@ class StatusReader:
     def describe(self, stored: StoredRollout, revision: int = 0) -> t.Rollout:
         """Return a rollout with its current state, and the changes that the caller may read."""
         store = self._access.store
-        rollout = replace(stored.rollout)
+        rollout = self._visibility.rollout(stored.rollout)
         rollout.time = store.time_of(rollout.revision)
-        rollout.changes = [each for each in rollout.changes if self._readable.covers(each.key)]
         rollout.state, rollout.author = stored.state(store, revision), None
         if rollout.awaits_approval and len(rollout.changes) == len(stored.rollout.changes):
             rollout.digest = stored.digest()
         if rollout.in_progress and (check := store.get(CHECKS + rollout.prefix, revision)):
             rollout.check_run = check.mod_revision
-        may_have_more = rollout.omitted_changes and not self._visibility.may_read([rollout.prefix])
-        if may_have_more or len(rollout.changes) < len(stored.rollout.changes):
-            rollout.reason, rollout.unjudged = rollout.reason and HIDDEN, ""
-            rollout.waiting, rollout.exposed = "", []
-        if (rejection := rollout.rejection) and not self._visibility.may_read(rejection.prefixes):
-            layers = self._visibility.instance_layers(rejection.prefixes)
-            rollout.rejection = replace(rejection, error=HIDDEN, prefixes=layers)
         return rollout
 
     def _with_value(self, change: t.RolloutChange, revision: int, reveal: bool) -> t.RolloutChange:

@@ -1,11 +1,14 @@
-"""The layers of readers and instances that a caller may learn about."""
+"""The layers of readers and instances, and the parts of rollouts, that a caller may learn about."""
 
 import hashlib
 from collections.abc import Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.types import Rollout
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
 HIDDEN_LAYER: Final = b"(hidden)"
@@ -38,6 +41,19 @@ class Visibility:
         return [
             each if self._shows(each) else b"(hidden %b)" % _short_hash(each) for each in layers
         ]
+
+    def rollout(self, stored: Rollout) -> Rollout:
+        """Return a copy with only the readable changes, and no text that may quote the others."""
+        rollout = replace(stored)
+        rollout.changes = [each for each in rollout.changes if self._readable.covers(each.key)]
+        may_have_more = rollout.omitted_changes and not self.may_read([rollout.prefix])
+        if may_have_more or len(rollout.changes) < len(stored.changes):
+            rollout.reason, rollout.unjudged = rollout.reason and HIDDEN, ""
+            rollout.waiting, rollout.exposed = "", []
+        if (rejection := rollout.rejection) and not self.may_read(rejection.prefixes):
+            layers = self.instance_layers(rejection.prefixes)
+            rollout.rejection = replace(rejection, error=HIDDEN, prefixes=layers)
+        return rollout
 
     def _shows(self, prefix: bytes) -> bool:
         return bool(self._readable.within(prefix_area(prefix)))

@@ -39,6 +39,7 @@ PATHS = {
     ),
     "/kv/history": ("history", {"key": "YQ==", "after": "3"}, t.HistoryRequest(b"a", 3)),
     "/kv/prefix-history": ("prefix_history", {"prefix": "YQ=="}, t.PrefixHistoryRequest(b"a")),
+    "/kv/recent-changes": ("recent_changes", {"since": "3"}, t.RecentChangesRequest(since=3)),
     "/kv/prefix-state": ("prefix_state", {"revision": "3"}, t.PrefixStateRequest(revision=3)),
     "/kv/batch": (
         "batch",

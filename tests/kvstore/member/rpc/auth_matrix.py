@@ -67,6 +67,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("history", t.HistoryRequest(b"z"), ROOT),
     ("prefix_history", t.PrefixHistoryRequest(b"k"), READERS),
     ("prefix_history", t.PrefixHistoryRequest(), ROOT),
+    ("recent_changes", t.RecentChangesRequest(), READERS),
+    ("recent_changes", t.RecentChangesRequest(b"z"), ROOT),
     ("prefix_state", t.PrefixStateRequest(b"k"), READERS),
     ("prefix_state", t.PrefixStateRequest(), ROOT),
     ("revisions", t.RevisionsRequest(), USERS),

@@ -124,7 +124,7 @@ def test_number_of_policies_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [isinstance(result, KvError) for result in results] == [False, False, True, False]
 
 
-def test_only_revisions_under_a_policy_or_with_a_message_are_attributed() -> None:
+def test_without_authentication_only_a_policy_or_a_message_attributes_a_revision() -> None:
     rig = PolicyRig()
     rig.write(PutRequest(b"z"), "before any policy", identity=EVE)
     rig.set(b"a/")

@@ -1,5 +1,7 @@
 """``/v1/history``, ``/v1/state`` and ``/v1/revert``."""
 
+import asyncio
+
 from kvstore import types as t
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.support.cluster import Cluster
@@ -19,6 +21,9 @@ async def test_prefix_is_read_and_reverted_after_compaction(cluster: Cluster) ->
     page = (await client("GET", "/v1/history/a/?limit=2")).json
     assert [each["key"] for each in page["changes"]] == ["a/2", "a/3"]
     assert page["changes"][0]["previous"]["value"] == "********"
+    assert page["skipped"] == ["compacted"]
+    assert (await client("GET", "/v1/kv/a/1?history")).json["skipped"] == ["compacted"]
+    assert "skipped" not in (await client("GET", "/v1/kv/a/1?history&revision=5")).json
     query = f"revision={page['next_revision']}&from={page['next']}"
     page = (await client("GET", f"/v1/history/a/?{query}")).json
     assert [each["written"]["revision"] for each in page["changes"]] == [4, 3, 2]
@@ -44,3 +49,23 @@ async def test_prefix_is_read_and_reverted_after_compaction(cluster: Cluster) ->
     assert (rollout["id"], rollout["steps"]) == (result["rollout"], ["1", "100%"])
     assert rollout["no_health"]
     assert "is in progress" in str((await client("POST", "/v1/revert/a/?revision=7")).json)
+
+
+@scenario(size=1)
+async def test_since_takes_an_age_or_a_time(cluster: Cluster) -> None:
+    client = RestClient(cluster[0])
+    for key in (b"old", b"\xff", b"new"):
+        await asyncio.sleep(4)
+        await cluster[0].put(key, b"v")
+    page = (await client("GET", "/v1/history/?since=6s&limit=1")).json
+    assert page["revisions"][0]["keys"] == [{"key": "new", "action": "added", "value": "v"}]
+    await asyncio.sleep(7)
+    assert (await client("GET", "/v1/history/?since=6s&limit=1")).json["revisions"] == []
+    query = f"since={page['since']}&revision={page['next_revision']}"
+    page = (await client("GET", f"/v1/history/?{query}")).json
+    assert [each["keys"][0]["key_base64"] for each in page["revisions"]] == ["/w=="]
+    assert (page["more"], page["skipped"]) == (False, [])
+    for query in ("since=99999999999999", "since=9999-12-31T23:59:59-23:00"):
+        assert (await client("GET", f"/v1/history/?{query}")).status == 200, query
+    for query in ("since", "since=0", "since=-1h", "since=2026-01-01", "since=1h&from=a", "all"):
+        assert (await client("GET", f"/v1/history/?{query}")).status == 400, query

@@ -1,0 +1,117 @@
+"""``kvstore history --since``: list the revisions since a time."""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Iterator
+from typing import Any, Final
+
+from msgspec.structs import asdict, replace
+
+from kvstore import types as t
+from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
+from kvstore.cli.common.global_options import current_options
+from kvstore.cli.common.output import write_line
+from kvstore.cli.common.output_json import encode_printable, named
+from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, details, local_time
+from kvstore.client import Client
+from kvstore.client.browse import time_of
+from kvstore.client.lowlevel import is_unknown_call
+from kvstore.errors import Code, KvError
+from kvstore.tools.common.retry import print_status
+from kvstore.types import calls
+
+_LISTED_WITH_ALL: Final = ("leased", "reserved")
+
+
+def show_recent_changes(client: Client, request: t.RecentChangesRequest) -> None:
+    """Print each page as it arrives, and then explain on standard error what is missing."""
+    notes: dict[str, str] = {}
+    count = 0
+    for page in _pages(client, request):
+        for summary in page.revisions:
+            if current_options().write_out == "json":
+                write_line(encode_printable(_to_object(summary)))
+            else:
+                write_lines(*_lines(summary), "")
+            if summary.author_note:
+                notes["author"] = summary.author_note
+        for reason, warning in zip(page.skipped, page.warnings, strict=True):
+            notes[reason] = f"{warning}; add --all" if reason in _LISTED_WITH_ALL else warning
+        count += len(page.revisions)
+        if page.next_revision and 0 < request.limit <= count:
+            notes["more"] = f"stopped at --limit {request.limit}; earlier revisions are not listed"
+            break
+    if not count:
+        print_status(f"no changes to list since {local_time(time_of(request.since))}")
+    for note in notes.values():
+        print_status(escape_text(note))
+
+
+def _pages(client: Client, request: t.RecentChangesRequest) -> Iterator[t.RecentChangesResponse]:
+    while True:
+        try:
+            page = client.call(calls.RECENT_CHANGES, request)
+        except KvError as error:
+            if not is_unknown_call(error):
+                raise
+            raise KvError(
+                Code.UNIMPLEMENTED,
+                "this server does not support --since: it is etcd or a kvstore before 0.8.0",
+                hint="upgrade it, or use 'kvstore history --prefix PREFIX --limit N'",
+            ) from error
+        yield page
+        if not page.next_revision:
+            return
+        remaining = max(request.limit - len(page.revisions), 0)
+        request = replace(request, revision=page.next_revision, limit=remaining)
+
+
+def _lines(summary: t.RevisionSummary) -> Iterator[str]:
+    yield f"revision {summary.revision}, {local_time(time_of(summary.time))}"
+    yield from details(summary)
+    is_withdrawn = False
+    if (rollout := summary.rollout) is not None:
+        is_withdrawn = rollout.state != "committed"
+        ending = f"rollout {rollout.id} {rollout.state.replace('_', ' ')}"
+        if rollout.ended_by:
+            ending += f" by {rollout.ended_by}"
+        yield escape_text(f"{ending}: {rollout.reason}" if rollout.reason else ending)
+    for changed in summary.keys:
+        is_tried = is_withdrawn and not changed.key.startswith(t.SYSTEM_PREFIX)
+        action = f"would have {changed.action}" if is_tried else changed.action
+        yield f"{action} {escape_bytes(changed.key)}  {_values(changed)}".rstrip()
+    if summary.omitted_keys:
+        yield f"and {summary.omitted_keys:,} more"
+
+
+def _values(changed: t.ChangedKey) -> str:
+    """Show the old and the new value, or the parts around their first difference."""
+    if changed.action == "deleted":
+        return ""
+    values = [changed.old_value, changed.value] if changed.has_old_value else [changed.value]
+    texts, start = [escape_bytes(each) for each in values], 0
+    if changed.has_old_value and max(map(len, texts)) > VALUE_WIDTH:
+        start = max(len(os.path.commonprefix(texts)) - VALUE_WIDTH // 4, 0)  # noqa: RUF071 # not paths
+    shown = [text[start : start + VALUE_WIDTH] for text in texts]
+    return " -> ".join(shown) + ("  (excerpt)" if changed.truncated or shown != texts else "")
+
+
+def _to_object(summary: t.RevisionSummary) -> dict[str, Any]:
+    """Convert a revision to the REST API's format."""
+    fields: dict[str, Any] = {"revision": summary.revision, "time": time_of(summary.time)}
+    fields |= attribution(summary)
+    if summary.expired:
+        fields["expired"] = True
+    if summary.rollout is not None:
+        fields["rollout"] = asdict(summary.rollout)
+    keys = list(map(_key_object, summary.keys))
+    return fields | {"keys": keys, "omitted_keys": summary.omitted_keys}
+
+
+def _key_object(changed: t.ChangedKey) -> dict[str, Any]:
+    fields: dict[str, Any] = {"action": changed.action}
+    for name, value in changed.byte_fields().items():
+        fields |= named(name, value)
+    flags = {"truncated": changed.truncated, "masked": changed.masked}
+    return fields | {name: True for name, is_set in flags.items() if is_set}
