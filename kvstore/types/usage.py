@@ -12,12 +12,14 @@ class TopRequest(Record):
     Attributes:
         limit: The maximum length of each list, up to 100; 0 for the default of 10.
         depth: The number of path segments in a prefix, up to 3; 0 for the default of 2.
-        sizes: Whether to also compute the largest prefixes, which scans the key index.
+        sizes: Whether to also estimate the current values of the largest prefixes at ``depth``.
+        space: Whether to also measure what uses the space, which scans all versions.
     """
 
     limit: Int64 = 0
     depth: Int64 = 0
     sizes: bool = False
+    space: bool = False
 
 
 class ClientUsage(Record):
@@ -58,6 +60,22 @@ class PrefixSize(Record):
     bytes: Int64 = 0
 
 
+class SpaceUsage(Record):
+    """The space that a prefix or one key uses, including the overhead of each version.
+
+    Attributes:
+        is_key: Whether ``prefix`` is one key.
+        keys: The number of keys that exist now.
+        history_bytes: The part of ``bytes`` in earlier versions and deleted keys.
+    """
+
+    prefix: builtins.bytes = b""
+    is_key: bool = False
+    keys: Int64 = 0
+    bytes: Int64 = 0
+    history_bytes: Int64 = 0
+
+
 class TopResponse(Record):
     """A member's usage report. Each list is in descending order.
 
@@ -65,6 +83,9 @@ class TopResponse(Record):
         window_ms: The time that ``clients`` and ``busiest`` cover, at most about a minute.
         largest: Empty unless ``sizes`` was requested.
         sampled: Whether ``largest`` is estimated from a sample of the keys.
+        space: The total, and then the largest prefixes and keys at any depth.
+        measuring: Whether ``space`` is empty because the scan continues with the next call.
+        space_age_ms: The age of ``space``, which a member with a large store reuses.
     """
 
     header: ResponseHeader | None = None
@@ -73,3 +94,6 @@ class TopResponse(Record):
     busiest: list[PrefixUsage] = []
     largest: list[PrefixSize] = []
     sampled: bool = False
+    space: list[SpaceUsage] = []
+    measuring: bool = False
+    space_age_ms: Int64 = 0

@@ -58,7 +58,7 @@ WIDTHS: Final = ((110, 11), (80, 8), (60, 6), (0, 3))
     type=click.IntRange(1, 3),
     default=2,
     show_default=True,
-    help="Number of path segments in a prefix.",
+    help="Number of path segments in a busy prefix.",
 )
 @click.option(
     "--limit",
@@ -78,6 +78,8 @@ def top(
     disk sync time. Without a terminal, the tables are printed once. Clients and prefixes require
     the root role, and cover the calls to the given --endpoints in the last 30 to 60 seconds. To
     cover all members and to survive a member failure, use --cluster.
+
+    The last table shows what uses the space. As in du, a prefix includes everything under it.
     """
     with target_client(client, cluster=cluster) as all_members:
         source = FiguresReader(all_members)
@@ -141,6 +143,8 @@ def _print_once(source: FiguresReader, reader: UsageReader) -> int:
             Code.UNAVAILABLE, f"no endpoint reported its health ({source.error})"
         )
     usage = reader.refresh(ASK_SECONDS)
+    while usage.measuring:
+        usage = reader.refresh(ASK_SECONDS)
     if current_options().write_out == "json":
         write_line(msgspec.json.encode({**msgspec.to_builtins(health), "usage": usage}))
         return 0

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 ROWS_MAX: Final = 100
 """Each member's longest list. A client may be heavy in total without leading on any member."""
 SIZES_SECONDS: Final = 30.0
-"""The interval between size reports, which cost a member up to 50 ms."""
+"""The interval between size reports, for which a member scans its store."""
 NAME_WIDTH: Final = 40
 _LOAD_HEADS: Final = ("cpu", "reads/s", "writes/s", "bytes/s")
 
@@ -50,6 +50,12 @@ class Size(msgspec.Struct):
     bytes: int
 
 
+class Space(Size):
+    """All versions under a prefix, or of one key, and the part of them that is history."""
+
+    history_bytes: int
+
+
 class Usage(msgspec.Struct):
     """The combined reports of ``members`` members, and why any endpoints are missing."""
 
@@ -59,6 +65,9 @@ class Usage(msgspec.Struct):
     largest: list[Size] = []
     sampled: bool = False
     errors: list[str] = []
+    space: list[Space] = []
+    measuring: bool = False
+    space_age_seconds: int = 0
 
 
 class UsageTable(NamedTuple):
@@ -100,13 +109,15 @@ class UsageReader:
         return combine(results, self._sizes, self._limit)
 
     def _query(self, endpoint: Endpoint, sizes: bool) -> None:
-        request = TopRequest(ROWS_MAX, self._depth, sizes=sizes)
+        request = TopRequest(ROWS_MAX, self._depth, sizes=sizes, space=sizes)
         try:
             report = self._client.call(calls.TOP, request, endpoint)
         except KvError as error:
             self._results[endpoint.url] = _reason(error)
             return
-        if sizes:
+        if report.measuring:
+            self._sizes_at = 0.0
+        elif sizes:
             self._sizes, self._sizes_at = report, time.monotonic() + SIZES_SECONDS
         self._results[endpoint.url] = report
 
@@ -147,6 +158,12 @@ def combine(results: dict[str, TopResponse | str], sizes: TopResponse, limit: in
         [Size(escape_bytes(row.prefix), row.keys, row.bytes) for row in sizes.largest[:limit]],
         sizes.sampled,
         [f"{', '.join(urls)}: {reason}" for reason, urls in failures.items()],
+        [
+            Space(escape_bytes(row.prefix), row.keys, row.bytes, row.history_bytes)
+            for row in sizes.space[: limit + 1]
+        ],
+        measuring=not sizes.space and any(report.measuring for report in reports.values()),
+        space_age_seconds=sizes.space_age_ms // 1000,
     )
 
 
@@ -160,26 +177,33 @@ def _add(total: Load, row: ClientUsage | PrefixUsage, window_ms: int) -> None:
 
 def tables(usage: Usage) -> list[UsageTable]:
     """Return the tables that have rows."""
-    about = "~" if usage.sampled else ""
     result = [
         UsageTable(
             ("client", *_LOAD_HEADS, "queued", "address"),
             [[*_cells(load), str(load.queued), _cell(load.address)] for load in usage.clients],
         ),
         UsageTable(("busiest prefix", *_LOAD_HEADS), [_cells(load) for load in usage.busiest]),
-        UsageTable(
-            ("largest prefix", "size", "keys"),
-            [
-                [
-                    _cell(row.name) or "(no prefix)",
-                    about + size_text(row.bytes),
-                    f"{about}{row.keys}",
-                ]
-                for row in usage.largest
-            ],
-        ),
+        _space_table(usage.space) if usage.space else _estimates_table(usage),
     ]
     return [table for table in result if table.rows]
+
+
+def _space_table(space: list[Space]) -> UsageTable:
+    rows = []
+    for row in space:
+        sizes = size_text(row.bytes), size_text(row.history_bytes)
+        rows.append([_cell(row.name) or "(all keys)", *sizes, str(row.keys)])
+    return UsageTable(("largest prefix or key", "size", "in history", "keys"), rows)
+
+
+def _estimates_table(usage: Usage) -> UsageTable:
+    """Return the sizes from an older member, which does not measure the space."""
+    about = "~" if usage.sampled else ""
+    rows = [
+        [_cell(row.name) or "(no prefix)", about + size_text(row.bytes), f"{about}{row.keys}"]
+        for row in usage.largest
+    ]
+    return UsageTable(("largest prefix", "size without history", "keys"), rows)
 
 
 def _cell(text: str) -> str:
@@ -201,4 +225,8 @@ def notes(usage: Usage, members: int) -> list[str]:
     lines = [f"no usage from {error}" for error in usage.errors]
     if not lines and 0 < usage.members < members:
         lines.append(f"usage covers {usage.members} of {members} members; use --cluster for all")
+    if usage.measuring:
+        lines.append("still measuring the sizes")
+    elif usage.space_age_seconds:
+        lines.append(f"the sizes were measured {usage.space_age_seconds} s earlier")
     return lines

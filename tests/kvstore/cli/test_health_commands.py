@@ -16,6 +16,7 @@ from kvstore.errors import ErrorKind
 from kvstore.tools.doctor import diagnose
 from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth, Problem
 from kvstore.tools.doctor.probe import EndpointHealth
+from kvstore.types import SpaceUsage, TopResponse
 from kvstore.version import KVSTORE_VERSION
 
 NASTY = "<img src=x>\x1b[2J\n[red]"
@@ -239,7 +240,7 @@ def test_top_prints_usage_and_the_members_it_covers(reports, fake, run):
     assert (code, err) == (0, "usage covers 1 of 3 members; use --cluster for all\n")
     assert all(head in out for head in (b"| CLIENT", b"| BUSIEST PREFIX", b"| 2/"))
     assert b"| 3/" not in out
-    assert ("top", ({"limit": 100, "depth": 1, "sizes": True},), {}) in fake.calls
+    assert ("top", ({"limit": 100, "depth": 1, "sizes": True, "space": True},), {}) in fake.calls
     assert json.loads(run("top", "-w", "json")[1])["usage"]["clients"][0]["cpu"] == 0.25
 
 
@@ -249,6 +250,13 @@ def test_top_without_the_root_role_still_shows_the_members(reports, fake, run):
     code, out, err = run("top")
     assert (code, b"leader" in out, b"CLIENT" in out) == (0, True, False)
     assert err == "no usage from http://127.0.0.1:2379: this requires the root role\n"
+
+
+def test_top_waits_for_the_space_of_a_large_store(reports, fake, run):
+    reports["http://127.0.0.1:2379"] = HEALTHY
+    measured = TopResponse(space=[SpaceUsage(b"", keys=7, bytes=9000, history_bytes=8000)])
+    fake.responses["top"] = [TopResponse(measuring=True), TopResponse(measuring=True), measured]
+    assert b"| (all keys) | 9.0 kB | 8.0 kB | 7 |" in b" ".join(run("top")[1].split())
 
 
 def test_sizes_are_not_requested_on_every_refresh(reports, fake):

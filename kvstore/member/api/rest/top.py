@@ -16,7 +16,8 @@ from kvstore.types import calls
 class _TopQuery(Query, frozen=True):
     limit: Annotated[Number, "return at most this many rows per list (default 10, at most 100)"] = 0
     depth: Annotated[Number, "group keys by this many path segments (default 2, at most 3)"] = 0
-    sizes: Annotated[Flag, "also compute the largest prefixes"] = False
+    sizes: Annotated[Flag, "also estimate the largest prefixes at 'depth', without history"] = False
+    space: Annotated[Flag, "also measure the largest prefixes and keys, with history"] = False
 
 
 class RestTop(Handlers):
@@ -25,5 +26,5 @@ class RestTop(Handlers):
     @route(calls.TOP, Returns(t.TopResponse))
     async def get_top(self, _: RestRequest, query: _TopQuery, caller: CallContext) -> Response:
         """List this member's heaviest clients, and its busiest and largest prefixes."""
-        top = t.TopRequest(query.limit, query.depth, sizes=query.sizes)
+        top = t.TopRequest(query.limit, query.depth, sizes=query.sizes, space=query.space)
         return json_response(plain(await response_to(self._service.top, top, caller)))

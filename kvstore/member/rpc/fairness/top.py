@@ -8,6 +8,7 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Scheduler
 from kvstore.member.rpc.fairness.usage import DEPTH_MAX, Tally, largest_prefixes
+from kvstore.member.rpc.space import SpaceMeter
 from kvstore.store.auth.authorize import Identity
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -22,6 +23,7 @@ class TopHandlers:
     def __init__(self, backend: Backend, scheduler: Scheduler) -> None:
         self._backend = backend
         self._scheduler = scheduler
+        self._space = SpaceMeter(lambda: backend.machine.store, backend.loop.time)
 
     def top(self, request: t.TopRequest, caller: CallContext, reply: Reply[t.TopResponse]) -> None:
         """Report recent usage and, on request, the largest prefixes."""
@@ -53,6 +55,10 @@ class TopHandlers:
         if request.sizes:
             work = largest_prefixes(self._backend.machine.store, depth, limit, budget)
             response.largest, response.sampled = yield from work
+        if request.space:
+            rows, age_seconds = yield from self._space.measure(budget)
+            response.space, response.measuring = rows[: limit + 1], not rows
+            response.space_age_ms = round(age_seconds * 1000)
         return response
 
 
