@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final
 import click
 
 from kvstore.cli.common.global_options import ClientGroup, client_command
-from kvstore.cli.common.output import cell, show, show_lines, size_text, write_table
+from kvstore.cli.common.output import cell, note_skipped, show, show_lines, size_text, write_table
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.stdin import read_text
 from kvstore.client import Client
@@ -220,6 +220,7 @@ def list_(client: Client, prefix: str) -> None:
     response = client.policy_list(encoded(prefix))
     rows = map(_row, response.policies, response.used_bytes)
     show(response, lambda: write_table(_HEADERS, rows))
+    note_skipped(response.skipped)
 
 
 @policy.command(forms=_FORMS)

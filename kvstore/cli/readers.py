@@ -10,7 +10,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.common.output import write_line, write_table
+from kvstore.cli.common.output import note_skipped, write_line, write_table
 from kvstore.cli.rollout.output import write_instances
 from kvstore.client import Client
 from kvstore.shared.runtime.json_log import timestamp
@@ -30,6 +30,7 @@ def readers(client: Client, prefix: str) -> None:
     listing = client.call(calls.CONFIG_READERS, t.ConfigReadersRequest(os.fsencode(prefix)))
     status = client.call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(os.fsencode(prefix)))
     since = timestamp(listing.complete_since) if listing.complete_since else None
+    note_skipped(listing.skipped)
     print_warnings(
         [f"the list lacks the readers of {escape_text(each)}" for each in listing.missing_members]
     )

@@ -59,6 +59,7 @@ class BaseSearch:
         searched: The approximate number of keys searched so far.
         total: The number of keys to search.
         more: Whether there were more matches than the limit, known at the end.
+        skipped: Why other matches may be missing, known at the end: ``forbidden`` or ``secret``.
     """
 
     def __init__(
@@ -91,6 +92,7 @@ class BaseSearch:
         self.searched = 0
         self.total = 0
         self.more = False
+        self.skipped: list[str] = []
 
     def close(self) -> None:
         """Cancel the search, including on the server. This method is thread-safe."""
@@ -131,6 +133,7 @@ class BaseSearch:
         self.revision, self.total = response.revision, response.total
         self.searched = max(self.searched, response.searched)
         self.more = response.more
+        self.skipped = response.skipped
         self._hits += [
             SearchResult(
                 hit.key, hit.mod_revision, hit.excerpt if hit.in_value else None, hit.masked

@@ -16,6 +16,14 @@ Uint32: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": "uint32"})]
 OPEN_END: Final = b"\0"
 """The ``range_end`` that selects every key from ``key`` onward."""
 
+SKIPPED_FORBIDDEN: Final = "forbidden"
+"""In a response's ``skipped``: the caller has access to only part of the prefix. This follows from
+its permissions alone, so it does not reveal whether other keys exist."""
+SKIPPED_SECRET: Final = "secret"  # noqa: S105 - not a password
+"""In a response's ``skipped``: secret values were not searched."""
+SKIPPED_LIMIT: Final = "limit"
+"""In a response's ``skipped``: the list has reached its maximum length."""
+
 
 def numbered(number: int) -> msgspec.Meta:
     """Assign an explicit protobuf field number instead of the next one in sequence."""

@@ -74,6 +74,7 @@ class ChildrenResponse(Record):
         revision: The revision that was read.
         count: The total number of keys under the prefix.
         next_name: The ``from_name`` for the next page; empty on the last page.
+        skipped: Why results may be missing; see ``SKIPPED_FORBIDDEN``.
     """
 
     header: ResponseHeader | None = None
@@ -81,6 +82,7 @@ class ChildrenResponse(Record):
     count: Int64 = 0
     children: list[Child] = []
     next_name: bytes = b""
+    skipped: list[str] = []
 
 
 class SearchRequest(Record):
@@ -130,6 +132,7 @@ class SearchResponse(Record):
         total: The total number of keys to search.
         done: Whether this is the last response.
         more: Whether there are more hits than the limit; set in the last response.
+        skipped: Why results may be missing; see ``SKIPPED_FORBIDDEN``.
     """
 
     header: ResponseHeader | None = None
@@ -139,6 +142,7 @@ class SearchResponse(Record):
     total: Int64 = 0
     done: bool = False
     more: bool = False
+    skipped: list[str] = []
 
 
 class HistoryRequest(Record):

@@ -206,12 +206,14 @@ class PolicyListResponse(Record):
     Attributes:
         policy_revision: The number of policy changes in the cluster so far.
         used_bytes: The size of each policy's prefix, including history, in the same order.
+        skipped: Why results may be missing; see ``SKIPPED_FORBIDDEN``.
     """
 
     header: ResponseHeader | None = None
     policy_revision: Int64 = 0
     policies: list[Policy] = []
     used_bytes: list[Int64] = []
+    skipped: list[str] = []
 
 
 class PolicyValidateRequest(Record):

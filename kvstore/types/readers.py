@@ -44,9 +44,11 @@ class ConfigReadersResponse(Record):
         complete_since: Every client that read after this time is listed, in Unix milliseconds.
             It is 0 if a member is missing.
         missing_members: The members whose readers are unknown, each with the reason.
+        skipped: Why results may be missing; see ``SKIPPED_FORBIDDEN``.
     """
 
     header: ResponseHeader | None = None
     readers: list[ConfigReader] = []
     complete_since: Int64 = 0
     missing_members: list[str] = []
+    skipped: list[str] = []

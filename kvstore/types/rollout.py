@@ -290,6 +290,7 @@ class RolloutStatusResponse(Record):
     Attributes:
         exits: The processes that removed their reports within the last TTL.
         own_checks: Whether the request's ``own_checks`` took effect. Version 0.5.0 ignores it.
+        skipped: Why results may be missing; see ``SKIPPED_FORBIDDEN``.
     """
 
     header: ResponseHeader | None = None
@@ -297,6 +298,7 @@ class RolloutStatusResponse(Record):
     rollouts: list[Rollout] = []
     exits: list[InstanceReport] = []
     own_checks: bool = False
+    skipped: list[str] = []
 
 
 class RolloutStartRequest(Record):

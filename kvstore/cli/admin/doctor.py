@@ -50,6 +50,7 @@ def doctor(client: Client, *, cluster: bool) -> int:
             "members": diagnosis.members,
             "endpoints": diagnosis.endpoints,
             "checked": diagnosis.checked,
+            "skipped": diagnosis.skipped,
         }
         write_line(msgspec.json.encode(report))
     else:
@@ -97,6 +98,8 @@ def _show(diagnosis: Diagnosis) -> None:
     if encryption := encryption_summary(diagnosis.members):
         print(escape_text(encryption))
     print("\n".join(textwrap.wrap(f"checked: {', '.join(diagnosis.checked)}", width)))
+    for area in diagnosis.skipped:
+        print(textwrap.fill(f"not checked: {escape_text(area)}", width))
     if not diagnosis.problems:
         rest = f", apart from {counted(len(warnings), 'setup warning')}"
         print(f"no problems found{rest if warnings else ''}")

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
 from kvstore.cli.common.global_options import current_options
-from kvstore.types import KeyValue, Record
+from kvstore.types import SKIPPED_FORBIDDEN, SKIPPED_LIMIT, SKIPPED_SECRET, KeyValue, Record
 from kvstore.util.quoting import counted as counted
 from kvstore.util.quoting import quoted
+
+_SKIPPED: Final = {
+    SKIPPED_FORBIDDEN: "this covers only the keys that you have permission for",
+    SKIPPED_SECRET: "secret values were not searched; --reveal includes them",
+    SKIPPED_LIMIT: "the list has reached its limit, so older entries may be missing",
+}
 
 
 def show(response: Record, simple: Callable[[], None]) -> None:
@@ -34,6 +41,13 @@ def show(response: Record, simple: Callable[[], None]) -> None:
 def show_lines(response: Record, *lines: str) -> None:
     """Print a response whose human-readable format is the given lines."""
     show(response, lambda: print(*lines, sep="\n") if lines else None)
+
+
+def note_skipped(reasons: Iterable[str]) -> None:
+    """Print to standard error why a result may be partial."""
+    sys.stdout.flush()
+    for reason in reasons:
+        print(_SKIPPED.get(reason, f"the result is partial: {reason!r}"), file=sys.stderr)
 
 
 def is_interactive() -> bool:

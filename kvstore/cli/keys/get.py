@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from typing import Any
@@ -86,6 +87,9 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
             write_pair(pair, keys=not options["print_value_only"], values=not request.keys_only)
 
     show(response, simple)
+    if response.more and is_interactive():
+        sys.stdout.flush()
+        print("more keys match; raise --limit to see them", file=sys.stderr)
     if not response.count and not request.revision and is_interactive():
         from kvstore.cli.keys.hints import explain_no_match  # Imported lazily for startup time.
 

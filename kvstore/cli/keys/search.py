@@ -13,14 +13,14 @@ import click
 
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.common.output import counted, write_line
+from kvstore.cli.common.output import counted, note_skipped, write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Hits, SearchResult
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.retry import print_status
-from kvstore.types import SearchPlace
+from kvstore.types import SKIPPED_SECRET, SearchPlace
 
 FOUND_MAX: Final = 1000
 REPORT_SECONDS: Final = 1.0
@@ -83,9 +83,11 @@ def search(
     print_status(
         f"{count:,} found in {counted(hits.total, 'key')}, at revision {hits.revision}{more}"
     )
-    may_miss = not (count or reveal or place == "keys")
+    note_skipped(hits.skipped)
+    # Older members do not report what they skipped.
+    may_miss = not (hits.skipped or reveal or place == "keys")
     if may_miss and Policies.read(client.transport, encoded(prefix)).has_secrets:
-        print_status("secret values were not searched; --reveal includes them")
+        note_skipped([SKIPPED_SECRET])
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import click
 from kvstore.cli.common.consequences import warn_about_rollouts
 from kvstore.cli.common.escaping import escape_bytes, supports_unicode, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.common.output import counted, write_line
+from kvstore.cli.common.output import counted, note_skipped, write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.time_options import revision_at, revision_option
@@ -89,6 +89,7 @@ def tree(
         root.name, separator=ends, limit=1, revision=revision_at(client, revision, moment)
     )
     root.keys = first.count
+    note_skipped(first.skipped)
     if not (revision or moment):
         warn_about_rollouts(client.transport, root.name)
 

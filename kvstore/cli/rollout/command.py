@@ -17,6 +17,7 @@ import kvstore.types as t
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.output import note_skipped
 from kvstore.cli.gitops.common import (
     check_not_stale,
     force_option,
@@ -52,6 +53,7 @@ from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.driver import Driver
 from kvstore.tools.rollout.follower import Follower, approval_hint
 from kvstore.tools.rollout.wait import no_instances
+from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
@@ -198,7 +200,9 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
 @client_command
 def status(client: Client, prefix: bytes) -> None:
     """Show the instances under PREFIX, their revisions, and its rollouts."""
-    write_status(run(RolloutApi(client.transport).status(prefix)))
+    listing = run(RolloutApi(client.transport).status(prefix))
+    write_status(listing)
+    note_skipped(listing.skipped)
 
 
 @rollout.command("list", forms=("simple", "json"))
@@ -207,7 +211,10 @@ def status(client: Client, prefix: bytes) -> None:
 @client_command
 def list_(client: Client, prefix: bytes, keys_only: bool) -> None:
     """Show the rollouts in progress under PREFIX and the last 50 finished ones, newest first."""
-    write_history(client.rollout_list(prefix, values=not keys_only), values=not keys_only)
+    request = t.RolloutStatusRequest(prefix, values=not keys_only, history=True)
+    listing = client.call(calls.ROLLOUT_STATUS, request)
+    write_history(listing.rollouts, values=not keys_only)
+    note_skipped(listing.skipped)
 
 
 @rollout.command(forms=("simple",))

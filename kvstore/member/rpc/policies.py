@@ -121,7 +121,10 @@ class PolicyHandlers:
                 and _overlaps(access, policy.prefix)
             ]
             sizes = [policies.size_of(policy.prefix) for policy in listed]
-            reply(t.PolicyListResponse(self._backend.header(), policies.revision, listed, sizes))
+            listing = t.PolicyListResponse(self._backend.header(), policies.revision, listed, sizes)
+            if not (request.exact or _covers(access, request.prefix)):
+                listing.skipped = [t.SKIPPED_FORBIDDEN]
+            reply(listing)
 
         admit = partial(self._backend.admit, request, caller, reply, admitted)
         self._backend.read_for(request, caller, reply, admit)
@@ -423,6 +426,11 @@ def _sets_checks(request: t.PolicyChangeRequest) -> bool:
     return request.action == t.PolicyAction.SET or any(
         getattr(request.policy, name) for name in given
     )
+
+
+def _covers(access: Access | None, prefix: bytes) -> bool:
+    keys = range_of(prefix)
+    return access is None or access.read.covers(*keys) or access.write.covers(*keys)
 
 
 def _overlaps(access: Access | None, prefix: bytes) -> bool:

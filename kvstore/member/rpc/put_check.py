@@ -78,6 +78,8 @@ class PutCheck:
             except TimeLimitExceeded:
                 problem = f"cannot check within {PREFIX_SECONDS:g} s whether it is readable"
                 return [*warnings, f"{key_text(comparison.prefix or put.key)}: {problem}"]
+        if warnings and len(puts) > CHECKED_PUTS_MAX:
+            warnings.append(f"only the first {CHECKED_PUTS_MAX} of {len(puts)} puts were checked")
         return warnings
 
     def _of_put(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:

@@ -11,8 +11,9 @@ from kvstore.errors import Code, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.waiter import call_async
-from kvstore.store.auth.authorize import Identity, readable_below
+from kvstore.store.auth.authorize import Identity, read_coverage, readable_below
 from kvstore.store.mvcc.compaction import Pin
 from kvstore.store.mvcc.keyrange import Area, prefix_end
 from kvstore.store.mvcc.search import Search
@@ -122,7 +123,8 @@ class SearchHandlers:
             round_robin = self._searches.level_round_robin
             budget = round_robin.new_budget()
             work = store.children(request, areas, budget, self._backend.config.max_request_bytes)
-            self._backend.run_sliced(work, budget, reply, identity, round_robin)
+            listing = _with_skipped(work, self._forbidden(request.prefix, identity))
+            self._backend.run_sliced(listing, budget, reply, identity, round_robin)
 
         self._backend.read_for(request, caller, reply, here)
 
@@ -139,16 +141,25 @@ class SearchHandlers:
         identity = self._backend.authorizer.authorize(request, caller)
         areas = self._areas(request, identity)
         store = self._backend.machine.store
+        skipped = self._forbidden(request.prefix, identity)
+        if _skips_secrets(store, request, areas):
+            skipped.append(t.SKIPPED_SECRET)
         pin = self._searches.begin(store)
         try:
             async with aclosing(self._search(store, pin, request, areas)) as responses:
                 async for response in responses:
+                    if response.done:
+                        response.skipped = skipped
                     yield response
                     self._backend.check_stream(identity, caller)
         except KvError as error:
             raise self._backend.with_compaction_hint(error) from None
         finally:
             self._searches.end(pin)
+
+    def _forbidden(self, prefix: bytes, identity: Identity) -> list[str]:
+        """Return the ``skipped`` field that follows from the caller's permissions."""
+        return Visibility(read_coverage(self._backend.machine.auth, identity)).skipped(prefix)
 
     def _areas(
         self, request: t.ChildrenRequest | t.SearchRequest, identity: Identity
@@ -203,6 +214,25 @@ class SearchHandlers:
             yield
             self._searches.check(pin)
         return True
+
+
+def _with_skipped(
+    work: Sliced[t.ChildrenResponse], skipped: list[str]
+) -> Sliced[t.ChildrenResponse]:
+    response = yield from work
+    response.skipped = skipped
+    return response
+
+
+def _skips_secrets(store: Store, request: t.SearchRequest, areas: list[Area]) -> bool:
+    """Return whether secret values are in scope. Whether they match must not affect the result."""
+    if request.reveal or request.place == t.SearchPlace.KEYS:
+        return False
+    return any(
+        policy.secret
+        for low, high in areas
+        for policy in store.policies.overlapping(low, high or t.OPEN_END)
+    )
 
 
 def _check(request: t.SearchRequest) -> None:

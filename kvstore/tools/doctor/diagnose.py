@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from kvstore.client import Client, Store
@@ -50,6 +50,8 @@ class Diagnosis(NamedTuple):
     endpoints: Sequence[EndpointStatus]
     has_rollouts: bool = False
     """Whether rollouts were checked, which needs a leader and read permission."""
+    skipped: Sequence[str] = ()
+    """The areas that could not be checked, each with the reason."""
 
     @property
     def is_healthy(self) -> bool:
@@ -120,18 +122,21 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
     unreadable = ("quorum-lost", "no-leader", "separate-clusters")
     can_read = all(each.id not in unreadable for each in findings)
     urls = _urls_with_leader(results) if can_read else []
-    status = _rollout_status(client, urls) if urls else None
-    findings += check_services(_instance_statuses(client, urls) if urls else {})
+    skipped = [] if urls else ["services, rollouts, readers and stored files (no single leader)"]
+    status = _rollout_status(client, urls, skipped) if urls else None
+    findings += check_services(_instance_statuses(client, urls, skipped) if urls else {})
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
-    findings += check_readers(_readers(client, urls) if urls else [], health.unix_seconds)
+    findings += check_readers(_readers(client, urls, skipped) if urls else [], health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
     if status is not None:
         with client.clone(urls) as connected:
             state_format, _ = state_formats(health.members)
             warnings += tuple(check_markers(Store(connected.transport), state_format))
-            warnings += tuple(check_documents(connected))
-    return Diagnosis(tuple(findings), warnings, health.members, endpoints, status is not None)
+            warnings += tuple(check_documents(connected, skipped))
+    return Diagnosis(
+        tuple(findings), warnings, health.members, endpoints, status is not None, skipped
+    )
 
 
 def _urls_with_leader(results: Sequence[EndpointHealth]) -> list[str]:
@@ -145,29 +150,41 @@ def _urls_with_leader(results: Sequence[EndpointHealth]) -> list[str]:
     ]
 
 
-def _instance_statuses(client: Client, urls: list[str]) -> dict[bytes, str]:
+def _instance_statuses(client: Client, urls: list[str], skipped: list[str]) -> dict[bytes, str]:
     """Return the statuses of all service instances, if possible."""
-    with client.clone(urls) as connected, suppress(KvError):
+    with client.clone(urls) as connected, _skipping("services", skipped):
         lookup = Lookup(connected.transport, *range_of(SERVICES))
         run(lookup.with_kept())
         return lookup.statuses
     return {}
 
 
-def _readers(client: Client, urls: list[str]) -> list[ConfigReader]:
+def _readers(client: Client, urls: list[str], skipped: list[str]) -> list[ConfigReader]:
     """List the readers of all documents, if possible."""
-    with client.clone(urls) as connected, suppress(KvError):
+    with client.clone(urls) as connected, _skipping("readers", skipped):
         return connected.call(calls.CONFIG_READERS, ConfigReadersRequest()).readers
     return []
 
 
-def _rollout_status(client: Client, urls: list[str]) -> RolloutStatusResponse | None:
+def _rollout_status(
+    client: Client, urls: list[str], skipped: list[str]
+) -> RolloutStatusResponse | None:
     """List all rollouts and their instances, if possible."""
+    with client.clone(urls) as connected, _skipping("rollouts and stored files", skipped):
+        status = connected.call(calls.ROLLOUT_STATUS, RolloutStatusRequest())
+        if status.skipped:
+            skipped.append("keys that this user may not read")
+        return status
+    return None
+
+
+@contextmanager
+def _skipping(area: str, skipped: list[str]) -> Iterator[None]:
+    """Record a failed read as an area that was not checked."""
     try:
-        with client.clone(urls) as connected:
-            return connected.call(calls.ROLLOUT_STATUS, RolloutStatusRequest())
-    except KvError:
-        return None
+        yield
+    except KvError as error:
+        skipped.append(f"{area} ({error.message})")
 
 
 def _other_urls(results: Sequence[EndpointHealth]) -> list[str]:

@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from typing import Final
 
 from kvstore.client import Client, Store
@@ -21,16 +20,24 @@ FOLDERS_PER_REQUEST: Final = 8
 SHOWN_MAX: Final = 5
 
 
-def check_documents(client: Client) -> Iterator[Problem]:
-    """Name each prefix whose stored file a plain put has made unreadable in some format."""
+def check_documents(client: Client, skipped: list[str]) -> Iterator[Problem]:
+    """Name each prefix whose stored file a plain put has made unreadable in some format.
+
+    The files that cannot be checked are described in ``skipped``.
+    """
     problems: list[str] = []
-    with suppress(KvError):
+    try:
         store = Store(client.transport)
         with store.search("/", place=SearchPlace.KEYS, limit=KEYS_MAX) as hits:
             keys = [hit.key_bytes for hit in hits if not hit.key_bytes.startswith(SYSTEM_PREFIX)]
         folders = _folders(keys)
+        if hits.more or len(folders) > FOLDERS_MAX:
+            skipped.append(f"stored files beyond {KEYS_MAX:,} keys or {FOLDERS_MAX:,} folders")
+            del folders[FOLDERS_MAX:]
         for start in range(0, len(folders), FOLDERS_PER_REQUEST):
             problems += _problems_of(client, folders[start : start + FOLDERS_PER_REQUEST])
+    except KvError as error:
+        skipped.append(f"stored files ({error.message})")
     if problems:
         shown = list(map(escape_text, problems[:SHOWN_MAX]))
         if len(problems) > SHOWN_MAX:
@@ -67,7 +74,7 @@ def check_readers(readers: Sequence[ConfigReader], unix_seconds: float) -> Itera
 def _folders(keys: Iterable[bytes]) -> list[bytes]:
     """Return the folders that may be a file's prefix, the outermost first."""
     folders = {folder for key in keys for folder in possible_prefixes(key)}
-    return sorted(folders, key=lambda folder: (folder.count(b"/"), folder))[:FOLDERS_MAX]
+    return sorted(folders, key=lambda folder: (folder.count(b"/"), folder))
 
 
 def _problems_of(client: Client, folders: Sequence[bytes]) -> list[str]:

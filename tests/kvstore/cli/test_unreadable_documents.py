@@ -48,7 +48,7 @@ def test_readers_are_listed(add_reader, run):
 def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db, run):
     db.put("prod/server/host", "b")
     assert run("put", "shop/LD_PRELOAD", "a")[2] == ""
-    assert list(check_documents(Client.of(db.transport))) == []
+    assert list(check_documents(Client.of(db.transport), [])) == []
     db.delete("shop/LD_PRELOAD")
     add_reader("env", "shop/", "prod/", is_required=True)
     warning = (
@@ -124,7 +124,7 @@ def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(
     add_reader("dotenv", "shop/")
     db.put("plain/a", "1")
     db.put("plain/a/b", "1")
-    assert list(check_documents(client)) == []
+    assert list(check_documents(client, [])) == []
     code, output, errors = run("put", f"shop/{key}", value)
     assert (code, output) == (0, b"OK\n")
     expected = f"/v1/config cannot serve shop/ in {problem}"
@@ -134,12 +134,12 @@ def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(
         assert reason in errors
     else:
         assert f"warning: shop/{key}: with this key, {expected}" in errors
-    (finding,) = check_documents(client)
+    (finding,) = check_documents(client, [])
     assert finding.id == "unreadable-documents"
     assert finding.advice.startswith(expected)
     assert finding.advice.count("/v1/config") == 1
     db.delete(f"shop/{key}")
-    assert list(check_documents(client)) == []
+    assert list(check_documents(client, [])) == []
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_prefix_is_found_among_other_files(add_reader, db, run, tmp_path, file, 
     db.delete("config/shop/app.yaml")
     add_reader("env", "config/shop/")
     db.put("config/shop/HOME", "/")
-    (finding,) = check_documents(Client.of(db.transport))
+    (finding,) = check_documents(Client.of(db.transport), [])
     assert re.findall(r"serve (\S+)", finding.advice) == ["config/shop/"]
 
 
@@ -168,14 +168,14 @@ def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(add_reader
     assert run("put", "shop/server/user", "a")[2] == ""
     assert "protected variable PATH" in apply("path: /a")[2]
     assert run("put", "shop/path", "/b")[2] == ""
-    assert list(check_documents(Client.of(db.transport))) == []
+    assert list(check_documents(Client.of(db.transport), [])) == []
 
 
 @pytest.mark.parametrize("file", ["{a.b: 1, a: {b: 2}}", "a=1"])
 def test_unreadable_whole_file_warns_once_and_doctor_names_it(db, run, file):
     assert run("put", "shop/", "a: 1")[2] == ""
     assert run("put", "shop/", file)[2].count("warning: shop/") == 1
-    (finding,) = check_documents(Client.of(db.transport))
+    (finding,) = check_documents(Client.of(db.transport), [])
     assert finding.advice.startswith("/v1/config cannot serve shop/ in ")
 
 
@@ -183,9 +183,9 @@ def test_unreadable_whole_file_warns_once_and_doctor_names_it(db, run, file):
 @pytest.mark.usefixtures("apply")
 def test_doctor_checks_a_bounded_number_of_keys(db, monkeypatch, limit):
     db.put("web/", "a=1")
-    assert len(list(check_documents(Client.of(db.transport)))) == 1
+    assert len(list(check_documents(Client.of(db.transport), []))) == 1
     monkeypatch.setattr(document_checks, limit, 1)
-    assert list(check_documents(Client.of(db.transport))) == []
+    assert list(check_documents(Client.of(db.transport), [])) == []
 
 
 def test_later_layer_overrides_a_variable_in_any_spelling():
@@ -203,5 +203,5 @@ def test_doctor_skips_the_folders_that_its_user_may_not_read(db, monkeypatch):
         return call(client, row, request)
 
     monkeypatch.setattr(Client, "call", restricted)
-    (finding,) = check_documents(Client.of(db.transport))
+    (finding,) = check_documents(Client.of(db.transport), [])
     assert finding.advice.startswith("/v1/config cannot serve config/shop/ in any format")

@@ -16,6 +16,8 @@ Maybe: TypeAlias = _T | UnsetType
 Count: TypeAlias = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 Base64: TypeAlias = Annotated[str, Meta(extra_json_schema={"contentEncoding": "base64"})]
 Timestamp: TypeAlias = Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
+Skipped: TypeAlias = list[str] | UnsetType
+"""The reasons why a result may be partial. A complete result omits the field."""
 
 
 def text_field(name: str, value: bytes) -> dict[str, Any]:

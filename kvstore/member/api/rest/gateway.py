@@ -177,10 +177,16 @@ class RestGateway(Handlers):
         head = dry_run.build_request_head(query.method, query.url, query.headers)
         stored, revision = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
         invalid_docs = await asyncio.to_thread(dry_run.document_errors, stored)
+        gaps = []
+        if len(invalid_docs) > WRONG_MAX:
+            gaps.append(f"only {WRONG_MAX} of {len(invalid_docs)} invalid documents were examined")
         invalid_docs = dict(list(invalid_docs.items())[:WRONG_MAX])
         versions = _DocumentHistory(self._service, caller)
         problems = await dry_run.apply_fallbacks(versions, stored, invalid_docs, revision)
-        running = [] if query.revision else await self._running(caller)
+        statuses = [] if query.revision else await self._running(caller)
+        if statuses is None:
+            gaps.append(f"instance health is unknown without read access to {_MEMBERS.decode()}")
+        running = statuses or []
 
         def evaluate() -> GatewayExplanation:
             name = query.consumer
@@ -199,7 +205,7 @@ class RestGateway(Handlers):
                     part: getattr(explanation.refusal, part)
                     for part in ("status", "title", "detail")
                 }
-            notes = [*problems.values(), *dry_run.fallback_notes(stored, running)]
+            notes = [*problems.values(), *dry_run.fallback_notes(stored, running), *gaps]
             return GatewayExplanation(
                 revision, consumer.name if consumer else None, **body, problems=notes
             )
@@ -230,8 +236,8 @@ class RestGateway(Handlers):
             revision = revision or revision_of(response)
         return stored, revision
 
-    async def _running(self, caller: CallContext) -> list[Any]:
-        """Return the running gateways' status records, or none if the caller cannot read them."""
+    async def _running(self, caller: CallContext) -> list[Any] | None:
+        """Return the running gateways' status records, or None if the caller cannot read them."""
         from kvstore.client.models import item_of
         from kvstore.client.recipes.gateway_status import Gateway
 
@@ -240,7 +246,7 @@ class RestGateway(Handlers):
             response: RangeResponse = await response_to(self._service.range, request, caller)
         except KvError as error:
             if error == _DENIED:
-                return []
+                return None
             raise
         gateways = [Gateway.of(item_of(item)) for item in response.kvs]
         return [gateway for gateway in gateways if gateway is not None]

@@ -12,7 +12,7 @@ from kvstore.errors import Code, ErrorKind
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.errors import JSON_HEAD
-from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.api.rest.fields import Base64, Maybe, Skipped, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import LEASE_PATTERN, Number, Query, Syntax, matching
 from kvstore.member.api.rest.request import RestRequest, bad_request, parse_lease
@@ -66,6 +66,7 @@ class Leases(msgspec.Struct):
     """A page of leases. Only a request with `ids` gets their TTLs and keys."""
 
     count: int
+    skipped: Skipped
     leases: list[_Lease]
 
 
@@ -88,14 +89,15 @@ class RestLeases(Handlers):
     ) -> Response:
         """List leases, soonest expiry first."""
         if "ids" in query.given:
-            rows = await self._details(query.ids, caller)
-            return _response(Leases(len(rows), []), rows)
+            return await self._details(query.ids, caller)
         limit, skip = query.limit, query.skip
         response = await response_to(self._service.lease_leases, t.LeaseLeasesRequest(), caller)
         page = response.leases[skip : skip + limit if limit else None]
-        return _response(Leases(len(response.leases), []), (_Lease(*_id(it.ID)) for it in page))
+        return _response(
+            Leases(len(response.leases), UNSET, []), (_Lease(*_id(it.ID)) for it in page)
+        )
 
-    async def _details(self, ids: Iterable[int], caller: CallContext) -> list[_Lease]:
+    async def _details(self, ids: Iterable[int], caller: CallContext) -> HttpResponse:
         """Return lease details, omitting expired leases and those with unreadable keys."""
         results: list[t.LeaseTimeToLiveResponse | BaseException] = await asyncio.gather(
             *(self._time_to_live(lease, caller) for lease in ids), return_exceptions=True
@@ -108,7 +110,8 @@ class RestLeases(Handlers):
             elif lease.TTL >= 0:
                 count, keys = len(lease.keys), list(map(_key, lease.keys[:KEYS_SHOWN]))
                 rows.append(_Lease(*_id(lease.ID), lease.TTL, lease.grantedTTL, count, keys))
-        return rows
+        skipped = [t.SKIPPED_FORBIDDEN] if _DENIED in results else UNSET
+        return _response(Leases(len(rows), skipped, []), rows)
 
     @route(calls.LEASE_TIME_TO_LIVE, Returns(LeaseState))
     async def get_lease(self, request: RestRequest, _: Query, caller: CallContext) -> Response:

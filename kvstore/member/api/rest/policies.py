@@ -10,7 +10,7 @@ from kvstore.errors import ErrorKind
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.errors import CORS, RestViolation, rest_violations
-from kvstore.member.api.rest.fields import Base64, Count, Maybe, plain, text_field
+from kvstore.member.api.rest.fields import Base64, Count, Maybe, Skipped, plain, text_field
 from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import Bytes, Flag, Query, Serializable
 from kvstore.member.api.rest.request import RestRequest, decode_body, decode_key
@@ -88,10 +88,11 @@ class RestPolicy(msgspec.Struct, kw_only=True):
     used_bytes: int
 
 
-class Policies(msgspec.Struct):
+class Policies(msgspec.Struct, kw_only=True):
     """A list of policies."""
 
     policy_revision: int
+    skipped: Skipped = UNSET
     policies: list[RestPolicy]
 
 
@@ -142,7 +143,9 @@ class RestPolicies(Handlers):
         read = t.PolicyListRequest(query.under, serializable=query.serializable)
         response: t.PolicyListResponse = await response_to(self._service.policy_list, read, caller)
         items = map(_policy, response.policies, response.used_bytes)
-        body = sliced(Policies(response.policy_revision, []), items)
+        head = Policies(policy_revision=response.policy_revision, policies=[])
+        head.skipped = response.skipped or UNSET
+        body = sliced(head, items)
         return json_as_of(revision_of(response), body)
 
     @route(_GET, Returns(RestPolicy))

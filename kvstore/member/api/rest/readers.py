@@ -1,10 +1,11 @@
 """The ``/v1/readers`` endpoint."""
 
 import msgspec
+from msgspec import UNSET
 
 from kvstore import types as t
 from kvstore.member.api.await_reply import response_to
-from kvstore.member.api.rest.fields import Timestamp
+from kvstore.member.api.rest.fields import Skipped, Timestamp
 from kvstore.member.api.rest.query import Query
 from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.route import REVISION, Handlers, Response, Returns, route
@@ -32,6 +33,7 @@ class DocumentReaders(msgspec.Struct):
     revision: int
     complete_since: Timestamp | None
     missing_members: list[str]
+    skipped: Skipped
     readers: list[DocumentReader]
 
 
@@ -44,7 +46,9 @@ class RestReaders(Handlers):
         read = t.ConfigReadersRequest(decode_key(request.path))
         listing = await response_to(self._service.config_readers, read, caller)
         revision, since = revision_of(listing), format_time(listing.complete_since)
-        head = DocumentReaders(revision, since, listing.missing_members, [])
+        head = DocumentReaders(
+            revision, since, listing.missing_members, listing.skipped or UNSET, []
+        )
         return json_as_of(revision, sliced(head, map(_described, listing.readers)))
 
 

@@ -20,7 +20,7 @@ from kvstore.member.api.rest.documents import (
     document_reporter,
 )
 from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
-from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
+from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
@@ -263,6 +263,7 @@ class Rollouts(msgspec.Struct):
     revision: int
     instances: list[ReportedInstance]
     rollouts: list[StagedRollout]
+    skipped: Skipped = UNSET
 
 
 _decode_report: Final = msgspec.json.Decoder(Report).decode
@@ -479,7 +480,7 @@ def _status(status: t.RolloutStatusResponse, read: t.RolloutStatusRequest) -> It
         _json(_staged(each, has_values=read.values and (read.history or each.in_progress)))
         for each in status.rollouts
     )
-    yield b"]}\n"
+    yield b'],"skipped":%b}\n' % _json(status.skipped) if status.skipped else b"]}\n"
 
 
 def _staged(rollout: t.Rollout, *, has_values: bool) -> StagedRollout:

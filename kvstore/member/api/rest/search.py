@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall
-from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
+from kvstore.member.api.rest.fields import Base64, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.keys import KeyQuery
 from kvstore.member.api.rest.prefixes import LINES_HEAD, last_line
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
@@ -60,6 +60,7 @@ class _Leaf(msgspec.Struct, kw_only=True):
 class Children(Page, kw_only=True):
     """A page of one level of keys."""
 
+    skipped: Skipped = UNSET
     children: list[_Folder | _Leaf]
 
 
@@ -92,6 +93,7 @@ def children(
 def _level(outcome: Outcome) -> HttpResponse:
     level: ChildrenResponse = outcome
     page = Children(**page_fields(level.revision, level.count, level.next_name), children=[])
+    page.skipped = level.skipped or UNSET
     return json_as_of(level.revision, sliced(page, map(_child, level.children)))
 
 
@@ -148,6 +150,8 @@ async def _lines(
             if response.done:
                 more = b"true" if response.more else b"false"
                 end = b',"found":%d,"more":%b' % (hit_count, more)
+                if response.skipped:
+                    end += b',"skipped":%b' % msgspec.json.encode(response.skipped)
                 lines.append(_progress(response, end))
             elif response.searched or not lines:
                 lines.append(_progress(response))

@@ -74,6 +74,7 @@ class ReaderHandlers:
         visibility = Visibility(read_coverage(access.backend.machine.auth, identity))
         visible = partial(_visible, response.readers, request.prefix, visibility)
         response.readers = await access.sliced(visible)
+        response.skipped = visibility.skipped(request.prefix)
         return response
 
 

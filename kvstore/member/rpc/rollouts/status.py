@@ -80,7 +80,10 @@ class StatusReader:
             await access.sliced(partial(self._add_health, request, registered))
         visible = [rollout for rollout in rollouts if rollout.changes]
         header = access.backend.header(revision)
-        return t.RolloutStatusResponse(header, instances, visible, exits, request.own_checks)
+        skipped = self._visibility.skipped(request.prefix)
+        return t.RolloutStatusResponse(
+            header, instances, visible, exits, request.own_checks, skipped
+        )
 
     async def history(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the rollouts in progress and the last finished ones, newest first."""
@@ -98,7 +101,10 @@ class StatusReader:
         current.sort(key=lambda each: -each.record.create_revision)
         candidates = [*current, *(records[each] for each in sorted(records, reverse=True))]
         rollouts = await access.sliced(partial(self._newest, request, candidates, revision))
-        return t.RolloutStatusResponse(access.backend.header(revision), rollouts=rollouts)
+        header, skipped = access.backend.header(revision), self._visibility.skipped(prefix)
+        if sum(not each.in_progress for each in rollouts) == t.ROLLOUTS_KEPT:
+            skipped.append(t.SKIPPED_LIMIT)
+        return t.RolloutStatusResponse(header, rollouts=rollouts, skipped=skipped)
 
     def _newest(
         self,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
-from kvstore.types import Rollout
+from kvstore.types import SKIPPED_FORBIDDEN, Rollout
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
 HIDDEN_LAYER: Final = b"(hidden)"
@@ -31,6 +31,10 @@ class Visibility:
     def may_read(self, layers: Iterable[bytes]) -> bool:
         """Return whether the caller may read all keys of some layers."""
         return all(self._readable.covers(each or b"\0", prefix_end(each)) for each in layers)
+
+    def skipped(self, prefix: bytes) -> list[str]:
+        """Return the ``skipped`` field of a list of what the caller may see under a prefix."""
+        return [] if self.may_read([prefix]) else [SKIPPED_FORBIDDEN]
 
     def reader_layers(self, layers: Iterable[bytes]) -> list[bytes]:
         """Hide each layer of which the caller may read nothing."""

@@ -53,7 +53,9 @@ def test_only_readable_keys_of_stored_files_are_compared() -> None:
         await client("PUT", "/v1/kv/plain/a", b"1")
         assert (await host.call("policy_validate", asking("plain/a/b"))).warnings == []
         many = asking(*(f"shop/port/{number}" for number in range(CHECKED_PUTS_MAX + 1)))
-        assert len((await host.call("policy_validate", many)).warnings) == CHECKED_PUTS_MAX
+        *checked, last = (await host.call("policy_validate", many)).warnings
+        assert len(checked) == CHECKED_PUTS_MAX
+        assert last.startswith("only the first")
         await add_user(host, "writer", (WRITE, b"shop/", b"shop0"))
         await add_user(host, "reader", (READ, b"shop/", b"shop0"))
         await enable(host)
