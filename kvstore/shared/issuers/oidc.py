@@ -26,7 +26,7 @@ DEFAULT_SCOPES: Final = ("email", "profile")
 SHOWN_CHARACTERS_MAX: Final = 300
 """The limit on a claim's value in an error."""
 ISSUE_SKEW_SECONDS_MAX: Final = 300
-"""How far an ID token's ``iat`` may be from now. It was issued when its code was redeemed."""
+"""How far an ID token's ``iat`` may be in the future."""
 
 T = TypeVar("T")
 
@@ -178,7 +178,7 @@ def check_id_token(
     """Check that a verified ID token belongs to a sign-in (OpenID Connect Core §3.1.3.7).
 
     Raises:
-        InvalidTokenError: It was issued for another sign-in or client, or at another time.
+        InvalidTokenError: It was issued for another sign-in or client, or in the future.
     """
     client_id = provider.client.client_id
     if claims.get("nonce") != attempt.nonce:
@@ -195,9 +195,10 @@ def check_id_token(
     issued_at = unix_time_of(claims.get("iat"))
     if issued_at is None:
         raise InvalidTokenError("The ID token has no valid issue time ('iat').")
-    if abs(now - issued_at) > ISSUE_SKEW_SECONDS_MAX:
+    # The nonce and 'exp' prove freshness. Microsoft Entra ID dates 'iat' five minutes back.
+    if issued_at - now > ISSUE_SKEW_SECONDS_MAX:
         raise InvalidTokenError(
-            f"The ID token's issue time ('iat') is {abs(now - issued_at):.0f} s from this member's "
+            f"The ID token's issue time ('iat') is {issued_at - now:.0f} s ahead of this member's "
             "time; check for clock skew."
         )
 

@@ -124,7 +124,7 @@ async def test_foreign_and_unmapped_sign_ins_get_no_session(cluster: Cluster) ->
         ({"aud": ["console", "shop"], "sub": "eve"}, "No mapping"),
         ({"iat": None}, "no valid issue time"),
         ({"iat": "now"}, "no valid issue time"),
-        ({"iat": page.host.node.wall_clock() - 400}, "clock skew"),
+        ({"iat": page.host.node.wall_clock() - 400, "sub": "eve"}, "No mapping"),
         ({"iat": page.host.node.wall_clock() + 400}, "clock skew"),
         ({"iat": page.host.node.wall_clock() + 200, "sub": "eve"}, "No mapping"),
         ({"seconds": -60}, "expired"),
