@@ -46,7 +46,7 @@ class MonitoringEndpoints:
             Family(
                 "kvstore_agent_copies",
                 "gauge",
-                "Copies of documents, by whether the agent has the token to refresh them.",
+                "Copies of documents, by whether the agent keeps them current.",
                 [(label, len(each)) for label, each in ages.items()],
             ),
             Family(

@@ -60,8 +60,9 @@ def _row(reader: t.ConfigReader) -> tuple[str, ...]:
         reader.address,
         " + ".join(prefix.decode() for prefix in reader.prefixes),
         reader.format + (" (required)" if reader.required else ""),
-        timestamp(reader.time) + (" (failed)" if reader.failed else ""),
-        str(reader.revision or ""),
+        (timestamp(reader.time) if reader.time else "unknown")
+        + (" (failed)" if reader.failed else ""),
+        str(reader.revision or "unknown"),
     )
 
 
@@ -69,5 +70,6 @@ def _to_object(reader: t.ConfigReader) -> dict[str, object]:
     """Convert a reader to the REST API's fields."""
     fields = msgspec.structs.asdict(reader)
     fields["prefixes"] = [prefix.decode() for prefix in reader.prefixes]
-    fields["last_read"] = timestamp(fields.pop("time"))
+    del fields["time"]
+    fields["last_read"] = timestamp(reader.time) if reader.time else None
     return fields

@@ -6,6 +6,8 @@ from kvstore.types.base import Int64, Record, ResponseHeader
 
 FAILING_SECONDS: Final = 120
 """How long a reader counts as failing after an error. An agent reads again every 30 s."""
+IDLE_REFRESH: Final = "idle"
+"""The value of ``X-Kvstore-Refresh`` for a copy that nobody has read since its agent started."""
 
 
 class ConfigReader(Record):
@@ -16,8 +18,9 @@ class ConfigReader(Record):
         prefixes: Its layers. One that the caller may not read is replaced by ``(hidden)``.
         format: Empty if it reads the layers without merging them.
         required: Whether an empty layer is an error for it.
-        time: When it last read, in Unix milliseconds.
-        revision: The revision of the last valid response that it got, or 0.
+        time: When it last read, in Unix milliseconds, or 0 if that is unknown. An agent's refresh
+            counts only while it fails.
+        revision: The revision of the last valid response that it got, or 0 if that is unknown.
         failed: Whether the last response was an error instead of a document.
     """
 

@@ -8,7 +8,7 @@ import os
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -86,7 +86,7 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
         position: The cluster that last returned the document. Its revision is not kept current.
         prefixes: None in a copy from 0.6.0, until a caller reads it.
         is_required: Whether the last caller's URL had ``required``.
-        disputed_at: The Unix time since which the cluster has lacked a layer or the token, or 0.
+        disputed_at: The Unix time since which the cluster has lacked the keys or the token, or 0.
     """
 
     position: Position
@@ -143,7 +143,7 @@ class Copies:
     """A bounded directory of copies.
 
     Its methods block, and must run on one thread at a time. The exceptions are ``has``,
-    ``has_token``, ``owners_among``, ``was_just_saved`` and ``ages``, which any thread may call.
+    ``has_token``, ``names_of``, ``was_just_saved`` and ``ages``, which any thread may call.
 
     Responses can arrive out of order, so ``save`` takes the time at which its request was sent. A
     slow response then neither replaces a newer document nor restores a rejected token's copy.
@@ -177,12 +177,11 @@ class Copies:
 
     def has_token(self, token: str) -> bool:
         """Return whether a token has any copy."""
-        return bool(self.owners_among([token]))
+        return bool(self.names_of(token))
 
-    def owners_among(self, tokens: Collection[str]) -> list[str]:
-        """Return those of some tokens that have a copy."""
-        owners = set(map(_owner_name, self._entries.copy()))
-        return [token for token in tokens if _Owner.of(token).name in owners]
+    def names_of(self, token: str) -> list[str]:
+        """Return the file names of a token's copies."""
+        return self._names(_Owner.of(token))
 
     def was_just_saved(self, subject: Subject, document: Document) -> bool:
         """Return whether the same revision of a document was saved within the last second."""
@@ -191,14 +190,10 @@ class Copies:
             return False
         return time.monotonic() - entry.saved_at < 1
 
-    def ages(self, tokens: Collection[str]) -> list[tuple[int, bool]]:
-        """Return each usable copy's age in seconds, and whether one of the tokens owns it."""
-        owners = {_Owner.of(token).name for token in tokens}
-        return [
-            (self._age(entry), _owner_name(name) in owners)
-            for name, entry in self._entries.copy().items()
-            if not self._is_expired(name)
-        ]
+    def ages(self) -> dict[str, int]:
+        """Return each usable copy's age in seconds, by file name."""
+        entries = self._entries.copy().items()
+        return {name: self._age(entry) for name, entry in entries if not self._is_expired(name)}
 
     def sources(self, token: str) -> list[Source]:
         """Return the reads that refresh a token's copies."""
@@ -220,7 +215,7 @@ class Copies:
         is_required: bool = False,
         is_refresh: bool = False,
     ) -> None:
-        """Save a document durably, unless it has lost a layer that the copy has.
+        """Save a document durably, unless every layer has lost its keys.
 
         Args:
             subject: The request.
@@ -239,8 +234,9 @@ class Copies:
             entry, notes = self._entries[name], old.notes
             if entry.saved_at >= sent_at and entry.revision > document.revision:
                 return
-            if not document.empty_layers() <= old.empty_layers:
-                cause = f"a layer of {subject} has lost all of its keys"
+            empty = document.empty_layers()
+            if len(empty) == len(set(subject.prefixes)) and empty != old.empty_layers:
+                cause = f"{subject} has lost all of its keys"
                 if self._outlasts_dispute(owner, name, cause):
                     return
         notes = _confirmed(notes, subject, position, is_required=is_required)
@@ -352,7 +348,7 @@ class Copies:
         self.set_default_token(None)
 
     def _names(self, owner: _Owner) -> list[str]:
-        return [name for name in self._entries if _owner_name(name) == owner.name]
+        return [name for name in self._entries.copy() if _owner_name(name) == owner.name]
 
     def _age(self, entry: _Entry) -> int:
         return max(0, int(self._wall_clock() - entry.confirmed_at))

@@ -43,8 +43,8 @@ class Status(NamedTuple):
     """The state of the copies.
 
     Attributes:
-        ages: Each copy's age in seconds, and whether the agent has the token to refresh it.
-        unreadable: The number of copies whose document the members cannot build.
+        ages: Each copy's age in seconds, and whether the agent keeps it current.
+        unreadable: The number of copies in use whose document the members cannot build.
         is_outage: Whether no member served the last request.
     """
 
@@ -72,10 +72,12 @@ class CopyKeeper:
         self._next_disk_warning = 0.0
         self._is_outage = False
         self._random = random.Random()
-        self._tokens: dict[str, None] = {}
-        """The tokens whose copies are refreshed, most recently used last. They are never saved."""
+        self._in_use: dict[str, Subject] = {}
+        """The copies that callers have read since the start, by file name. The others are *idle*:
+        their URL may be retired, so they raise no alert. These tokens are never saved."""
         self._unreadable: dict[str, str] = {}
-        """The members' error for each copy whose document they cannot build, by file name."""
+        """The members' error for each copy whose document they cannot build, by file name.
+        It is empty for an idle copy, whose error is not logged."""
         self._revoked_defaults: dict[str, Source] = {}
         """The copies that the default token had when it was rejected, for its successor."""
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
@@ -93,8 +95,12 @@ class CopyKeeper:
         """Return the state of the copies, without waiting for the disk."""
         if self._copies is None:
             return Status([], 0, self._is_outage)
-        unreadable = sum(map(self._copies.has, self._unreadable))
-        return Status(self._copies.ages(self._tokens), unreadable, self._is_outage)
+        ages = self._copies.ages()
+        defaults = set(self._copies.names_of(self._default_token.current()))
+        refreshed = self._in_use.keys() | (defaults - self._unreadable.keys())
+        unreadable = ages.keys() & self._in_use.keys() & self._unreadable.keys()
+        labeled = [(age, name in refreshed) for name, age in ages.items()]
+        return Status(labeled, len(unreadable), self._is_outage)
 
     async def close(self) -> None:
         """Disconnect, and finish writing the copies."""
@@ -136,6 +142,7 @@ class CopyKeeper:
         if read.subject is not None and read.is_kept:
             source = Source(read.subject, is_required=read.is_required)
             await self._keep(source, reply, sent_at, is_refresh=False)
+            self._note_read(read.subject)
         return reply
 
     async def load(self, read: Read) -> Copy | None:
@@ -146,7 +153,7 @@ class CopyKeeper:
         copy = await self._with_copies(lambda copies: copies.load(subject))
         if copy is None or (read.is_required and copy.document.empty_layers()):
             return None
-        self._remember(subject.token)
+        self._note_read(subject)
         return copy
 
     async def on_invalid_token(self, token: str) -> None:
@@ -190,10 +197,12 @@ class CopyKeeper:
             return
         name = subject.file_name()
         if reply.status == 409:
-            if self._copies.has(name):
+            if is_refresh and name not in self._in_use:
+                self._unreadable[name] = ""
+            elif self._copies.has(name):
                 self._note_unreadable(subject, message_of(reply.body))
             return
-        if self._unreadable.pop(name, None) is not None:
+        if self._unreadable.pop(name, None):
             log.info("the members can build the document of %s again", subject)
         is_new = reply.status == 200 and not self._copies.was_just_saved(subject, document)
         position = None
@@ -213,8 +222,6 @@ class CopyKeeper:
                     is_refresh=is_refresh,
                 )
             )
-        if not is_refresh:
-            self._remember(subject.token)
 
     def _note_unreadable(self, subject: Subject, reason: str) -> None:
         name = subject.file_name()
@@ -243,7 +250,7 @@ class CopyKeeper:
             if denied is None:
                 probe, status = AUTH_STATUS._replace(headers=_bearer(token)), 401
             else:
-                probe, status = refresh_request(Source(denied)), 403
+                probe, status = refresh_request(Source(denied), is_idle=True), 403
             with suppress(UnavailableError):
                 reply = await self._members.send(probe)
                 if reply.status == status:
@@ -257,26 +264,32 @@ class CopyKeeper:
 
     # --- refreshes --------------------------------------------------------------------------------
 
-    def _remember(self, token: str) -> None:
-        self._tokens.pop(token, None)
-        self._tokens[token] = None
-        if len(self._tokens) > 2 * COPIES_MAX:
-            self._forget_deleted()
+    def _note_read(self, subject: Subject) -> None:
+        name = subject.file_name()
+        if self._copies is not None and self._copies.has(name):
+            self._in_use[name] = subject
+            if len(self._in_use) > 2 * COPIES_MAX:
+                self._forget_deleted()
 
-    def _forget_deleted(self) -> None:
-        """Forget the tokens and errors whose copies are gone."""
+    def _forget_deleted(self, *, except_token: str | None = None) -> None:
+        """Forget the reads and errors whose copies are gone."""
         if (copies := self._copies) is not None:
-            self._tokens = dict.fromkeys(copies.owners_among(self._tokens))
+            self._in_use = {
+                name: subject
+                for name, subject in self._in_use.items()
+                if copies.has(name) or subject.token == except_token
+            }
             self._unreadable = {k: v for k, v in self._unreadable.items() if copies.has(k)}
 
     def _adopt(self, token: str) -> None:
         """Give a default token the copies of the previous one, before any later disk work."""
         default = None if token == ANONYMOUS else token
         self._submit(lambda copies: copies.set_default_token(default))
-        self._remember(token)
 
-    def _on_rotation(self, _: str, token: str) -> None:
+    def _on_rotation(self, previous: str, token: str) -> None:
         self._adopt(token)
+        moved = [it._replace(token=token) for it in self._in_use.values() if it.token == previous]
+        self._in_use |= {subject.file_name(): subject for subject in moved}
         sources = [
             Source(source.subject._replace(token=token), is_required=source.is_required)
             for source in self._revoked_defaults.values()
@@ -290,11 +303,17 @@ class CopyKeeper:
             await self.refresh()
 
     async def refresh(self) -> None:
-        """Refresh every copy whose token the agent has."""
-        self._forget_deleted()
-        self._remember(self._default_token.current())
-        tokens = list(self._tokens)
-        sources = [source for token in tokens for source in await self._sources(token)]
+        """Refresh the copies that are in use, and all those of the default token."""
+        default = self._default_token.current()
+        # A rotation may still be moving the default token's copies, or may bring them back.
+        self._forget_deleted(except_token=default)
+        tokens = dict.fromkeys([default, *(subject.token for subject in self._in_use.values())])
+        sources = [
+            source
+            for token in tokens
+            for source in await self._sources(token)
+            if token == default or source.subject.file_name() in self._in_use
+        ]
         # A round that ends early must not always skip the same copies.
         self._random.shuffle(sources)
         await self._refresh_all(sources)
@@ -314,7 +333,8 @@ class CopyKeeper:
 
     async def _refresh(self, source: Source) -> None:
         subject, sent_at = source.subject, time.monotonic()
-        reply = await self._send(refresh_request(source), None, is_required=source.is_required)
+        request = refresh_request(source, is_idle=subject.file_name() not in self._in_use)
+        reply = await self._send(request, None, is_required=source.is_required)
         if reply.status in (401, 403):
             denied = subject if reply.status == 403 else None
             await asyncio.wait([self._check_rejection(subject.token, denied)])

@@ -13,6 +13,7 @@ from kvstore.agent.config_url.copies import Source, Subject
 from kvstore.agent.config_url.credential import credential_of
 from kvstore.agent.config_url.members import Request
 from kvstore.agent.default_token import DefaultToken
+from kvstore.types.readers import IDLE_REFRESH
 
 CONFIG_PATH: Final = "/v1/config"
 READ_PARAMETERS: Final = frozenset({"prefix", "format", "instance", "session", "required"})
@@ -80,8 +81,8 @@ def without_parameter(target: str, name: str) -> str:
     return f"{path}?" + "&".join(it for it in query.split("&") if it.partition("=")[0] != name)
 
 
-def refresh_request(source: Source) -> Request:
-    """Return the request that refreshes a copy."""
+def refresh_request(source: Source, *, is_idle: bool) -> Request:
+    """Return the request that refreshes a copy. If it is idle, a failure raises no alert."""
     subject = source.subject
     parameters = [("prefix", prefix) for prefix in subject.prefixes]
     if source.is_required:
@@ -89,7 +90,8 @@ def refresh_request(source: Source) -> Request:
     if subject.format:
         parameters.append(("format", subject.format))
     # The header makes a member keep no snapshot and no watch stream for the next request.
-    headers = {"Authorization": f"Bearer {subject.token}", "X-Kvstore-Refresh": "true"}
+    kind = IDLE_REFRESH if is_idle else "true"
+    headers = {"Authorization": f"Bearer {subject.token}", "X-Kvstore-Refresh": kind}
     if source.etag:
         headers["If-None-Match"] = source.etag
     return Request("GET", f"{CONFIG_PATH}?{urlencode(parameters, encoding='latin-1')}", headers)

@@ -63,7 +63,13 @@ class CommitContext(CallContext, frozen=True, gc=False):
 
 
 class RefreshContext(CallContext, frozen=True, gc=False):
-    """A read with which an agent refreshes its copy of a document."""
+    """A read with which an agent refreshes its copy of a document.
+
+    Attributes:
+        is_idle: Whether nobody has read that copy since the agent started.
+    """
+
+    is_idle: bool = False
 
 
 ANONYMOUS_CALLER = CallContext()

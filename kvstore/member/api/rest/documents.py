@@ -25,7 +25,7 @@ from kvstore.member.api.rest.query import Syntax
 from kvstore.member.api.rest.request import bad_request
 from kvstore.member.api.rest.serialize import as_of
 from kvstore.member.api.rest.watch import EVENTS_HEAD, Streaming, end_event, event
-from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.context import CallContext, RefreshContext
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.documents import Document
 from kvstore.member.rpc.rollouts.views import SharedResult
@@ -210,11 +210,15 @@ class RestDocuments:
 
     def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:
         """Add an authorized read to the list of readers. Its revision is None if it failed."""
+        if revision is None and isinstance(caller, RefreshContext) and caller.is_idle:
+            return
         user = ""
         if self._service.machine.auth.enabled:
             credential = hash(caller.token or caller.common_name)
             user = self._users.get(credential) or self._identify(credential, caller)
-        self._service.handlers.readers.record((user, caller.address), selection, revision)
+        self._service.handlers.readers.record(
+            (user, caller.address), selection, revision, is_refresh=type(caller) is RefreshContext
+        )
 
     def _identify(self, credential: int, caller: CallContext) -> str:
         if len(self._users) >= USERS_MAX:

@@ -31,7 +31,10 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "X-Kvstore-Message": (str, "Why the write is made: up to 1,024 bytes, percent-encoded UTF-8."),
     "X-Kvstore-Commit": (str, "The Git commit that the write comes from."),
     "X-Kvstore-Emergency": (str, "`true` lets root bypass the rollout rules. It needs a message."),
-    "X-Kvstore-Refresh": (str, "Marks a periodic read, for which the member keeps no snapshot."),
+    "X-Kvstore-Refresh": (
+        str,
+        "Marks an agent's own read. With 'idle', a failure raises no alert.",
+    ),
     "ETag": (str, "The revision of the key's last change, or a document's hash, in quotes."),
     "X-Kvstore-Revision": (int, "The store's revision as of the response."),
     "X-Kvstore-Create-Revision": (int, "The revision that created the key."),

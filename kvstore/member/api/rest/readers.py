@@ -15,7 +15,7 @@ from kvstore.types import calls
 
 
 class DocumentReader(msgspec.Struct):
-    """A client that has read some layers in one format, and the last revision that it got."""
+    """A client that has read some layers in one format, and its revision, or 0 if unknown."""
 
     user: str
     address: str

@@ -54,6 +54,7 @@ from kvstore.member.api.rest.watch import EVENTS, RestWatches, unchanged
 from kvstore.member.rpc.context import CallContext, RefreshContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import calls
+from kvstore.types.readers import IDLE_REFRESH
 
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
 _REFRESH: Final = "X-Kvstore-Refresh"
@@ -296,7 +297,8 @@ class RestRollouts(Handlers):
     ) -> Response:
         """Read an instance's values at one revision, or wait for newer ones."""
         if _REFRESH in request.headers:
-            caller = RefreshContext(*msgspec.structs.astuple(caller))
+            is_idle = request.header(_REFRESH) == IDLE_REFRESH
+            caller = RefreshContext(**msgspec.structs.asdict(caller), is_idle=is_idle)
         if query.stored:
             return await self._documents.stored(query.prefix, query.format, caller)
         if query.format:

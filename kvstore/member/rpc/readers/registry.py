@@ -5,11 +5,15 @@ later versions may add fields::
 
     {"complete_seconds": 86400.0,
      "readers": [{"user": "shop", "address": "10.0.0.7", "prefixes": [b"shop/"], "format": "json",
-                  "is_required": false, "age_seconds": 1.5, "revision": 42, "has_failed": false}]}
+                  "is_required": false, "age_seconds": 1.5, "revision": 42, "has_failed": false,
+                  "served_age_seconds": 3600.0}]}
 
-Times are sent as ages, so the members' clocks need not agree.
+Times are sent as ages, so the members' clocks need not agree. ``served_age_seconds`` is the age of
+the read that got ``revision``. Version 0.7.0 omits it, and counts an agent's refresh as a read, so
+its revisions are disregarded.
 """
 
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -42,6 +46,7 @@ class _Row(msgspec.Struct, gc=False):
     age_seconds: float
     revision: int
     has_failed: bool
+    served_age_seconds: float | None = None
 
 
 class _MemberReaders(msgspec.Struct, gc=False):
@@ -94,7 +99,15 @@ class ReaderRegistry:
     def _own(self, prefix: bytes) -> _MemberReaders:
         now = self._view.now()
         rows = [
-            _Row(user, address, *selection, now - read.time, read.revision, read.has_failed)
+            _Row(
+                user,
+                address,
+                *selection,
+                now - read.time,
+                read.revision,
+                read.has_failed,
+                now - read.served_at if read.revision else None,
+            )
             for (user, address), selection, read in self.table.under(prefix)
         ]
         return _MemberReaders(now - self.table.complete_since, rows)
@@ -119,23 +132,21 @@ def _merged(
     """Combine the reads that one client has made through several members."""
     rows = sorted((row for each in tables for row in each.readers), key=lambda row: row.age_seconds)
     readers: dict[tuple[object, ...], t.ConfigReader] = {}
+    served_ages: dict[tuple[object, ...], float] = {}
     for count, row in enumerate(rows, 1):
         if not count % _STEP and budget.spent():
             yield
         key = row.user, row.address, row.prefixes, row.format, row.is_required
-        if (later := readers.get(key)) is not None:
-            later.revision = later.revision or row.revision
-            continue
-        readers[key] = t.ConfigReader(
-            row.user,
-            row.address,
-            list(row.prefixes),
-            row.format,
-            row.is_required,
-            _milliseconds(wall - row.age_seconds),
-            row.revision,
-            row.has_failed,
-        )
+        if (reader := readers.get(key)) is None:
+            reader = readers[key] = t.ConfigReader(
+                row.user, row.address, list(row.prefixes), row.format, row.is_required
+            )
+            if row.has_failed:
+                reader.failed, reader.time = True, _milliseconds(wall - row.age_seconds)
+        age = row.served_age_seconds
+        if age is not None and age < served_ages.get(key, math.inf):
+            served_ages[key], reader.revision = age, row.revision
+            reader.time = max(reader.time, _milliseconds(wall - age))
     return list(readers.values())
 
 

@@ -23,12 +23,20 @@ Selection: TypeAlias = tuple[tuple[bytes, ...], str, bool]
 
 
 class LastRead(msgspec.Struct, gc=False):
-    """The latest read of one selection by one client. ``time`` is monotonic."""
+    """The latest read of one selection by one client. Times are monotonic.
+
+    Attributes:
+        time: The time of the latest request, which may be an agent's refresh.
+        has_failed: Whether that request failed.
+        served_at: When the service itself last got a document, if ``revision`` is not 0.
+        revision: The revision of that document.
+    """
 
     size_bytes: int
     time: float = 0.0
-    revision: int = 0
     has_failed: bool = False
+    served_at: float = 0.0
+    revision: int = 0
 
 
 class _ClientReads:
@@ -61,7 +69,14 @@ class ReaderTable:
         """The time after which no read is missing."""
         return max(self._forgotten_at, self._clock() - REMEMBERED_SECONDS)
 
-    def record(self, client: Client, selection: Selection, revision: int | None) -> None:
+    def record(
+        self,
+        client: Client,
+        selection: Selection,
+        revision: int | None,
+        *,
+        is_refresh: bool = False,
+    ) -> None:
         """Remember a read, whose revision is None if it failed. This is a hot path."""
         own = self._clients.get(client)
         if own is None:
@@ -71,8 +86,8 @@ class ReaderTable:
         read = own.reads.pop(selection, None) or self._add(client, own, selection)
         own.reads[selection] = read
         read.time, read.has_failed = self._clock(), revision is None
-        if revision is not None:
-            read.revision = revision
+        if revision is not None and not is_refresh:
+            read.served_at, read.revision = read.time, revision
 
     def under(self, prefix: bytes) -> list[tuple[Client, Selection, LastRead]]:
         """Return the reads of any key under a prefix."""

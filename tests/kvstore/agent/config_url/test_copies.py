@@ -235,7 +235,7 @@ def test_copy_outlasts_a_loss_by_a_week_from_when_it_was_seen(tmp_path: Path, lo
     assert survives()
     clock.now += module.DISPUTE_SECONDS - 1
     assert survives()
-    assert Copies(tmp_path, clock).ages([SHOP.token]) == [(3 * module.DISPUTE_SECONDS - 1, True)]
+    assert Copies(tmp_path, clock).ages() == {SHOP.file_name(): 3 * module.DISPUTE_SECONDS - 1}
     clock.now += 1
     assert not survives()
 
@@ -245,6 +245,14 @@ def test_layer_that_was_always_empty_does_not_hold_back_a_copy(tmp_path: Path) -
     for body in (b"old", b"new"):
         copies.save(SHOP, Document([("X-Kvstore-Empty-Prefix", "hosts/a/")], body), math.inf)
     assert body_of(copies) == b"new"
+
+
+def test_removed_override_does_not_hold_back_a_copy(tmp_path: Path) -> None:
+    copies, layered = Copies(tmp_path), SHOP._replace(prefixes=["base/", "prod/"])
+    for empty, body in (([], b"override"), (["prod/"], b"base"), (["base/", "prod/"], b"{}")):
+        headers = [("X-Kvstore-Empty-Prefix", prefix) for prefix in empty]
+        copies.save(layered, Document(headers, body), math.inf)
+    assert body_of(copies, layered) == b"base"
 
 
 def test_emptied_view_does_not_replace_a_copy(tmp_path: Path) -> None:

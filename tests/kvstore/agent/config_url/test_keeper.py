@@ -193,3 +193,35 @@ def test_service_starts_again_until_its_token_is_revoked(
 
     with tempfile.TemporaryDirectory() as directory:
         asyncio.run(run(Path(directory)))
+
+
+@pytest.mark.parametrize("is_default", [False, True])
+async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
+    tmp_path: Path, is_default: bool
+) -> None:
+    cluster = ClusterModel(knows_required=True)
+    cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid", "late": "valid"})
+    (file := tmp_path / "token").write_text("early")
+    members, default = cast("Members", cluster), DefaultToken(file if is_default else None)
+
+    async def start(*formats: str) -> keeper.CopyKeeper:
+        agent = keeper.CopyKeeper(members, Copies(tmp_path / "copies"), default)
+        for name in formats:
+            headers = {"Authorization": "Bearer early"}
+            request = make_mocked_request("GET", URL.replace("json", name), headers)
+            await endpoints.ConfigEndpoints(members, agent, default).handle(request)
+        return agent
+
+    await (await start("json", "yaml")).close()
+    agent = await start("json")
+    file.write_text("late")
+    del cluster.data.layers["prod/"]
+    with mock.patch.object(cluster, "send", wraps=cluster.send) as send:
+        await agent.refresh()
+    requests = [call.args[0] for call in send.call_args_list]
+    kinds = {it.target.rpartition("=")[2]: it.headers["X-Kvstore-Refresh"] for it in requests}
+    status = agent.status()
+    await agent.close()
+    assert kinds == ({"json": "true", "yaml": "idle"} if is_default else {"json": "true"})
+    assert status.unreadable == 1
+    assert sorted(is_refreshed for _, is_refreshed in status.ages) == [False, True]

@@ -36,8 +36,8 @@ function readerList({ readers, complete_since: since, missing_members: missing }
     each.address,
     layers(each.prefixes),
     each.format + (each.required ? " (required)" : ""),
-    [relativeTime(each.last_read), each.failed ? h("span.warning", {}, " (failed)") : null],
-    each.revision ? count(each.revision) : "",
+    [each.last_read ? relativeTime(each.last_read) : "unknown", each.failed ? h("span.warning", {}, " (failed)") : null],
+    each.revision ? count(each.revision) : "unknown",
   ];
   const summary = readers.length ? `Readers of /v1/config: ${count(readers.length)}.` : "No readers of /v1/config.";
   return [

@@ -15,7 +15,7 @@ from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status
 from tests.support.cluster import Cluster
 from tests.support.host import Host
-from tests.support.scenario import run_scenario
+from tests.support.scenario import run_scenario, scenario
 
 LAYERS = "/v1/config?prefix=base/&prefix=prod/"
 
@@ -123,12 +123,17 @@ def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() ->
     run_scenario(work, 2)
 
 
-def test_peer_response_of_this_or_a_later_version_is_read() -> None:
+@pytest.mark.parametrize(
+    ("field", "revision"), [(b"\xb2served_age_seconds\x01", 42), (b"\xa5other\x01", 0)]
+)
+def test_peer_revision_counts_only_if_the_peer_tells_reads_from_refreshes(
+    field: bytes, revision: int
+) -> None:
     row = (
-        b"\x89\xa4user\xa1u\xa7address\xa1a\xa8prefixes\x91\xc4\x02p/\xa6format\xa3env"
+        b"\x8a\xa4user\xa1u\xa7address\xa1a\xa8prefixes\x91\xc4\x02p/\xa6format\xa3env"
         b"\xabis_required\xc3\xabage_seconds\x01\xa8revision\x2a\xaahas_failed\xc2\xa5later\x00"
     )
-    golden = b"\x82\xb0complete_seconds\x02\xa7readers\x91" + row
+    golden = b"\x82\xb0complete_seconds\x02\xa7readers\x91" + row + field
 
     async def work(cluster: Cluster) -> None:
         leader = await cluster.wait_leader()
@@ -137,7 +142,9 @@ def test_peer_response_of_this_or_a_later_version_is_read() -> None:
         second.node.peers.serve("config.readers", lambda _, reply: reply(b"\xc0"))
         response = await leader.call("config_readers", t.ConfigReadersRequest())
         (reader,) = response.readers
-        assert replace(reader, time=0) == t.ConfigReader("u", "a", [b"p/"], "env", True, 0, 42)
+        assert replace(reader, time=0) == t.ConfigReader(
+            "u", "a", [b"p/"], "env", True, 0, revision
+        )
         assert response.missing_members[0].endswith("its response is malformed")
 
     run_scenario(work, 5)
@@ -209,3 +216,30 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         assert "reading it fails: there are no keys under base/," in required
 
     run_scenario(work, 4)
+
+
+@scenario(1)
+async def test_refresh_is_not_a_read_and_an_idle_one_raises_no_alert(cluster: Cluster) -> None:
+    leader, url = await ready(cluster), f"{LAYERS}&required&format=json"
+    follower, _ = await cluster.followers()
+
+    async def refresh(host: Host, kind: str = "true") -> Any:
+        await asyncio.sleep(1)
+        agent = RestClient(host, replace(ANONYMOUS_CALLER, address="10.0.0.7"))
+        await agent("GET", url, x_kvstore_refresh=kind)
+        (reader,) = (await listing(leader))["readers"]
+        return reader
+
+    unknown = await refresh(leader)
+    assert (unknown["last_read"], unknown["revision"]) == (None, 0)
+    await read(leader, url)
+    (served,) = (await listing(leader))["readers"]
+    await patch(RestClient(leader), "base/", {"password": "second"})
+    assert await refresh(follower) == await refresh(leader) == served
+    await read(follower, url)
+    assert (await refresh(leader))["revision"] == served["revision"] + 1
+
+    await leader.call("delete_range", t.DeleteRangeRequest(b"prod/", b"prod0"))
+    for kind, is_failing in (("idle", False), ("true", True)):
+        assert (await refresh(leader, kind))["failed"] == is_failing
+        assert leader.service.handlers.readers.table.count_failing() == is_failing
