@@ -208,7 +208,8 @@ def confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int 
         raise click.UsageError("cannot prompt without a terminal: pass --yes to apply")
     plan.check_direct()
     retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
-    retry(lambda: check_plan(store, plan))
+    for warning in retry(lambda: check_plan(store, plan)):
+        print_status(f"warning: {warning}")
     plan.check_message(options["message"])
     writer = PlanWriter(store, retry)
     batches = writer.split(plan.changes)

@@ -118,7 +118,8 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
 def _check_applicable(store: Store, plan: Plan) -> None:
     try:
         check_writable(store.transport, [change.key for change in plan.changes])
-        check_plan(store, plan)
+        for warning in check_plan(store, plan):
+            print_status(f"warning: {warning}")
     except (KvError, PolicyViolationError) as error:
         # Read-only users can still see the diff.
         print_status(f"not all of this can be applied: {describe_error(error)}")

@@ -162,35 +162,35 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     record.changes = [each.for_rollout() for each in plan.changes]
     api = RolloutApi(client.transport)
 
-    def store(*, dry_run: bool) -> t.Rollout | None:
+    def store(*, dry_run: bool) -> t.RolloutStartResponse:
         with attributed(options["message"], commit):
             return with_retries(
                 lambda: run(api.start(record, dry_run=dry_run)), seconds=RETRY_TIMEOUT_SECONDS
-            ).rollout
+            )
 
     try:
-        preview = store(dry_run=True)
+        checked = store(dry_run=True)
     except KvError as error:
         # Another rollout may have the same prefix. Any other obstacle is reported again.
         shared = os.path.commonprefix([each.key for each in plan.changes]) or b""  # noqa: RUF071
         record.prefix = shared[: shared.rfind(b"/") + 1]
         if error.code is not Code.FAILED_PRECONDITION or len(record.prefix) <= len(plan.prefix):
             raise
-        preview = store(dry_run=True)
-    if preview is not None:
+        checked = store(dry_run=True)
+    if (preview := checked.rollout) is not None:
         record.by_leader = preview.by_leader
     listing = run(api.status(plan.prefix, [each.key for each in plan.changes]))
     instances = listing.instances
     affected = sum(instance.affected for instance in instances)
     if not affected and record.steps != [t.NO_STEPS]:
         raise no_instances(plan.prefix, len(instances))
-    _forecast(record, listing)
+    _forecast(record, listing, checked.warnings)
     if options["dry_run"]:
         print(f"dry run: {plan.counts()}, affecting {affected} of {len(instances)} instances")
         if preview is not None and preview.needs_approval:
             print("it would wait for approval")
         return 0
-    stored = store(dry_run=False)
+    stored = store(dry_run=False).rollout
     assert stored is not None, "response has no rollout"
     return _detached(stored) if options["detach"] else _drive(api, stored, options["check"])
 
@@ -321,7 +321,7 @@ def abort(client: Client, prefix: bytes, now: bool, reason: str) -> None:
         print_status("warning: --now had no effect: the member is too old")
 
 
-def _forecast(record: t.Rollout, listing: t.RolloutStatusResponse) -> None:
+def _forecast(record: t.Rollout, listing: t.RolloutStatusResponse, from_member: list[str]) -> None:
     """Warn about a rollout that is about to start.
 
     Raises:
@@ -329,7 +329,7 @@ def _forecast(record: t.Rollout, listing: t.RolloutStatusResponse) -> None:
     """
     if problem := messages.unmet_requirement(record, listing):
         raise click.ClickException(escape_text(problem))
-    for warning in messages.warnings(record, listing):
+    for warning in dict.fromkeys([*from_member, *messages.warnings(record, listing)]):
         _warn(warning)
     withdrawn = {each.id for each in listing.rollouts if each.is_withdrawn}
     exposed = [each for each in listing.instances if each.affected and each.rollout]

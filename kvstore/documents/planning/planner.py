@@ -19,7 +19,7 @@ from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import HintPlanner, KeyHints, PlanOptions
-from kvstore.documents.planning.listing import stored_layer, stored_leaves
+from kvstore.documents.planning.listing import is_empty_layer, stored_layer, stored_leaves
 from kvstore.documents.planning.marker_plan import plan_markers
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
@@ -176,6 +176,8 @@ def _managed_items(
         ConfigError: Pruning is unsafe, because the prefix is inferred or lacks its slash.
     """
     prefix = source.prefix
+    if source.has_types and not source.values and is_empty_layer(prefix, listing):
+        return {}, []
     stored = {key: listing.items[key] for key in stored_layer(listing).values}
     if source.is_prefix_inferred:
         if prune:

@@ -24,6 +24,7 @@ from kvstore.member.rpc.spanning_rules import (
 )
 from kvstore.member.rpc.type_check import TypeCheck
 from kvstore.member.rpc.waiter import Tasks
+from kvstore.member.rpc.write_guard import stored_file
 from kvstore.shared.policy.checker import (
     VIOLATIONS_MAX,
     Checker,
@@ -33,6 +34,7 @@ from kvstore.shared.policy.checker import (
     key_text,
     summary_of,
 )
+from kvstore.shared.policy.missing import describe_missing
 from kvstore.store.apply.policies import check_no_leases
 from kvstore.store.auth.authorize import Identity
 from kvstore.store.auth.store import Access
@@ -59,12 +61,12 @@ class KnownReaders(Protocol):
     async def warnings(
         self,
         readers: Sequence[t.ConfigReader],
-        request: t.PolicyValidateRequest,
+        change: t.PolicyValidateRequest | t.Policy,
         caller: CallContext,
         identity: Identity,
         find_violations: Callable[..., Awaitable[list[t.Violation]]],
     ) -> list[str]:
-        """Describe the readers that a request's writes break."""
+        """Describe the readers that some writes, or a proposed policy, break or do not reach."""
 
 
 class PolicyHandlers:
@@ -138,48 +140,35 @@ class PolicyHandlers:
         """Check writes against the schemas without applying them."""
         self._scan(partial(self._validate, request, caller), request, caller, reply)
 
-    async def spanning_violations(
-        self,
-        prefixes: Sequence[bytes],
-        puts: Sequence[t.PutRequest] = (),
-        deletes: Sequence[t.DeleteRangeRequest] = (),
-        client: Hashable = "",
-        revision: int = 0,
-        hints: Mapping[bytes, str] | None = None,
-    ) -> list[t.Violation]:
-        """Check the rules that span keys, on an instance's layers with some writes applied.
-
-        It does not authorize. See ``SpanningCheck`` for the arguments.
-
-        Raises:
-            KvError: The validation threads are overloaded.
-        """
-        check = SpanningCheck(
-            self._backend,
-            self._checker,
-            client,
-            puts=puts,
-            deletes=deletes,
-            hints=hints,
-            revision=revision,
-        )
-        return await check.of_layers(tuple(prefixes))
-
     async def view_violations(
         self,
         prefixes: Sequence[bytes],
         changes: Mapping[bytes, bytes | None],
         hints: Mapping[bytes, str],
         revision: int,
+        proposed: t.Policy | None = None,
     ) -> list[t.Violation]:
-        """Return the violations that the readers of some layers see, with some changes."""
+        """Return the violations that the readers of some layers see, with some changes.
+
+        It does not authorize.
+
+        Raises:
+            KvError: The validation threads are overloaded.
+        """
         puts = [t.PutRequest(key, value) for key, value in changes.items() if value is not None]
         deletes = [t.DeleteRangeRequest(key) for key, value in changes.items() if value is None]
-        violations = await self.spanning_violations(
-            prefixes, puts, deletes, tuple(prefixes), revision, hints
-        )
-        # A policy may cover more than the instance may read.
         subject_of, own = self.subject_of, tuple(prefixes)
+        check = SpanningCheck(
+            self._backend,
+            self._checker,
+            own,
+            puts=puts,
+            deletes=deletes,
+            hints=hints,
+            revision=revision,
+        )
+        violations = await check.of_layers(own, proposed)
+        # A policy may cover more than the instance may read.
         return [
             each
             for each in violations
@@ -206,15 +195,22 @@ class PolicyHandlers:
         store = self._backend.machine.store
         hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
         values = [
-            Value(policy, key, put.value, hints.get(key, current_hint(store, key)))
+            Value(
+                policy,
+                key,
+                put.value,
+                hints.get(key, current_hint(store, key)),
+                stored_file(store, key),
+            )
             for put in request.puts
             if (policy := policies.match(key := t.real_key(put.key))) is not None
             and checks_values(policy)
             and not put.ignore_value
         ]
         violations = await self._checker.check_values(client, values)
+        warnings = []
         if request.whole:
-            spanning = await SpanningCheck(
+            check = SpanningCheck(
                 self._backend,
                 self._checker,
                 client,
@@ -222,10 +218,18 @@ class PolicyHandlers:
                 deletes=request.deletes,
                 hints=hints,
                 may_quote=lambda key: access is None or access.read.covers_key(key),
-            ).of_writes()
+            )
+            spanning, lacked = await check.of_writes()
             violations += [each for each in spanning if self._may_see(access, each)]
+            if not violations:
+                # On its own, a valid file fails only for what the stored file lacked too.
+                files = [each._replace(stored_file=b"") for each in values if each.stored_file]
+                lacked += await self._checker.check_values(client, files)
+            if lacked := [each for each in lacked if self._may_see(access, each)]:
+                readers = await self._readers.under(request.common_prefix)
+                warnings = describe_missing(await check.unsupplied(lacked, readers))
         more = len(violations) > VIOLATIONS_MAX
-        return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more)
+        return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more, warnings)
 
     async def _warnings(
         self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
@@ -261,7 +265,7 @@ class PolicyHandlers:
             checked = response.policy if _sets_checks(request) else None
             scanned = self._backend.machine.store.revision
             violations, warnings = (
-                ([], []) if checked is None else await self._review(checked, client)
+                ([], []) if checked is None else await self._review(checked, caller, identity)
             )
             warnings += self._rollout_warnings(response.policy, response.previous)
             if not request.dry_run:
@@ -284,9 +288,10 @@ class PolicyHandlers:
         raise ErrorKind.POLICY_CHANGED.error()
 
     async def _review(
-        self, policy: t.Policy, client: Hashable
+        self, policy: t.Policy, caller: CallContext, identity: Identity
     ) -> tuple[list[t.Violation], list[str]]:
         """Check a new policy against the existing values, and return violations and warnings."""
+        client = (identity.user, caller.address)
         if policy.format and not _GATEWAY.startswith(policy.prefix[: len(_GATEWAY)]):
             raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
         warnings = await self._checker.check_policy(client, policy) if checks_values(policy) else []
@@ -301,16 +306,25 @@ class PolicyHandlers:
         if not policy.schema or len(violations) > VIOLATIONS_MAX:
             return violations, warnings
         check = SpanningCheck(self._backend, self._checker, client)
+        readers = await self._readers.under(policy.prefix)
+        warnings += await self._readers.warnings(
+            readers, policy, caller, identity, self.view_violations
+        )
+        # A file that is stored whole is a layer too, but any other value must be valid on its own.
+        in_files = [each for each in violations if each.key.endswith(b"/")]
+        violations = [each for each in violations if each not in in_files]
+        violations += await check.unsupplied(in_files, readers, policy)
         lists = await reported_layers(self._backend)
         for layers in lists:
             violations += await check.of_policy(policy, layers)
-        # Only running instances tell which layers are merged, but layers often share a schema.
+        # Its readers may be unknown, but layers often share a schema.
         may_be_layer = is_empty or any(
             each.schema == policy.schema and each.prefix != policy.prefix
             for each in self._backend.machine.policies
         )
         doubts: list[t.Violation] = []
-        for each in await check.of_unread_keys(policy, lists):
+        alone = await check.of_unread_keys(policy, lists)
+        for each in await check.unsupplied(alone, readers, policy):
             (doubts if may_be_layer or each.rule in ("size", "time") else violations).append(each)
         if doubts:
             warnings.append(

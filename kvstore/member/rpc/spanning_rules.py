@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
@@ -12,6 +12,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.rollout_records import REPORTS, overlaps, report_in
 from kvstore.shared.policy.checker import Checker
+from kvstore.shared.policy.missing import already_missing
 from kvstore.shared.policy.scope import PrefixValues
 from kvstore.store.mvcc.keyrange import KeyRanges, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys
@@ -19,6 +20,9 @@ from kvstore.store.mvcc.policy_changes import ChangedKeys
 PREFIX_KEYS_MAX: Final = 50_000
 PREFIX_BYTES_MAX: Final = 32 * 1024 * 1024
 """The largest prefix whose rules that span keys can be checked, since it is parsed as a whole."""
+
+SUPPLIERS_MAX: Final = 64
+"""How many readers' lists of layers are searched for a missing property."""
 
 _CHUNK_KEYS: Final = 256
 _CHUNK_BYTES: Final = 1024 * 1024
@@ -64,6 +68,27 @@ def distinct(violations: Iterable[t.Violation]) -> list[t.Violation]:
     return list({(v.key, v.location, v.rule, v.message): v for v in violations}.values())
 
 
+def policies_of(backend: Backend, layers: Layers, proposed: t.Policy | None) -> list[t.Policy]:
+    """Return the policies of some layers' keys, as if a proposed one were set."""
+    overlapping = backend.machine.policies.overlapping
+    policies = {each.prefix: each for layer in layers for each in overlapping(*range_of(layer))}
+    if proposed is not None and overlaps(proposed.prefix, layers):
+        policies[proposed.prefix] = proposed
+    return [policies[prefix] for prefix in sorted(policies)]
+
+
+class WriteViolations(NamedTuple):
+    """The violations after some writes.
+
+    Attributes:
+        rejecting: Those for which the writes are rejected.
+        lacked: The required properties that an existing layer already lacked, which only warn.
+    """
+
+    rejecting: list[t.Violation]
+    lacked: list[t.Violation]
+
+
 class SpanningCheck:
     """Checks one revision of the local state, with some writes applied. It does not authorize.
 
@@ -103,17 +128,40 @@ class SpanningCheck:
         self._values: dict[bytes, dict[bytes, bytes] | None] = {}
         self._results: dict[Hashable, list[t.Violation]] = {}
 
-    async def of_layers(self, layers: Layers) -> list[t.Violation]:
-        """Return the violations in the values of an instance."""
+    async def of_layers(
+        self, layers: Layers, proposed: t.Policy | None = None
+    ) -> list[t.Violation]:
+        """Return the violations in the values of an instance, as if a proposed policy were set."""
         violations = []
-        for policy in self._policies(map(range_of, layers)):
-            violations += await self.of_policy(policy, layers)
+        for policy in policies_of(self._backend, layers, proposed):
+            if policy.schema:
+                violations += await self.of_policy(policy, layers)
         return violations
 
-    async def of_writes(self) -> list[t.Violation]:
-        """Return the violations under the written keys' policies, and new ones in other layers."""
+    async def unsupplied(
+        self,
+        violations: list[t.Violation],
+        readers: Sequence[t.ConfigReader],
+        proposed: t.Policy | None = None,
+    ) -> list[t.Violation]:
+        """Omit the missing properties that a reader gets from another of its layers."""
+        lists = dict.fromkeys(tuple(each.prefixes) for each in readers if len(each.prefixes) > 1)
+        for layers in list(lists)[:SUPPLIERS_MAX]:
+            missing = [
+                it for it in violations if it.rule == "required" and it.key.startswith(layers)
+            ]
+            if missing:
+                merged = await self.of_layers(layers, proposed)
+                violations = [each for each in violations if each not in missing or each in merged]
+        return violations
+
+    async def of_writes(self) -> WriteViolations:
+        """Return the violations under the written keys' policies, and new ones in other layers.
+
+        The readers of ``/v1/config`` play no part, because members forget them when they restart.
+        """
         if not any(policy.schema for policy in self._backend.machine.policies):
-            return []
+            return WriteViolations([], [])
         ranges = [(put.key, b"") for put in self._puts]
         own = self._policies(ranges + [(each.key, each.range_end) for each in self._deletes])
         lists = await reported_layers(self._backend)
@@ -124,16 +172,29 @@ class SpanningCheck:
             revision=self._revision,
             may_quote=self._may_quote,
         )
-        violations = []
+        rejecting: list[t.Violation] = []
+        lacked: list[t.Violation] = []
+
+        async def add(policy: t.Policy, after: list[t.Violation], old: list[t.Violation]) -> None:
+            exists = await before.has_keys(policy.prefix)
+            tolerated = already_missing(after, old) if exists else []
+            lacked.extend(tolerated)
+            rejecting.extend(each for each in after if each not in tolerated)
+
         for policy in own:
-            violations += await self.of_unread_keys(policy, lists)
+            if after := await self.of_unread_keys(policy, lists):
+                await add(policy, after, await before.of_unread_keys(policy, lists))
         written = {each for each in set().union(*lists) if self._is_written(each)}
         for layers in lists:
             for policy in self._policies(map(range_of, layers)) if written & set(layers) else ():
-                after = await self.of_policy(policy, layers)
-                old = await before.of_policy(policy, layers) if after and policy not in own else []
-                violations += [each for each in after if each not in old]
-        return distinct(violations)
+                if after := await self.of_policy(policy, layers):
+                    old = await before.of_policy(policy, layers)
+                    await add(policy, [it for it in after if policy in own or it not in old], old)
+        return WriteViolations(distinct(rejecting), distinct(lacked))
+
+    async def has_keys(self, prefix: bytes) -> bool:
+        """Return whether a prefix has any key after the writes."""
+        return await self._read(prefix) != {}
 
     async def of_unread_keys(self, policy: t.Policy, lists: Sequence[Layers]) -> list[t.Violation]:
         """Check a prefix on its own, and return the violations outside all of these layers."""
@@ -235,7 +296,9 @@ class SpanningCheck:
         for key in (layer + path[:end] for end in ends if path):
             record = self._backend.machine.store.get(key, self._revision)
             is_stored = record is not None and bool(record.value) and key not in self._deleted
-            if is_stored or any(put.key == key for put in self._puts):
+            if is_stored or any(
+                put.key == key and (put.value or put.ignore_value) for put in self._puts
+            ):
                 return True
         return False
 

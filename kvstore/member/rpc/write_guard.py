@@ -279,8 +279,14 @@ def values_to_validate(
             raise quota_exceeded(policies, full, key, cost)
         if checks_values(policy) and not operation.ignore_value:
             hint = hints.get(key, current_hint(store, key))
-            values.append(Value(policy, key, operation.value, hint))
+            values.append(Value(policy, key, operation.value, hint, stored_file(store, key)))
     return values
+
+
+def stored_file(store: Store, key: bytes) -> bytes:
+    """Return the file that is stored whole in a key, if any."""
+    record = store.get(key) if key.endswith(b"/") else None
+    return b"" if record is None else record.value
 
 
 def _allow_without_message(policy: t.Policy) -> None:

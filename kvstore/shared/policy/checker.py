@@ -5,7 +5,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from kvstore.errors import ErrorKind, KvError
-from kvstore.shared.policy.scope import ParsedLayer, PrefixValues
+from kvstore.shared.policy.missing import already_missing
+from kvstore.shared.policy.scope import ParsedLayer, PrefixValues, is_folder
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.shared.policy.workers import SLOW_SECONDS, Step, Workers
 from kvstore.types import Policy, Violation
@@ -28,12 +29,17 @@ _CACHED_MAX: Final = 1024
 
 
 class Value(NamedTuple):
-    """A value to validate, with its key, the key's policy and its hint."""
+    """A value to validate, with its key, the key's policy and its hint.
+
+    Attributes:
+        stored_file: The whole file that the value replaces, if any.
+    """
 
     policy: Policy
     key: bytes
     data: bytes
     hint: str = ""
+    stored_file: bytes = b""
 
 
 class ViolationError(KvError):
@@ -165,9 +171,15 @@ class Checker:
     # The remaining methods run on the worker threads.
 
     def _check_value(self, value: Value, limit: TimeLimit) -> list[Violation]:
-        return self.validator(value.policy, limit).check_value(
-            value.key, value.data, limit, value.hint
-        )
+        policy, key, data, hint, stored_file = value
+        if is_folder(key, data, hint) and not (stored_file or policy.format):
+            return []
+        check = partial(self.validator(policy, limit).check_value, key, limit=limit, hint=hint)
+        violations = check(data)
+        if violations and stored_file:
+            lacked = already_missing(violations, check(stored_file))
+            return [each for each in violations if each not in lacked]
+        return violations
 
     def _read(self, value: Value, limit: TimeLimit) -> Any:
         return self.validator(value.policy, limit).read_value(

@@ -1,9 +1,14 @@
-"""The keys that a policy's schema describes: all under its prefix but locks and nested policies."""
+"""The keys that a policy's schema describes: all but locks, folders and nested policies."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kvstore.types import Policy
+
+
+def is_folder(key: bytes, value: bytes, hint: str) -> bool:
+    """Return whether a key only marks a folder or an empty layer, and so is in no document."""
+    return key.endswith(b"/") and not (value or hint)
 
 
 class PrefixValues:
@@ -25,7 +30,11 @@ class PrefixValues:
 
     def add(self, key: bytes, value: bytes, owner: Policy | None, hint: str = "") -> None:
         """Add a key with the policy that matches it. Keys outside the prefix are ignored."""
-        if owner is None or not owner.prefix.startswith(self._prefix):
+        if (
+            owner is None
+            or not owner.prefix.startswith(self._prefix)
+            or is_folder(key, value, hint)
+        ):
             return
         if owner.prefix == self._prefix:
             self.own[key] = value

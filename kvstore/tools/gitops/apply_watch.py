@@ -114,7 +114,8 @@ class ApplyLoop:
         if not plan.changes:
             return f"nothing to change at revision {plan.revision}"
         check_not_emptying(plan)
-        self._retry(lambda: check_plan(self._store, plan))
+        for warning in self._retry(lambda: check_plan(self._store, plan)):
+            log.warning("%s", warning)
         self._write(plan, self._message or default_message(self._store, source), source.commit)
         return f"{plan.counts()}, revision {self._revision}"
 

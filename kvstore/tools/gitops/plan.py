@@ -132,5 +132,6 @@ def check_not_emptying(plan: Plan) -> None:
     if plan.is_emptying:
         raise EmptySourceError(
             f"there are no keys to apply, and --prune would delete all {len(plan.value_changes)}: "
-            f"use 'kvstore del --prefix {escape_bytes(plan.prefix)}' if that is intended"
+            f"use 'kvstore del --prefix {escape_bytes(plan.prefix)}' if that is intended, or "
+            "empty a layer that is still read with 'kvstore edit --prefix'"
         )

@@ -9,6 +9,7 @@ from kvstore.client import Client, Store
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.planning.changes import PlannedChange, validation_of
 from kvstore.errors import ErrorKind, KvError, KvstoreError
+from kvstore.shared.policy.missing import already_missing, describe_missing
 from kvstore.shared.policy.scope import PrefixValues
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.common.plan import Plan
@@ -27,8 +28,11 @@ class PolicyViolationError(KvstoreError):
     """The planned values violate a policy."""
 
 
-def check_plan(store: Store, plan: Plan) -> None:
+def check_plan(store: Store, plan: Plan) -> list[str]:
     """Validate the new values, and the rules that span keys on the state that would result.
+
+    Returns:
+        The warnings, as printable text.
 
     Raises:
         PolicyViolationError: The message lists the violations.
@@ -39,17 +43,21 @@ def check_plan(store: Store, plan: Plan) -> None:
         if (policy := plan.policies.match(change.key)).schema or policy.format
     ]
     if not changes:
-        return
+        return []
     try:
         # A key without a schema of its own may be required by an enclosing one.
-        _validate(store, plan.changes, whole=True)
+        return _validate(store, plan.changes, whole=True)
     except KvError as error:
         if not is_too_large(error):
             raise
-        _validate_in_parts(store, changes)
-        for policy in dict.fromkeys(plan.policies.match(change.key) for change in changes):
-            if policy.schema:
-                _raise_if_any(_check_locally(store, policy, plan.changes))
+    _validate_in_parts(store, changes)
+    lacked: list[Violation] = []
+    for policy in dict.fromkeys(plan.policies.match(change.key) for change in changes):
+        if policy.schema and (after := _check_locally(store, policy, plan.changes)):
+            if read_listing(store, policy.prefix).items:
+                lacked += already_missing(after, _check_locally(store, policy, ()))
+            _raise_if_any([each for each in after if each not in lacked])
+    return describe_missing(lacked)
 
 
 def _check_locally(
@@ -107,10 +115,11 @@ def _validate_in_parts(store: Store, changes: Sequence[PlannedChange]) -> None:
         _validate_in_parts(store, changes[half:])
 
 
-def _validate(store: Store, changes: Sequence[PlannedChange], *, whole: bool) -> None:
+def _validate(store: Store, changes: Sequence[PlannedChange], *, whole: bool) -> list[str]:
     request = validation_of(changes, whole=whole)
     response = Client.of(store.transport).call(calls.POLICY_VALIDATE, request)
     _raise_if_any(response.violations, more=response.more)
+    return list(map(escape_text, response.warnings))
 
 
 def _raise_if_any(violations: Sequence[Violation], *, more: bool = False) -> None:

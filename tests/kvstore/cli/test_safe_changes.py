@@ -169,10 +169,12 @@ def test_apply_checks_rules_that_span_keys_beyond_the_request_limit(
     monkeypatch.setattr(db.transport, "invoke", limited)
     set_policy(db, schema=json.dumps({"required": ["host", "port", "tls"]}))
     set_policy(db, b"app/tls/")
-    db.put("app/port", "1")
     write(tmp_path, {**SETTINGS, "a": "1", "b": "2", "tls/key": "k"})
     code, _, err = run("apply", "-y", str(tmp_path))
-    assert (code, "app/host: this required" in err, stored(db)) == (1, True, {"app/port": "1"})
+    assert (code, "app/host: this required" in err, stored(db)) == (1, True, {})
+    db.put("app/port", "1")
+    code, _, err = run("apply", "--dry-run", str(tmp_path))
+    assert (code, "warning: the schema requires app/host," in err) == (0, True)
     write(tmp_path, {"host": "h"})
     assert "app/port: this required" in run("apply", "-y", "--prune", str(tmp_path))[2]
     assert run("apply", "-y", str(tmp_path))[0] == 0

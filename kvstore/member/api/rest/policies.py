@@ -130,6 +130,7 @@ class Violations(msgspec.Struct):
 
     violations: list[RestViolation]
     more: bool
+    warnings: Maybe[list[str]] = UNSET
 
 
 class RestPolicies(Handlers):
@@ -229,7 +230,8 @@ class RestPolicies(Handlers):
             whole=body.whole,
         )
         response = await response_to(self._service.policy_validate, validate, caller)
-        return json_response(Violations(rest_violations(response.violations), response.more))
+        violations = rest_violations(response.violations)
+        return json_response(Violations(violations, response.more, response.warnings or UNSET))
 
 
 def _policy(policy: t.Policy, used_bytes: int) -> RestPolicy:

@@ -166,7 +166,9 @@ class DocumentEditor:
             rollout = _rollout_of(plan, request.rollout)
             start = t.RolloutStartRequest(rollout, request.dry_run)
             started = await call_async(reader.rpc.rollout_start, start, reader.caller)
-            response.warnings += started.warnings
+            response.warnings += [
+                each for each in started.warnings if each not in response.warnings
+            ]
             response.rollout = "" if request.dry_run else rollout.id
         elif request.dry_run:
             response.warnings += _unmet_rules(plan, reader.caller)
@@ -225,6 +227,7 @@ class DocumentEditor:
             result = await call_async(reader.rpc.policy_validate, request, reader.caller)
             if result.violations:
                 raise BodyViolationError(result.violations, write.lines)
+            write.response.warnings += result.warnings
 
 
 def _contended() -> KvError:

@@ -17,7 +17,7 @@ from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.planning.changes import PlannedChange, batch_of
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
-from kvstore.documents.planning.listing import Listing, stored_layer
+from kvstore.documents.planning.listing import Listing, is_empty_layer, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
 from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
@@ -62,14 +62,26 @@ def plan_write(
     is_edit = request.patch or request.stored or request.whole
     managed = document_keys(prefix, listing) if is_edit else listing
     leaves, notes = requested_document(request, body, managed, policies)
-    if not leaves and (managed.items or not request.patch):
+    # An empty upload is usually an accident, but a patch or an editor's {} is deliberate.
+    if not (leaves or request.patch or (request.stored and b"{}" in request.document)):
         raise FormatError(
-            "the document would have no values; to delete all of its keys, use "
-            f"DELETE /v1/kv/{escape_bytes(prefix)}?prefix"
+            "the document would have no values; to empty the layer, set its properties to null "
+            "with PATCH, or replace its text with {} in an editor"
         )
     first_hints = FirstHints.NEVER if request.patch else FirstHints.IF_DIFFERENT
     options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
     result = plan_changes(source_of(prefix, leaves, notes), managed, policies, options)
+    if result.is_emptying:
+        result = result._replace(changes=_with_folder(prefix, listing, result.changes))
+    elif (
+        is_edit
+        and not request.whole
+        and leaves
+        and is_empty_layer(prefix, listing)
+        and not is_forbidden(prefix)
+    ):
+        folder = PlannedChange(prefix, listing.items[prefix], None)
+        result = result._replace(changes=[folder, *result.changes])
     if request.patch:
         # A name in the patch may belong to another key, which then has its line.
         named = [*body.leaves, *(leaf for leaf in leaves if leaf.line)]
@@ -83,7 +95,7 @@ def plan_write(
         # The stored text shows a whole file under the empty name.
         untrue.append(EMPTY_NAME)
     warnings = [notice.removeprefix("warning: ") for notice in plan.notices]
-    if not request.patch:
+    if not (request.patch or is_empty_layer(prefix, listing)):
         warnings += _deletion_warnings(prefix, body, managed, plan.value_changes)
     response = t.ConfigApplyResponse(
         revision=listing.revision,
@@ -102,6 +114,14 @@ def state_tag(listing: Listing, written: Sequence[PlannedChange] = (), revision:
     revisions |= {change.key: 0 if change.value is None else revision for change in written}
     versions = [b"%d %d %b" % (at, len(key), key) for key, at in sorted(revisions.items()) if at]
     return STATE_TAG_START + hashlib.blake2b(b"".join(versions), digest_size=16).hexdigest()
+
+
+def _with_folder(
+    prefix: bytes, listing: Listing, deletions: Sequence[PlannedChange]
+) -> list[PlannedChange]:
+    """Leave a folder marker, which tells a deliberately empty layer from a lost one."""
+    folder = PlannedChange(prefix, listing.items.get(prefix), b"")
+    return [folder, *(change for change in deletions if change.key != prefix)]
 
 
 def _deletion_warnings(
@@ -125,10 +145,17 @@ def _conditions(
 ) -> list[t.Compare]:
     """Require that no key was created, and that those which the plan depends on are unchanged."""
     guarded = [PlannedChange(key, item, None) for key, item in listing.items.items()]
+    remaining: list[t.Compare] = []
     if request.patch and not (request.if_match or request.if_none_match):
         # Frequent writes to other keys must not starve a patch.
         keys = result.wanted | {change.key for change in result.changes}
         guarded = [change for change in guarded if change.key in keys]
+        if all(change.value is None for change in result.changes):
+            # Two patches must not each count on the other's key to keep the layer in existence.
+            remaining = [
+                t.Compare(t.CompareResult.GREATER, t.CompareTarget.VERSION, key, version=0)
+                for key in sorted(listing.items.keys() - keys)[:1]
+            ]
     none_created = t.Compare(
         t.CompareResult.LESS,
         t.CompareTarget.CREATE,
@@ -136,7 +163,7 @@ def _conditions(
         create_revision=listing.revision + 1,
         range_end=prefix_end(request.prefix),
     )
-    return [none_created, *(change.condition() for change in guarded)]
+    return [none_created, *remaining, *(change.condition() for change in guarded)]
 
 
 def _described(change: PlannedChange, policies: Policies) -> t.DocumentChange:

@@ -1,11 +1,11 @@
-"""Warnings about the readers that some writes would break. Such writes succeed.
+"""Warnings about the readers that some writes or a policy would break. Such changes succeed.
 
-The check builds each reader's response before and after the writes, with the code that serves it.
+The check builds each reader's response before and after the change, with the code that serves it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from kvstore import types as t
 from kvstore.documents.hints import HINT_LENGTH_MAX
@@ -20,11 +20,11 @@ from kvstore.member.rpc.rollouts.documents import Document, Documents
 from kvstore.member.rpc.rollouts.snapshot import (
     ActiveRollout,
     Changes,
-    FindViolations,
     Snapshot,
     Values,
 )
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
+from kvstore.member.rpc.spanning_rules import range_of
 from kvstore.shared.policy.checker import ViolationError, key_text
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
@@ -40,16 +40,19 @@ CHECK_SECONDS_MAX: Final = 2.0
 
 _STEP: Final = 64
 
+ViewViolations: TypeAlias = Callable[..., Awaitable[list[t.Violation]]]
+"""A ``FindViolations`` that also takes a ``proposed`` policy."""
+
 
 class ReaderCheck:
-    """The check of one authorized request, whose ``puts``, ``deletes`` and ``hints`` it reads."""
+    """The check of one authorized change: a request's writes, or a policy that is not set yet."""
 
     def __init__(
         self,
         access: SystemAccess,
         documents: Documents,
-        find_violations: FindViolations,
-        request: t.PolicyValidateRequest,
+        find_violations: ViewViolations,
+        change: t.PolicyValidateRequest | t.Policy,
         caller: CallContext,
         identity: Identity,
     ) -> None:
@@ -57,11 +60,15 @@ class ReaderCheck:
         self._documents = documents
         self._find_violations = find_violations
         self._client = caller.address
+        self._policy = change if isinstance(change, t.Policy) else None
+        request = t.PolicyValidateRequest() if isinstance(change, t.Policy) else change
         self._puts = {put.key: put.value for put in request.puts if not put.ignore_value}
         self._hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
         self._may_be_applied = request.types_only
         deleted = [(each.key, each.range_end) for each in request.deletes]
         written = [(key, b"") for key in self._puts]
+        if self._policy is not None:
+            written.append(range_of(self._policy.prefix))
         self._deleted, self._changed = Coverage(deleted), Coverage(deleted + written)
         auth = access.backend.machine.auth
         self._visibility = Visibility(read_coverage(auth, identity))
@@ -117,8 +124,8 @@ class ReaderCheck:
         try:
             await snapshot.load_keys()
             changes = await self._access.sliced(partial(self._changes, snapshot))
-            after = await self._values(snapshot, changes, self._hints)
-            problem, empty = await self._problem(reader, after), _empty_layers(after)
+            after = await self._values(snapshot, changes, self._hints, self._policy)
+            problem, empty = await self._problem(reader, after, self._policy), _empty_layers(after)
             surprises = [] if problem else await self._merge_warnings(reader, after)
             if not (problem or empty or surprises):
                 return ""
@@ -181,12 +188,19 @@ class ReaderCheck:
         return changes
 
     async def _values(
-        self, snapshot: Snapshot, changes: Changes, hints: dict[bytes, str]
+        self,
+        snapshot: Snapshot,
+        changes: Changes,
+        hints: dict[bytes, str],
+        proposed: t.Policy | None = None,
     ) -> Values:
         candidates = [ActiveRollout("", frozenset(), changes, hints)]
-        return await snapshot.values(candidates, self._find_violations, as_markers=False)
+        find_violations = partial(self._find_violations, proposed=proposed)
+        return await snapshot.values(candidates, find_violations, as_markers=False)
 
-    async def _problem(self, reader: t.ConfigReader, values: Values) -> str:
+    async def _problem(
+        self, reader: t.ConfigReader, values: Values, proposed: t.Policy | None = None
+    ) -> str:
         """Return the error that a reader gets instead of some values, if any."""
         if reader.required and (empty := _empty_layers(values)):
             return describe_empty_layers(list(map(key_text, empty)))
@@ -195,7 +209,9 @@ class ReaderCheck:
         if not reader.format:
             return ""
         view = t.ConfigViewResponse(layers=values.layers)
-        building = self._documents.start(view, reader.format, self._client, as_json=False)
+        building = self._documents.start(
+            view, reader.format, self._client, as_json=False, proposed=proposed
+        )
         document: Document = await self._access.outcome(building.then)
         return "" if document.problem is None else document.problem.message
 

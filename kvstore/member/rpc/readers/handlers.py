@@ -6,11 +6,10 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.readers.check import ReaderCheck
+from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
-from kvstore.member.rpc.rollouts.snapshot import FindViolations
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.auth.authorize import Identity, read_coverage
@@ -53,14 +52,14 @@ class ReaderHandlers:
     async def warnings(
         self,
         readers: Sequence[t.ConfigReader],
-        request: t.PolicyValidateRequest,
+        change: t.PolicyValidateRequest | t.Policy,
         caller: CallContext,
         identity: Identity,
-        find_violations: FindViolations,
+        find_violations: ViewViolations,
     ) -> list[str]:
-        """Describe the readers that an authorized request's writes break."""
+        """Describe the readers that an authorized change breaks, or does not reach."""
         access, documents = self._access, self._documents
-        check = ReaderCheck(access, documents, find_violations, request, caller, identity)
+        check = ReaderCheck(access, documents, find_violations, change, caller, identity)
         return await check.warnings(readers)
 
     async def _list(

@@ -136,11 +136,10 @@ class RolloutControl:
             if transactions.has_changed(self._access.store, change):
                 message = f"{text_of(change.key)} changed since the plan was made; plan again"
                 raise KvError(Code.ABORTED, message)
-        await self._check_policies(rollout.changes, plain, caller)
-        warnings = []
+        warnings = await self._check_policies(rollout.changes, plain, caller)
         if rollout.by_leader:
             await self._check_for_leader(rollout)
-            warnings = await self._forecast(rollout, identity)
+            warnings += await self._forecast(rollout, identity)
         if request.dry_run:
             preview = replace(rollout, changes=[], author=None)
             return t.RolloutStartResponse(backend.header(), preview, warnings)
@@ -585,7 +584,8 @@ class RolloutControl:
 
     async def _check_policies(
         self, changes: list[t.RolloutChange], txn: t.TxnRequest, caller: CallContext
-    ) -> None:
+    ) -> list[str]:
+        """Reject changes that violate a policy, and return the warnings."""
         await _yield_if_large(changes)
         request = t.PolicyValidateRequest(
             [op.request_put for op in txn.success if op.request_put is not None],
@@ -598,6 +598,7 @@ class RolloutControl:
         response = await call_async(self._policies.policy_validate, request, caller)
         if response.violations:
             raise ViolationError(response.violations)
+        return response.warnings
 
 
 async def _yield_if_large(changes: list[t.RolloutChange]) -> None:

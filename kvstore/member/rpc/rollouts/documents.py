@@ -14,7 +14,7 @@ from kvstore.errors import KvError
 from kvstore.member.rpc.documents.errors import DocumentConflictError
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.views import SharedResult
-from kvstore.member.rpc.spanning_rules import range_of
+from kvstore.member.rpc.spanning_rules import policies_of
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import Checker, ViolationError
 from kvstore.shared.policy.document import (
@@ -47,7 +47,13 @@ class Documents:
         self._tasks = tasks
 
     def start(
-        self, view: t.ConfigViewResponse, format_name: str, client: str, *, as_json: bool
+        self,
+        view: t.ConfigViewResponse,
+        format_name: str,
+        client: str,
+        *,
+        as_json: bool,
+        proposed: t.Policy | None = None,
     ) -> SharedResult[Document]:
         """Start to build a document with the current policies.
 
@@ -56,14 +62,10 @@ class Documents:
             format_name: One of ``FORMATS``.
             client: Identifies whose turn the work takes.
             as_json: Whether the body must be one JSON value, which is a string for other formats.
+            proposed: A policy to apply as if it were set.
         """
-        overlapping = self._backend.machine.policies.overlapping
-        policies = {
-            each.prefix: each
-            for layer in view.layers
-            for each in overlapping(*range_of(layer.prefix))
-        }
-        build = partial(self._build, view, list(policies.values()), format_name, as_json=as_json)
+        policies = policies_of(self._backend, tuple(each.prefix for each in view.layers), proposed)
+        build = partial(self._build, view, policies, format_name, as_json=as_json)
 
         async def work() -> Document:
             if view.violations:
@@ -79,15 +81,12 @@ class Documents:
         self, layers: Sequence[t.ConfigLayer], format_name: str, client: str
     ) -> Explanation:
         """Return the settings of a document. Raises ``KvError`` if its keys form none."""
-        overlapping = self._backend.machine.policies.overlapping
-        policies = {it.prefix: it for each in layers for it in overlapping(*range_of(each.prefix))}
+        policies = policies_of(self._backend, tuple(each.prefix for each in layers), None)
 
         def work(limit: TimeLimit) -> Explanation:
             validator_of = partial(self._checker.validator, limit=limit)
             decoded = _decoded(layers, limit)
-            return explain_document(
-                decoded, list(policies.values()), format_name, validator_of, limit
-            )
+            return explain_document(decoded, policies, format_name, validator_of, limit)
 
         return await self.compute(work, format_name, client)
 

@@ -52,7 +52,6 @@ def test_invalid_requests_write_nothing() -> None:
         for method, target, body, status in [
             *(("PUT", YAML, body, 400) for body in (b"", b"{}", b"[1]", b"a", b"\xff", b"[" * 999)),
             *(("PATCH", URL, body, 400) for body in (b"", b"null", b"[]", b"a: 1")),
-            ("PATCH", URL, b'{"port": null, "db": null, "labels": null}', 400),
             *(
                 ("PATCH", f"/v1/config{query}", b'{"a": 1}', 400)
                 for query in (
