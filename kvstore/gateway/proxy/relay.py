@@ -548,6 +548,9 @@ class Relay:
 
     def expire(self) -> None:
         """End the request because it timed out or its instance is draining."""
+        if self._attempts.is_queued:
+            self.reject(self._attempts.failure)
+            return
         stream = self._stream
         is_draining = stream is not None and self._must_drain_stream(stream, self._dispatcher.now())
         if stream is not None and is_draining and not stream.is_ending:

@@ -1,8 +1,9 @@
 """The queues of requests whose instances are all at their ``max_requests``.
 
 Each service has a queue, which is served in order of arrival while it is short. Under lasting
-overload, that order would send only requests whose clients are about to give up. So once the oldest
-has used half of its wait, the newest go first, and the old ones are shed.
+overload, that order would send only requests whose clients are about to give up. So while a slow
+queue grows or loses requests, the newest go first. A queue that does neither, as with a batch job's
+eight threads and four slots, returns to the order of arrival, so that no request starves.
 
 Workers cannot wake each other, so a worker polls while it has waiting requests. It reuses a slot
 that it has released immediately only if no other worker is waiting, which would otherwise starve.
@@ -12,13 +13,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.request_limit import RequestCounts, RequestLimit, Slot
 
-WAIT_SECONDS: Final = 1.0
+WAIT_SECONDS: Final = 10.0
+SLOW_QUEUE_SECONDS: Final = 0.5
+"""A queue is slow if its oldest request has waited this long."""
+OVERLOAD_SECONDS: Final = 4.0
+"""How long a queue counts as overloaded after it has reached a new length or lost a request."""
 WAITING_MAX: Final = 256
 """The limit on a worker's waiting requests for one service."""
 POLL_SECONDS: Final = 0.002
@@ -42,6 +47,21 @@ class Waiter:
     shed: Callable[[], None]
 
 
+@dataclass(slots=True)
+class _Queue:
+    """One service's waiting requests, oldest first."""
+
+    waiters: dict[Waiter, None] = field(default_factory=dict)
+    peak_length: int = 0
+    overloaded_until: float = 0.0
+
+    def in_serving_order(self, now: float) -> list[Waiter]:
+        waiters = list(self.waiters)
+        if waiters[0].since + SLOW_QUEUE_SECONDS <= now < self.overloaded_until:
+            waiters.reverse()
+        return waiters
+
+
 class RequestQueues:
     """One worker's waiting requests.
 
@@ -52,12 +72,12 @@ class RequestQueues:
     def __init__(self, loop: asyncio.AbstractEventLoop, counts: RequestCounts) -> None:
         self.counts = counts
         self._loop = loop
-        self._queues: dict[str, dict[Waiter, None]] = {}
+        self._queues: dict[str, _Queue] = {}
         """The queues that are not empty, by service."""
         self._is_polling = self._is_woken = False
 
     def __len__(self) -> int:
-        return sum(map(len, self._queues.values()))
+        return sum(len(queue.waiters) for queue in self._queues.values())
 
     def take_slot(self, limit: RequestLimit) -> Slot:
         """Count a request to an instance that has room."""
@@ -65,27 +85,33 @@ class RequestQueues:
 
     def add(self, waiter: Waiter) -> None:
         """Queue a request, or shed it if its service's queue is full."""
-        queue = self._queues.setdefault(waiter.service, {})
-        if len(queue) >= WAITING_MAX:
+        queue = self._queues.setdefault(waiter.service, _Queue())
+        if len(queue.waiters) >= queue.peak_length:
+            queue.overloaded_until = waiter.since + OVERLOAD_SECONDS
+        if len(queue.waiters) >= WAITING_MAX:
             waiter.shed()
             return
-        queue[waiter] = None
+        queue.waiters[waiter] = None
+        queue.peak_length = max(queue.peak_length, len(queue.waiters))
         self.counts.set_waiting(is_waiting=True)
         if not self._is_polling:
             self._is_polling = True
             self._loop.call_later(POLL_SECONDS, self._poll)
 
-    def remove(self, waiter: Waiter) -> None:
+    def remove(self, waiter: Waiter, *, is_sent: bool) -> None:
         """Remove a request, if it is in a queue."""
         if self._has(waiter):
             queue = self._queues[waiter.service]
-            del queue[waiter]
-            if not queue:
+            del queue.waiters[waiter]
+            if not is_sent:
+                queue.overloaded_until = self._loop.time() + OVERLOAD_SECONDS
+            if not queue.waiters:
                 del self._queues[waiter.service]
                 self.counts.set_waiting(is_waiting=bool(self._queues))
 
     def _has(self, waiter: Waiter) -> bool:
-        return waiter in self._queues.get(waiter.service, ())
+        queue = self._queues.get(waiter.service)
+        return queue is not None and waiter in queue.waiters
 
     def _on_released(self) -> None:
         if self._queues and not self._is_woken and not self.counts.are_others_waiting:
@@ -101,9 +127,7 @@ class RequestQueues:
 
     def _serve(self) -> None:
         self._is_woken, now = False, self._loop.time()
-        for waiters in [list(queue) for queue in self._queues.values()]:
-            if now >= waiters[0].since + WAIT_SECONDS / 2:
-                waiters.reverse()
+        for waiters in [queue.in_serving_order(now) for queue in self._queues.values()]:
             unavailable: set[Hashable] = set()
             for each in filter(self._has, waiters):
                 if now >= each.since + WAIT_SECONDS:

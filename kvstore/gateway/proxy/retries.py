@@ -73,6 +73,11 @@ class Attempts:
         return self._tried[-1].instance.name if self._tried else ""
 
     @property
+    def is_queued(self) -> bool:
+        """Whether the request waits for an instance to have room."""
+        return self._waiter is not None
+
+    @property
     def draining_since(self) -> float:
         """When the instance or the gateway started draining, on the loop's clock."""
         state = self.state
@@ -116,7 +121,7 @@ class Attempts:
         state = chosen and dispatcher.with_room(chosen, decision, self._tried)
         self._full = chosen if state is None else None
         if state is not None:
-            self._stop_waiting()
+            self._stop_waiting(is_sent=True)
             if state.limit is not None:
                 self.slot = dispatcher.queues.take_slot(state.limit)
         return state
@@ -148,10 +153,10 @@ class Attempts:
         if full is not None:
             self._dispatcher.on_shed(full.instance)
 
-    def _stop_waiting(self) -> None:
+    def _stop_waiting(self, *, is_sent: bool) -> None:
         waiter, self._waiter = self._waiter, None
         if waiter is not None:
-            self._dispatcher.queues.remove(waiter)
+            self._dispatcher.queues.remove(waiter, is_sent=is_sent)
             if self._dispatcher.now() >= waiter.since + SLOW_SECONDS:
                 # A client that gives up in the queue is as badly served as one that is shed.
                 self._count_shed()
@@ -269,7 +274,7 @@ class Attempts:
         """End the current attempt. A ``fault`` counts as a failure of the instance."""
         state, self.state = self.state, None
         if state is None:
-            self._stop_waiting()
+            self._stop_waiting(is_sent=False)
             return
         state.in_flight -= 1
         if self.slot is not None:

@@ -1,4 +1,4 @@
-"""``max_requests`` limits an instance's concurrent requests; others wait briefly or are shed."""
+"""``max_requests`` limits an instance's concurrent requests; others wait or are shed."""
 
 from __future__ import annotations
 
@@ -108,6 +108,22 @@ async def test_lasting_overload_serves_at_capacity_and_without_long_waits() -> N
     served = [each.seconds for each in requests if each.status == 200]
     assert len(served) >= 195
     assert sum(seconds > 0.8 for seconds in served) < 10
+
+
+async def test_patient_callers_outwait_slow_requests() -> None:
+    service = Service(a="4")
+    requests = service.send(4, seconds=8) + service.send(4, seconds=0.1)
+    service.wait(WAIT_SECONDS)
+    assert {each.status for each in requests} == {200}
+
+
+async def test_no_thread_of_a_batch_job_starves() -> None:
+    service = Service(a="2")
+    requests = service.send(8, seconds=0.7)
+    for _ in range(150):
+        service.wait(0.1)
+        requests += service.send(8 - sum(not each.status for each in requests), seconds=0.7)
+    assert {each.status for each in requests} == {0, 200}
 
 
 async def test_sticky_client_waits_for_its_instance_and_delays_no_other() -> None:
@@ -300,6 +316,16 @@ async def test_unfinished_response_counts(monkeypatch: pytest.MonkeyPatch) -> No
     assert response.startswith(b"HTTP/1.1 503")
     assert b"\r\nRetry-After: 1\r\n" in response
     assert b"max_requests" in response
+
+
+async def test_timeout_in_the_queue_reports_the_overload() -> None:
+    async with occupied() as (proxy, _, _):
+        before = set(proxy.dispatcher._in_flight)
+        waiting = asyncio.create_task(proxy.send(get("next")))
+        await until(lambda: len(proxy.dispatcher.queues))
+        [relay] = proxy.dispatcher._in_flight - before
+        relay.expire()
+        assert b"is overloaded" in await waiting
 
 
 async def test_workers_count_together_and_export_shed_requests(
