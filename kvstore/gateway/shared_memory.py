@@ -20,6 +20,7 @@ HEALTH_BYTES_MAX: Final = 64 * 1024 * 1024
 FALLBACKS_BYTES_MAX: Final = 16 * 1024 * 1024
 REQUESTS_ROW_BYTES: Final = 256 * 1024
 """One worker's counters for ``max_requests``."""
+TRIALS_BYTES: Final = 4 * 1024 * 1024
 _HEAD_BYTES: Final = 8
 
 
@@ -61,6 +62,7 @@ class SharedBuffers:
         fallbacks: Each worker's last valid versions of invalid documents.
         health: The results of the health checks.
         requests: The memory for ``RequestCounts``.
+        trials: The memory for each ``TrialSchedule``.
     """
 
     def __init__(self, workers: int) -> None:
@@ -68,3 +70,4 @@ class SharedBuffers:
         self.fallbacks = tuple(SharedBuffer(FALLBACKS_BYTES_MAX) for _ in range(workers))
         self.health = SharedBuffer(HEALTH_BYTES_MAX)
         self.requests = mmap(-1, workers * REQUESTS_ROW_BYTES)
+        self.trials = mmap(-1, TRIALS_BYTES)

@@ -194,6 +194,7 @@ class Worker:
         self._cache_file = None if settings.copy is None else CacheFile(settings.copy, self._caches)
         self.proxy.rate_limits = RateLimits(settings.counters)
         self._dispatcher.queues.counts = RequestCounts(settings.buffers.requests, settings.process)
+        self._dispatcher.balancer.trials = settings.buffers.trials
         name = f"{settings.name or socket.gethostname()}/{os.getpid()}"
         self._registration = WorkerRegistration(db, name, self._describe, self._on_gateways)
         self._expired = ExpiredInstances(

@@ -82,10 +82,10 @@ class Dispatcher:
         loop = asyncio.get_running_loop()
         self._registry = registry
         self._records = records
-        self.balancer = LoadBalancer()
         self.queues = RequestQueues(loop, RequestCounts())
-        self.errors = InstanceErrors()
         self.traffic = InstanceTraffic()
+        self.balancer = LoadBalancer(self.traffic.needs_evidence)
+        self.errors = InstanceErrors(self.balancer.lasting_rests)
         self._waits = Waits(self.errors, self.traffic)
         self.now = loop.time
         self.call_later = loop.call_later
@@ -183,8 +183,8 @@ class Dispatcher:
     def on_resting(self, instance: ServiceInstance) -> None:
         """Log that an instance rests."""
         log.warning(
-            "instance %s/%s (%s) returns only server errors or hangs, so it gets one request per "
-            "second until one succeeds; check its log",
+            "instance %s/%s (%s) returns only server errors or hangs, so it gets ever fewer "
+            "requests until one succeeds; check its log",
             instance.service,
             instance.name,
             instance.address,

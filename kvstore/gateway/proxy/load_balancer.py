@@ -39,6 +39,7 @@ from kvstore.gateway.discovery.instances import (
 from kvstore.gateway.proxy import slow_start
 from kvstore.gateway.proxy.request_limit import RequestLimit, limit_of
 from kvstore.gateway.proxy.resting import ERRORS_MIN, Responses, Rest
+from kvstore.gateway.proxy.trials import TrialSchedule, private_memory
 from kvstore.shared.http.client import Pool, TlsOptions
 from kvstore.shared.http.h2.client import Http2Pool
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
@@ -96,7 +97,7 @@ class InstanceState:
         http2: Connections,
         head_cache: HeadCache[ResponseHead],
         tls: OutgoingTls,
-        responses: Responses,
+        rest: Rest,
     ) -> None:
         host, _, port = instance.address.rpartition(":")
         name = instance.tls_name
@@ -112,7 +113,7 @@ class InstanceState:
         self.is_down = self.is_starting = False
         self.fault = ""
         self.limit = limit_of(instance)
-        self.rest = Rest(responses)
+        self.rest = rest
         self.slow_start_seconds = 0.0
         self.ready_at = -math.inf
         self.share = 1.0
@@ -310,14 +311,22 @@ class InstanceGroup:
 class LoadBalancer:
     """The runtime state of the instances of all services.
 
+    Args:
+        needs_evidence: Returns whether a rollout needs an instance's responses at a given time.
+
     Attributes:
+        trials: The memory for the trial schedules, which the gateway's workers share.
         tls: The TLS configuration for instances that use TLS.
         health: The current health check results. Change them with ``set_health``.
         has_started: Whether the gateway has loaded and checked the instances. Until then, none is
             new, so none gets a slow start.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self, needs_evidence: Callable[[ServiceInstance, float], bool] = lambda *_: False
+    ) -> None:
+        self._needs_evidence = needs_evidence
+        self.trials = private_memory()
         self.tls = OutgoingTls(TlsSettings(port="instance"))
         loop = asyncio.get_running_loop()
         self._now = loop.time
@@ -345,8 +354,10 @@ class LoadBalancer:
         state = self._by_key.get(key)
         if state is None:
             responses = self._responses.setdefault(instance.service, Responses())
+            schedule = TrialSchedule(self.trials, instance)
+            rest = Rest(responses, schedule, partial(self._needs_evidence, instance))
             state = self._by_key[key] = InstanceState(
-                instance, self._http2, self._head_cache, self.tls, responses
+                instance, self._http2, self._head_cache, self.tls, rest
             )
         elif state.instance is not instance:
             state.instance, state.limit = instance, limit_of(instance)
@@ -404,11 +415,11 @@ class LoadBalancer:
         state = self._by_key.get(key)
         if state is None:
             return True
+        state.rest.end()
         if is_available(entry) and _connection_key(entry) == _connection_key(state.instance):
             was_down = state.is_down
             # The program may have restarted, so forget its past failures.
             state.succeeded()
-            state.rest.end()
             state.slow_start_seconds, state.share = 0.0, 1.0
             return was_down
         del self._by_key[key]
@@ -441,6 +452,14 @@ class LoadBalancer:
     def resting(self) -> list[ServiceInstance]:
         """Return the resting instances."""
         return [state.instance for state in self._by_key.values() if state.rest.is_resting]
+
+    def lasting_rests(self) -> dict[tuple[str, str], int]:
+        """Return the run of errors of each instance whose trials are rare, by service and name."""
+        return {
+            (state.instance.service, state.instance.name): state.rest.errors
+            for state in self._by_key.values()
+            if state.rest.has_rare_trials
+        }
 
     def unchecked(self) -> list[ServiceInstance]:
         """Return the instances that await their first health check."""

@@ -1,4 +1,4 @@
-"""Resting: an instance that returns only server errors gets about one request per second.
+"""Resting: an instance that returns only server errors gets ever fewer requests.
 
 A 500 may be the fault of the instance or of the request. Bad requests are spread over all
 instances, so they fail on the others too. An instance therefore rests only while its run of errors
@@ -13,23 +13,26 @@ until its client leaves is an error too. An impatient client leaves every instan
 different from one that sends bad requests.
 
 Unlike an ejection, a rest never stops all requests. The remaining ones, its *trials*, end it at the
-first success, and give a rollout the evidence to roll a canary back. This module does no I/O and
-reads no clock.
+first success. They follow the gateway's schedule (``trials.py``), except while a rollout needs them
+as evidence: each worker then sends one per second. This module does no I/O and reads no clock.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
+
+from kvstore.gateway.proxy.trials import TrialSchedule, pause_after
 
 ERRORS_MIN: Final = 5
 """No instance rests after a shorter run."""
 CHANCE_MAX: Final = 1e-5
-PAUSES_SECONDS: Final = (0.05, 0.25, 1.0)
-"""The pauses before successive trials; the last one repeats. A rest that began by chance, as one in
-100,000 runs may, thus costs almost no capacity.
-"""
+EVIDENCE_PAUSE_SECONDS: Final = 1.0
+"""The longest pause between a worker's trials while a rollout needs them."""
+LASTING_TRIALS: Final = 2
+"""A rest that outlasts this many trials did not begin by chance."""
 CLIENTS_MAX: Final = 100
 """How many sticky clients a run remembers. The errors of further ones always count."""
 REPORT_SECONDS: Final = 60.0
@@ -49,21 +52,28 @@ class Rest:
 
     Args:
         service: The counts that it shares with the other instances of its service.
+        schedule: The trials that it shares with the other workers.
+        needs_evidence: Returns whether a rollout needs the instance's responses at a given time.
 
     Attributes:
         errors: The length of the run, or 0 after a success.
     """
 
-    def __init__(self, service: Responses) -> None:
+    def __init__(
+        self, service: Responses, schedule: TrialSchedule, needs_evidence: Callable[[float], bool]
+    ) -> None:
         self.service = service
+        self._schedule = schedule
+        self._needs_evidence = needs_evidence
         self.errors = 0
         self._before = Responses()
         """The service's counts when the run began."""
         self._clients: set[int] = set()
         """The sticky clients that the run has counted."""
         self._trials = 0
+        """The trials that this worker has sent."""
         self._paused_at = 0.0
-        """The time of the last trial, or of the last error before the rest."""
+        """The time of its last trial, or of the last error before the rest."""
         self._reported_at = -math.inf
 
     @property
@@ -76,6 +86,11 @@ class Rest:
         # Laplace's rule of succession, so that a few successes do not count as certainty.
         share = (errors + 1) / (errors + successes + 2)
         return successes > 0 and share**self.errors < CHANCE_MAX
+
+    @property
+    def has_rare_trials(self) -> bool:
+        """Whether the instance rests, and the schedule has begun to space out its trials."""
+        return self.is_resting and self._schedule.trials > LASTING_TRIALS
 
     def record_error(self, now: float, client: int | None = None) -> bool:
         """Count a server error, and return whether to report that the instance rests.
@@ -94,21 +109,24 @@ class Rest:
             self._paused_at = now
         self.errors += 1
         self.service.errors += 1
-        is_lasting = self._trials >= len(PAUSES_SECONDS) - 1 and self.is_resting
+        is_lasting = self.is_resting and max(self._trials, self._schedule.trials) >= LASTING_TRIALS
         if not is_lasting or now < self._reported_at + REPORT_SECONDS:
             return False
         self._reported_at = now
         return True
 
     def end(self) -> None:
-        """End the run, because a request has succeeded or the program has restarted."""
+        """End the run, because a request has succeeded or the program is gone."""
+        if self.errors >= ERRORS_MIN:
+            self._schedule.reset()
         self.errors = self._trials = 0
         self._clients.clear()
 
     def take_trial(self, now: float) -> bool:
         """Return whether a trial is due, and if so, begin the next pause."""
-        pause = PAUSES_SECONDS[min(self._trials, len(PAUSES_SECONDS) - 1)]
-        if now < self._paused_at + pause:
+        if now < self._paused_at + min(pause_after(self._trials), EVIDENCE_PAUSE_SECONDS):
+            return False
+        if not (self._needs_evidence(now) or self._schedule.take(now)):
             return False
         self._trials += 1
         self._paused_at = now

@@ -6,11 +6,14 @@ version 0.4.0 also judge by them, and newer ones by ``instance_traffic.py``.
 A service is published only while one of its instances is clearly failing. Its counts then cover
 the time since an instance's share of failures last shifted, so they all describe the same period.
 They are refreshed when they have doubled, so steady failures cause ever fewer writes.
+
+A resting instance gets too few requests to be clearly failing, so its run of errors is published.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -38,6 +41,7 @@ class _Instance:
     settled: ErrorCount = _NONE
     earlier: ErrorCount = _NONE
     seen_at: float = 0.0
+    is_resting: bool = False
 
     @property
     def recent(self) -> ErrorCount:
@@ -50,7 +54,7 @@ class _Instance:
 
     @property
     def is_failing(self) -> bool:
-        return self.settled.is_clearly_above(_HEALTHY)
+        return self.is_resting or self.settled.is_clearly_above(_HEALTHY)
 
     @property
     def has_risen(self) -> bool:
@@ -62,9 +66,16 @@ class _Instance:
 
 
 class InstanceErrors:
-    """Counts the responses of each instance, and notices when its share of failures shifts."""
+    """Counts the responses of each instance, and notices when its share of failures shifts.
 
-    def __init__(self) -> None:
+    Args:
+        lasting_rests: Returns each resting instance's run of errors, by service and name.
+    """
+
+    def __init__(self, lasting_rests: Callable[[], Mapping[tuple[str, str], int]] = dict) -> None:
+        self._lasting_rests = lasting_rests
+        self._rests: Mapping[tuple[str, str], int] = {}
+        """The rests at the last measurement."""
         self._services: defaultdict[str, defaultdict[str, _Instance]] = defaultdict(
             lambda: defaultdict(_Instance)
         )
@@ -86,6 +97,7 @@ class InstanceErrors:
         """Drop the counts of an instance that has left, since it may return with other values."""
         if name in self._services.get(service, ()):
             self._services[service][name].settle(_NONE)
+            self._services[service][name].is_resting = False
             self._failing.pop(service, None)
             self._active[service] = None
 
@@ -94,6 +106,7 @@ class InstanceErrors:
         if now < self._now + INTERVAL_SECONDS:
             return self._published
         before, self._now = self._now, now
+        self._follow_rests()
         if now >= self._swept_at + IDLE_SECONDS:
             self._swept_at = now
             self._sweep(before - IDLE_SECONDS)
@@ -104,6 +117,18 @@ class InstanceErrors:
         entries.sort(key=lambda entry: (-entry[1][1], entry[0]))
         self._published = dict(entries[:PUBLISHED_MAX])
         return self._published
+
+    def _follow_rests(self) -> None:
+        earlier, self._rests = self._rests, self._lasting_rests()
+        for key in earlier:
+            if key not in self._rests:
+                self.forget(*key)
+        for (service, name), errors in self._rests.items():
+            instance = self._services[service][name]
+            if not (instance.is_failing and instance.settled.failures):
+                self.forget(service, name)
+                instance.settle(ErrorCount(errors, errors))
+            instance.is_resting, instance.seen_at = True, self._now
 
     def _sweep(self, cutoff: float) -> None:
         for service, instances in self._services.items():

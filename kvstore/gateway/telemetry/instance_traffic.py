@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 import kvstore.types as t
 from kvstore.client import KvError, is_transient
 from kvstore.client.lowlevel import Failover
-from kvstore.gateway.discovery.instances import SERVICES
+from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance
 from kvstore.types import calls
 
 POLL_SECONDS: Final = 1.0
@@ -39,6 +39,8 @@ WINDOWS_SECONDS: Final = (10, 20, 40, 80)
 _SLICE_SECONDS: Final = 5
 RETURN_SECONDS: Final = 30.0
 """How long after a rollback its canaries may still fail."""
+REFERENCE_SECONDS: Final = 60.0
+"""How long each step needs responses from a stable instance that rests, for its baseline."""
 
 _NO_TRAFFIC: Final = t.Traffic()
 
@@ -109,6 +111,10 @@ class _Service:
     @property
     def is_idle(self) -> bool:
         return not (self._older.counts or self._newer.counts or self.published)
+
+    def needs_evidence(self, name: str, now: float) -> bool:
+        is_new_step = now < self._updated_at + REFERENCE_SECONDS
+        return bool(self.published) and (is_new_step or name in self._rollout.canaries)
 
     def update(
         self, counts: _Counts, rollout: t.RolloutService | None, now: float, *, is_current: bool
@@ -198,6 +204,11 @@ class InstanceTraffic:
         while len(latencies) <= bucket:
             latencies.append(0)
         latencies[bucket] += 1
+
+    def needs_evidence(self, instance: ServiceInstance, now: float) -> bool:
+        """Return whether a rollout needs an instance's responses, even if they are errors."""
+        service = self._services.get(instance.service)
+        return service is not None and service.needs_evidence(instance.name, now)
 
     def on_sticky(self, service: str) -> None:
         """Note that a service has a client that stays with one instance."""

@@ -172,6 +172,9 @@ class Gateways:
             Process(f"gateway-{number % gateways}/{number}", self.timers, rng)
             for number in range(processes)
         ]
+        for number, each in enumerate(self.processes):
+            first_worker = self.processes[number % gateways]
+            each.dispatcher.balancer.trials = first_worker.dispatcher.balancer.trials
         self._rng, self._check_seconds = rng, check_seconds
         self._services: dict[str, tuple[ServiceInstance, ...]] = {}
         self._backends: dict[str, Backend] = {}

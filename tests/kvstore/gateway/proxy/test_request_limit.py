@@ -110,7 +110,7 @@ async def test_lasting_overload_serves_at_capacity_and_without_long_waits() -> N
     assert sum(seconds > 0.8 for seconds in served) < 10
 
 
-async def test_patient_callers_outwait_slow_requests() -> None:
+async def test_requests_wait_behind_slow_ones() -> None:
     service = Service(a="4")
     requests = service.send(4, seconds=8) + service.send(4, seconds=0.1)
     service.wait(WAIT_SECONDS)

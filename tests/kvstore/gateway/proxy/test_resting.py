@@ -6,16 +6,19 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable
+from itertools import cycle
 from typing import Any
 
 import pytest
 
+from kvstore import types as t
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.load_balancer import RESTING
-from kvstore.gateway.proxy.resting import CLIENTS_MAX, ERRORS_MIN, Responses, Rest
+from kvstore.gateway.proxy.resting import CLIENTS_MAX, ERRORS_MIN
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.gateway.telemetry.instance_traffic import REFERENCE_SECONDS
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers
@@ -26,18 +29,23 @@ HANGS = 0
 
 
 class Service:
-    """Instances with one-letter names behind a gateway process, in virtual time."""
+    """Instances with one-letter names behind a gateway's workers, in virtual time."""
 
-    def __init__(self, names: str, seed: int = 1, error: int = 500) -> None:
+    def __init__(self, names: str, seed: int = 1, error: int = 500, workers: int = 1) -> None:
         self._error = error
         self.timers, self.rng = Timers(), random.Random(seed)
-        self.dispatcher = Process("gateway/1", self.timers, self.rng).dispatcher
+        self.workers = [
+            Process("gateway", self.timers, self.rng).dispatcher for _ in range(workers)
+        ]
+        self.dispatcher, self._turns = self.workers[0], cycle(self.workers)
+        for each in self.workers:
+            each.balancer.trials = self.dispatcher.balancer.trials
         self.instances = tuple(ServiceInstance("web", name, "host:80") for name in names)
 
     def send(self, status_of: Callable[[str], int], **fields: Any) -> str:
         """Send a request, and return the name of its instance."""
         fields = {"instances": self.instances} | fields
-        attempts = Attempts(self.dispatcher)
+        attempts = Attempts(next(self._turns))
         attempts.begin(Decision("", "web", target=b"/", policy=Policy(), **fields))
         status = status_of(attempts.instance)
         if status == HANGS:
@@ -57,6 +65,13 @@ class Service:
             counts[name] += 1
         return counts
 
+    def set_canaries(self, names: str) -> None:
+        """Start a rollout, or end it if there are no names."""
+        rollouts = [t.RolloutService("web", 1, updated=1, canaries=list(names))] if names else []
+        for each in self.workers:
+            each.traffic.count("web", "b", has_failed=False, is_rejected=False)
+            each.traffic.update(rollouts, self.timers.now)
+
     @property
     def resting(self) -> str:
         faults = self.dispatcher.balancer.faults()
@@ -66,10 +81,11 @@ class Service:
 @pytest.mark.parametrize("is_sticky", [False, True])
 @pytest.mark.parametrize("rate", [60, 1000])
 @pytest.mark.parametrize(("names", "failing"), [("ab", "a"), ("abc", "a"), ("abcd", "ab")])
-async def test_failing_instance_gets_one_request_per_second_until_one_succeeds(
+async def test_failing_canary_gets_one_request_per_second_until_one_succeeds(
     names: str, failing: str, rate: int, is_sticky: bool
 ) -> None:
     service = Service(names)
+    service.set_canaries(failing)
     assert service.load(3, failing, rate=rate, is_sticky=is_sticky)["a"] <= 20
     assert service.load(10, failing, rate=rate, is_sticky=is_sticky)["a"] in (9, 10)
     assert service.resting == failing
@@ -80,12 +96,51 @@ async def test_failing_instance_gets_one_request_per_second_until_one_succeeds(
     assert service.load(5, "", rate=rate, is_sticky=is_sticky)["a"] > 3.5 * rate / len(names)
 
 
+@pytest.mark.parametrize("is_sticky", [False, True])
+@pytest.mark.parametrize("workers", [1, 2, 16])
+async def test_trials_become_rare_and_a_recovery_reaches_all_workers(
+    workers: int, is_sticky: bool
+) -> None:
+    service = Service("abc", workers=workers)
+    service.load(60, "a", rate=20, is_sticky=is_sticky)
+    assert service.load(120, "a", rate=4, is_sticky=is_sticky)["a"] in (3, 4)
+    service.load(33, "", is_sticky=is_sticky)
+    assert not any(each.balancer.resting() for each in service.workers)
+
+
+@pytest.mark.parametrize(("canary", "late_trials"), [("a", (9, 10)), ("b", (0, 1))])
+async def test_rollout_gets_evidence_from_a_long_rest(
+    canary: str, late_trials: tuple[int, int]
+) -> None:
+    service = Service("abc")
+    service.load(60, "a", rate=10)
+    service.set_canaries(canary)
+    assert service.load(10, "a")["a"] in (9, 10)
+    service.timers.now += REFERENCE_SECONDS
+    assert service.load(10, "a")["a"] in late_trials
+    service.set_canaries("")
+    assert service.load(10, "a")["a"] <= 1
+
+
+async def test_instance_is_published_as_failing_for_as_long_as_it_rests() -> None:
+    service = Service("abc", workers=8)
+    service.load(5, "a")
+    for _ in range(3):
+        requests, failures, *_ = service.dispatcher.errors.measure(service.timers.now)[
+            "services/web/a"
+        ]
+        assert requests == failures >= ERRORS_MIN
+        service.timers.now += 600
+    service.load(1, "")
+    assert service.dispatcher.errors.measure(service.timers.now) == {}
+
+
 @pytest.mark.parametrize("error", [502, 503, 504, HANGS])
 async def test_every_kind_of_error_makes_an_instance_rest(error: int) -> None:
     service = Service("abc", error=error)
     service.load(3, "a")
-    assert service.load(10, "a")["a"] in (9, 10)
-    service.load(2, "")
+    assert service.load(10, "a")["a"] == 2
+    service.load(4, "")
     assert service.resting == ""
 
 
@@ -143,7 +198,7 @@ async def test_bad_requests_of_one_client_take_no_capacity_from_others(
 async def test_trials_in_flight_do_not_admit_more_requests() -> None:
     service = Service("abc")
     service.load(5, "a")
-    service.timers.now += 1
+    service.timers.now += 4
     group = service.dispatcher.balancer.group(service.instances)
     chosen = [group.choose(service.timers.now, draw / 99, ()) for draw in range(99)]
     assert [each.instance.name for each in chosen if each].count("a") == 1
@@ -184,8 +239,9 @@ async def test_rest_is_logged_once_a_minute(caplog: pytest.LogCaptureFixture) ->
     assert caplog.text.count("instance web/a (host:80) returns only server errors") == 2
 
 
-def test_run_remembers_a_limited_number_of_clients() -> None:
-    rest = Rest(Responses())
+async def test_run_remembers_a_limited_number_of_clients() -> None:
+    service = Service("a")
+    rest = service.dispatcher.balancer.of(service.instances[0]).rest
     for client in [*range(CLIENTS_MAX + 1)] * 2:
         rest.record_error(0.0, client)
     assert rest.errors == CLIENTS_MAX + 2
