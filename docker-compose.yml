@@ -76,6 +76,7 @@ x-gateway: &gateway
   command: [gateway, --listen=0.0.0.0:8080, --listen-metrics=0.0.0.0:9100, --data-dir=/var/lib/kvstore]
   environment:
     KVSTORE_ENDPOINTS: &endpoints node1:2379,node2:2379,node3:2379
+    TMPDIR: /var/lib/kvstore # routes with `buffer` store bodies here, because /tmp is in memory
     OTEL_EXPORTER_OTLP_ENDPOINT: http://jaeger:4318
     OTEL_TRACES_SAMPLER: parentbased_always_on # trace every request in this demo; the default is 1%
   healthcheck:

@@ -105,6 +105,16 @@ def test_nodes_publish_the_ports_of_make_run_on_loopback(
     assert ports == [f"127.0.0.1:{host}:{CLIENT_PORT}" for host in (2379, 22379, 32379)]
 
 
+def test_gateways_buffer_on_disk(compose: dict[str, Any]) -> None:
+    service = compose["services"]["gateway1"]
+    assert f"gateway1:{service['environment']['TMPDIR']}" in service["volumes"]
+    unit = (ROOT / "deploy/systemd/kvstore-gateway.service").read_text().splitlines()
+    assert {"Environment=TMPDIR=%S/kvstore-gateway", "StateDirectory=kvstore-gateway"} <= set(unit)
+    manifests = yaml.safe_load_all((ROOT / "deploy/kubernetes/kvstore-gateway.yaml").read_text())
+    [pod] = [it["spec"]["template"]["spec"] for it in manifests if it["kind"] == "Deployment"]
+    assert {"name": "tmp", "emptyDir": {}} in pod["volumes"]
+
+
 def test_gateways_and_services_find_the_nodes_and_each_other(compose: dict[str, Any]) -> None:
     services = compose["services"]
     nodes = ",".join(f"{name}:{CLIENT_PORT}" for name in _nodes(compose))

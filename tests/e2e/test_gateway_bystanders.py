@@ -33,6 +33,7 @@ CALLS: Final = 20
 SLOW_READERS: Final = 60
 WORKERS: Final = 2
 WORK_SECONDS: Final = 0.4
+DOWNLOAD_BYTES: Final = 30_000_000
 OVERLOAD: Final = 1.4
 OVERLOAD_SECONDS: Final = 8
 CLIENT_TIMEOUT_SECONDS: Final = 2
@@ -57,7 +58,7 @@ def app(environ, start_response):
     size = len(environ["wsgi.input"].read())
     if environ["PATH_INFO"] == "/work":
         time.sleep({WORK_SECONDS})
-    body = str(size).encode()
+    body = bytes({DOWNLOAD_BYTES}) if environ["PATH_INFO"] == "/export" else str(size).encode()
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]
 """
@@ -273,6 +274,26 @@ def test_slow_uploads_do_not_occupy_the_workers(site: Site) -> None:
     site.register("uploads", port, "buffer: true", metadata={"max_requests": str(WORKERS)})
     ours, theirs = asyncio.run(pages(site.port)), asyncio.run(pages(site.nginx(port)))
     report("slow uploads to gunicorn", ours, theirs)
+    assert all(ours)
+
+
+def test_slow_downloads_do_not_occupy_the_workers(site: Site) -> None:
+    async def pages(port: int) -> list[bool]:
+        head = b"GET /export HTTP/1.1\r\nHost: downloads\r\n\r\n"
+        with ExitStack() as stack:
+            downloads = [await asyncio.open_connection(HOST, port) for _ in range(WORKERS)]
+            for reader, writer in downloads:
+                stack.enter_context(closing(writer)).write(head)
+                await reader.readuntil(b"\r\n\r\n")
+            results = [await succeeds(port, "downloads", b"GET /") for _ in range(CALLS)]
+            for reader, _ in downloads:
+                await asyncio.wait_for(reader.readexactly(DOWNLOAD_BYTES), WAIT_SECONDS)
+        return results
+
+    port = site.gunicorn()
+    site.register("downloads", port, "buffer: true", metadata={"max_requests": str(WORKERS)})
+    ours, theirs = asyncio.run(pages(site.port)), asyncio.run(pages(site.nginx(port)))
+    report("slow downloads from gunicorn", ours, theirs)
     assert all(ours)
 
 

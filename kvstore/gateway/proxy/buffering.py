@@ -2,7 +2,7 @@
 
 A small body stays in memory, and a large one goes to an unnamed temporary file. One thread per
 worker performs all file operations in order, so the event loop never waits for the disk, and a
-file is never closed during a write.
+file is never closed during a write. Spooled responses (``response_spool.py``) use the same space.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import contextlib
 import logging
 import os
 import tempfile
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import IO, Final
@@ -29,14 +30,17 @@ MEMORY_BYTES_MAX: Final = 64 * _MIB
 """For all bodies of a worker. Beyond it, small bodies go to files too."""
 DISK_BYTES_MAX: Final = 1024 * _MIB
 """For all bodies of a worker."""
-BODY_BYTES_MAX: Final = DISK_BYTES_MAX // 2
-"""For one body, which must leave room for the others."""
+CALLER_BYTES_MAX: Final = DISK_BYTES_MAX // 2
+"""For the bodies of one caller, which must leave room for the others."""
+BODY_BYTES_MAX: Final = CALLER_BYTES_MAX
 READ_BYTES: Final = 256 * 1024
 
+_LIMITS: Final = f"{DISK_BYTES_MAX // _MIB} MiB, or {CALLER_BYTES_MAX // _MIB} MiB per caller"
+_ADVICE: Final = "Free space in the gateway's temporary directory, or set TMPDIR to another."
 _FULL: Final = GatewayError(
     503,
     "The gateway's request buffer is full",
-    f"Other uploads occupy its {DISK_BYTES_MAX // _MIB} MiB. Try again later.",
+    f"It holds {_LIMITS}. Try again later.",
     b"Retry-After: 1\r\n",
 )
 TOO_LARGE: Final = GatewayError(
@@ -51,6 +55,7 @@ class BufferSpace:
 
     def __init__(self) -> None:
         self.memory_bytes = self.disk_bytes = 0
+        self._by_caller: Counter[str] = Counter()
         self.thread = ThreadPoolExecutor(1, "request-buffer")
         self._warnings = ThrottledLog(log)
 
@@ -58,17 +63,39 @@ class BufferSpace:
         """Let the thread end after its pending work."""
         self.thread.shutdown(wait=False)
 
-    def full_error(self) -> GatewayError:
-        """Log that the limit is reached, and return the response."""
-        self._warnings.warn("full", f"rejected an upload: {_FULL.title.lower()}")
-        return _FULL
+    def reserve(self, caller: str, size_bytes: int, share: float) -> bool:
+        """Count more disk space, or return False if that would exceed this share of a limit."""
+        if (
+            self.disk_bytes + size_bytes > share * DISK_BYTES_MAX
+            or self._by_caller[caller] + size_bytes > share * CALLER_BYTES_MAX
+        ):
+            return False
+        self.disk_bytes += size_bytes
+        self._by_caller[caller] += size_bytes
+        return True
+
+    def release(self, caller: str, size_bytes: int) -> None:
+        """Free reserved disk space."""
+        self.disk_bytes -= size_bytes
+        self._by_caller[caller] -= size_bytes
+        if not self._by_caller[caller]:
+            del self._by_caller[caller]
+
+    def log_full(self, effect: str) -> None:
+        """Log the effect of reaching a limit."""
+        self._warnings.warn(effect, f"{effect}: no room in the gateway's buffer of {_LIMITS}")
+
+    def log_file_error(self, content: str, error: OSError) -> None:
+        """Log a failed file operation."""
+        self._warnings.warn(content, f"cannot buffer a {content}: {error}. {_ADVICE}")
 
     def file_error(self, error: OSError) -> GatewayError:
-        """Log a failed file operation, and return the response, which names no path."""
-        advice = "Free space in the gateway's temporary directory, or set TMPDIR to another."
-        self._warnings.warn("file", f"cannot buffer a request body: {error}. {advice}")
+        """Log an upload's failed file operation, and return the response, which names no path."""
+        self.log_file_error("request body", error)
         cause = os.strerror(error.errno) if error.errno else "I/O error"
-        return GatewayError(507, "The gateway cannot buffer the request body", f"{cause}. {advice}")
+        return GatewayError(
+            507, "The gateway cannot buffer the request body", f"{cause}. {_ADVICE}"
+        )
 
 
 class _TemporaryFile:
@@ -77,24 +104,74 @@ class _TemporaryFile:
     def __init__(self) -> None:
         self._file: IO[bytes] | None = None
 
-    def append(self, data: bytes) -> None:
+    def write(self, offset: int, data: bytes) -> None:
         if self._file is None:
             # Without ``dir``, an unusable TMPDIR would silently fall back to another disk.
             directory = os.environ.get("TMPDIR") or None
-            self._file = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115 - see close
-        self._file.write(data)
-        self._file.flush()
+            # Unbuffered, so that earlier data stays readable after a failed write.
+            self._file = tempfile.TemporaryFile(buffering=0, dir=directory)  # noqa: SIM115 - see close
+        self._file.seek(offset)
+        while data:
+            data = data[self._file.write(data) :]
 
-    def read(self, offset: int) -> bytes:
+    def read(self, offset: int, size_bytes: int) -> bytes:
         assert self._file is not None, "the body was written"
         self._file.seek(offset)
-        return self._file.read(READ_BYTES)
+        data = self._file.read(size_bytes)
+        if len(data) < size_bytes:
+            raise OSError("the file is incomplete")
+        return data
 
     def close(self) -> None:
         if self._file is not None:
-            # After a failed write, closing tries to flush again.
             with contextlib.suppress(OSError):
                 self._file.close()
+
+
+class BufferFile:
+    """A temporary file and its part of the space.
+
+    Args:
+        space: The worker's space.
+        caller: The consumer, or the address of an anonymous client.
+
+    Attributes:
+        reserved_bytes: The length to which the file may grow.
+    """
+
+    def __init__(self, space: BufferSpace, caller: str) -> None:
+        self._space = space
+        self._caller = caller
+        self._file = _TemporaryFile()
+        self.reserved_bytes = 0
+
+    def reserve(self, size_bytes: int, share: float = 1.0) -> bool:
+        """Let the file grow to a length, or return False if that exceeds this share of a limit."""
+        missing = size_bytes - self.reserved_bytes
+        if missing > 0 and self._space.reserve(self._caller, missing, share):
+            self.reserved_bytes = size_bytes
+        return size_bytes <= self.reserved_bytes
+
+    async def write(self, offset: int, data: bytes) -> None:
+        """Write data, or raise ``OSError``."""
+        await asyncio.wrap_future(self._space.thread.submit(self._file.write, offset, data))
+
+    async def read(self, offset: int, size_bytes: int) -> bytes:
+        """Read exactly this many bytes, or raise ``OSError``."""
+        reading = self._space.thread.submit(self._file.read, offset, size_bytes)
+        return await asyncio.wrap_future(reading)
+
+    def close(self) -> None:
+        """Delete the file and free its space."""
+        if not self.reserved_bytes:
+            return
+        self._space.release(self._caller, self.reserved_bytes)
+        self.reserved_bytes = 0
+        try:
+            self._space.thread.submit(self._file.close)
+        except RuntimeError:
+            # The worker has shut down, and the thread with it.
+            self._file.close()
 
 
 class BufferedBody:
@@ -104,14 +181,14 @@ class BufferedBody:
         size_bytes: The bytes received so far.
     """
 
-    def __init__(self, space: BufferSpace, client: Exchange) -> None:
+    def __init__(self, space: BufferSpace, caller: str, client: Exchange) -> None:
         self._space = space
         self._client = client
         self.size_bytes = 0
         self._unwritten = bytearray()
-        self._file: _TemporaryFile | None = None
-        self._memory_bytes = self._disk_bytes = 0
-        """This body's part of the space."""
+        self._file = BufferFile(space, caller)
+        self._memory_bytes = 0
+        """This body's part of the space's memory."""
         self._is_complete = False
         self._can_continue = asyncio.Event()
         """Set when ``collect`` has more data, and later while the instance accepts more."""
@@ -123,19 +200,18 @@ class BufferedBody:
         if size > BODY_BYTES_MAX:
             return TOO_LARGE
         has_memory = not data or space.memory_bytes + len(data) <= MEMORY_BYTES_MAX
-        if self._file is None and size <= SMALL_BYTES_MAX and has_memory:
-            self._occupy(size, 0)
+        if not self._file.reserved_bytes and size <= SMALL_BYTES_MAX and has_memory:
+            self._occupy_memory(size)
+        elif self._file.reserve(max(size, SMALL_BYTES_MAX)):
+            self._occupy_memory(0)
         else:
-            disk_bytes = max(size, SMALL_BYTES_MAX)
-            if space.disk_bytes - self._disk_bytes + disk_bytes > DISK_BYTES_MAX:
-                return space.full_error()
-            self._occupy(0, disk_bytes)
-            self._file = self._file or _TemporaryFile()
+            space.log_full("rejected an upload")
+            return _FULL
         self._unwritten += data
         self._is_complete = is_last
         if len(self._unwritten) > SMALL_BYTES_MAX:
             self._client.pause_body()
-        if is_last or self._file is not None:
+        if is_last or self._file.reserved_bytes:
             self._can_continue.set()
         return None
 
@@ -145,15 +221,14 @@ class BufferedBody:
         Raises:
             OSError: The file cannot be written.
         """
-        run = asyncio.get_running_loop().run_in_executor
         while True:
             await self._can_continue.wait()
             self._can_continue.clear()
-            if self._file is None:
+            if not self._file.reserved_bytes:
                 return bytes(self._unwritten)
             data, is_last = bytes(self._unwritten), self._is_complete
             self._unwritten.clear()
-            await run(self._space.thread, self._file.append, data)
+            await self._file.write(self.size_bytes - len(data), data)
             self._client.resume_body()
             if is_last:
                 return None
@@ -164,12 +239,11 @@ class BufferedBody:
         Raises:
             OSError: The file cannot be read.
         """
-        assert self._file is not None, "a body in memory is sent in one write"
-        run = asyncio.get_running_loop().run_in_executor
+        assert self._file.reserved_bytes, "a body in memory is sent in one write"
         self._can_continue.set()
         for offset in range(0, self.size_bytes, READ_BYTES):
             await self._can_continue.wait()
-            data = await run(self._space.thread, self._file.read, offset)
+            data = await self._file.read(offset, min(READ_BYTES, self.size_bytes - offset))
             write(data, offset + READ_BYTES >= self.size_bytes)
 
     def on_server_slow(self, *, is_slow: bool) -> None:
@@ -181,17 +255,10 @@ class BufferedBody:
 
     def close(self) -> None:
         """Delete the body and free its space."""
-        self._occupy(0, 0)
+        self._occupy_memory(0)
         self._unwritten.clear()
-        file, self._file = self._file, None
-        if file is not None:
-            try:
-                self._space.thread.submit(file.close)
-            except RuntimeError:
-                # The worker has shut down, and the thread with it.
-                file.close()
+        self._file.close()
 
-    def _occupy(self, memory_bytes: int, disk_bytes: int) -> None:
-        self._space.memory_bytes += memory_bytes - self._memory_bytes
-        self._space.disk_bytes += disk_bytes - self._disk_bytes
-        self._memory_bytes, self._disk_bytes = memory_bytes, disk_bytes
+    def _occupy_memory(self, size_bytes: int) -> None:
+        self._space.memory_bytes += size_bytes - self._memory_bytes
+        self._memory_bytes = size_bytes

@@ -1,7 +1,7 @@
 """The relay of one request to an instance, and of its response back to the client.
 
 Bodies are streamed with backpressure in both directions, so a request never buffers more than a few
-chunks, unless its route has ``buffer`` (``buffering.py``).
+chunks, unless its route has ``buffer`` (``buffering.py``, ``response_spool.py``).
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from kvstore.gateway.proxy.response_headers import (
     forwarded_response_head,
     rewrite_location,
 )
+from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
 from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
 from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
@@ -87,10 +88,13 @@ class Relay:
         "_interim_responses",
         "_is_body_complete",
         "_is_ended",
+        "_may_spool",
         "_received_bytes",
         "_replay",
         "_sent_bytes",
         "_server",
+        "_spool",
+        "_spooling",
         "_stream",
         "_trailers",
         "began_ns",
@@ -144,8 +148,16 @@ class Relay:
         self._body_bytes_max: int | None = None
         self._stream: Frames | Events | None = None
         """A long-lived response whose client can be asked to reconnect."""
+        self._may_spool = False
+        self._spool: ResponseSpool | None = None
+        """The part of the response that the client has not taken, while it is behind."""
+        self._spooling: asyncio.Task[None] | None = None
 
     # --- Buffering --------------------------------------------------------------------------------
+
+    @property
+    def _caller(self) -> str:
+        return self.consumer or (self.origin or self.client.peer).address.decode()
 
     def buffer(self, decision: Decision, on_buffered: Callable[[], None]) -> None:
         """Read the whole request body, and then call ``on_buffered``."""
@@ -158,7 +170,7 @@ class Relay:
             return
         self.client.send_continue()
         self.client.resume_body()
-        self._body = body = BufferedBody(self._dispatcher.buffer_space, self.client)
+        self._body = body = BufferedBody(self._dispatcher.buffer_space, self._caller, self.client)
         self.task = self._dispatcher.new_task(self._collect(body, on_buffered))
         received, self._buffered = self._buffered, b""
         if error := body.add(received, is_last=self._is_body_complete):
@@ -203,6 +215,39 @@ class Relay:
                 self._abort("buffer_unreadable")
             else:
                 self.reject(rejection)
+
+    def _start_spool(self, server: ClientConnection | ClientStream) -> bool:
+        """Start spooling the response, or return False if there is no space."""
+        spool = ResponseSpool(self._dispatcher.buffer_space, self._caller, server, self.client)
+        if not spool.open():
+            return False
+        self._spool = spool
+        self._spooling = self._dispatcher.new_task(self._drain_spool(spool))
+        return True
+
+    async def _drain_spool(self, spool: ResponseSpool) -> None:
+        try:
+            await spool.drain(self._send_spooled)
+        except OSError as error:
+            self._dispatcher.buffer_space.log_file_error("response", error)
+            if self._server is not None:
+                self._server.abort()
+                self._server = None
+            self._abort("buffer_unreadable")
+            return
+        if not self.client.is_open:
+            # ``on_client_lost`` follows.
+            return
+        spool.close()
+        self._spool = self._spooling = None
+        if spool.trailers is not None:
+            self._end(spool.trailers)
+
+    def _send_spooled(self, data: bytes) -> None:
+        if self.client.is_open:
+            self.last_activity = self._dispatcher.now()
+            self._sent_bytes += len(data)
+            self.client.write(data)
 
     # --- To the instance --------------------------------------------------------------------------
 
@@ -402,6 +447,8 @@ class Relay:
             # HTTP/2 allows trailers after a body of known length, but HTTP/1 does not.
             length = CHUNKED
         self._has_length = length >= 0
+        if self._decision is not None and self._decision.policy.buffer:
+            self._may_spool = not (is_whole or self.request.is_grpc or is_live(response))
         self.client.begin_response(head, length, first)
         if is_whole:
             self._end()
@@ -436,6 +483,12 @@ class Relay:
     def on_response_body(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Forward a chunk of the response body."""
         self.last_activity = self._dispatcher.now()
+        if self._spool is not None:
+            self._spool.add(data, is_last=is_last, trailers=trailers)
+            if is_last:
+                self._server = None
+                self._attempts.complete_ahead(self.status)
+            return
         if self._stream is not None:
             data = self._stream.forward(data)
         self._sent_bytes += len(data)
@@ -444,12 +497,14 @@ class Relay:
             self._end(trailers)
 
     def on_client_slow(self, *, is_slow: bool) -> None:
-        """Apply the client's backpressure to the response body."""
-        if self._server is not None:
-            if is_slow:
-                self._server.pause()
-            else:
+        """Spool the response body, or apply the client's backpressure to it."""
+        if self._spool is not None:
+            self._spool.wake()
+        elif self._server is not None:
+            if not is_slow:
                 self._server.resume()
+            elif not (self._may_spool and self._start_spool(self._server)):
+                self._server.pause()
 
     # --- Completion -------------------------------------------------------------------------------
 
@@ -626,6 +681,10 @@ class Relay:
             self._cancel_task()
         if self._body is not None:
             self._body.close()
+        if self._spool is not None and self._spooling is not None:
+            self._spooling.cancel()
+            self._spool.close()
+            self._spool = self._spooling = None
         now = self._dispatcher.clock()
         attempts = self._attempts
         code = grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else ""

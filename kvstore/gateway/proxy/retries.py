@@ -47,14 +47,16 @@ class Attempts:
     """
 
     __slots__ = (
-        "_began", "_decision", "_dispatcher", "_full", "_refusals", "_tried", "_waiter", "failure",
-        "retries", "slot", "state", "was_idle",
+        "_began", "_decision", "_dispatcher", "_ended", "_full", "_refusals", "_tried", "_waiter",
+        "failure", "retries", "slot", "state", "was_idle",
     )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._began = 0.0
         """When the last attempt started, on the dispatcher's clock."""
+        self._ended: float | None = None
+        """When the instance finished, if that was ahead of the client."""
         self._decision: Decision | None = None
         self._tried: tuple[InstanceState, ...] = ()
         self._refusals = 0
@@ -89,7 +91,7 @@ class Attempts:
 
     def seconds(self, now: float) -> float:
         """Return the duration of the last attempt so far, on the dispatcher's clock."""
-        return now - self._began if self._tried else 0.0
+        return (self._ended or now) - self._began if self._tried else 0.0
 
     def begin(self, decision: Decision, reason: str = "") -> InstanceState | None:
         """Start an attempt on the next instance, or return None if there is none with room.
@@ -256,6 +258,11 @@ class Attempts:
         state.succeeded()
         if self.slot is not None:
             self.slot.release()
+
+    def complete_ahead(self, status: int) -> None:
+        """End the current attempt, although the client still has to read the response."""
+        self._ended = self._dispatcher.clock()
+        self.complete(status)
 
     def abandon(self, seconds: float) -> None:
         """Note that the client left after it had waited this long for the instance to respond."""
