@@ -3,6 +3,9 @@
 Backpressure bounds each stream, but not their number. Pausing a whole connection would block the
 other calls on it, so the streams that have waited longest are canceled instead. A periodic check
 does this, and requests pay nothing for it.
+
+A client that keeps reading, as with hundreds of parallel downloads, may exceed its own limit while
+the worker has room.
 """
 
 import asyncio
@@ -23,6 +26,8 @@ CLIENT_BYTES_MAX: Final = 64 * _MIB
 """For one client connection."""
 TOTAL_BYTES_MAX: Final = 512 * _MIB
 """For one worker."""
+STALL_SECONDS: Final = 10.0
+"""A client counts as reading for this long after it has taken data."""
 CHECK_SECONDS: Final = 0.5
 
 
@@ -47,12 +52,19 @@ class BacklogLimit:
             for each in server.connections
             if isinstance(each, ServerConnection | ServerProtocol) and each.backlog_bytes
         ]
-        for each in behind:
-            if (excess := each.backlog_bytes - CLIENT_BYTES_MAX) > 0:
+        now = asyncio.get_running_loop().time()
+        total = sum(each.backlog_bytes for each in behind)
+        for each in sorted(behind, key=attrgetter("taken_at")):
+            before = each.backlog_bytes
+            excess = before - CLIENT_BYTES_MAX
+            if now < each.taken_at + STALL_SECONDS:
+                excess = min(excess, total - TOTAL_BYTES_MAX)
+            if excess > 0:
                 whose = f"the client {each.peer.address.decode()}"
                 self._shed([each], excess, whose, CLIENT_BYTES_MAX)
-        if (excess := sum(each.backlog_bytes for each in behind) - TOTAL_BYTES_MAX) > 0:
-            self._shed(behind, excess, "all clients", TOTAL_BYTES_MAX)
+                total -= before - each.backlog_bytes
+        if total > TOTAL_BYTES_MAX:
+            self._shed(behind, total - TOTAL_BYTES_MAX, "all clients", TOTAL_BYTES_MAX)
 
     def _shed(
         self,

@@ -336,6 +336,11 @@ class ServerConnection(asyncio.Protocol):
         """The bytes that wait in memory for the client to read them."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
+    @property
+    def taken_at(self) -> float:
+        """When the client last took a part of its backlog, on the loop's clock."""
+        return self._timer.taken_at
+
     def backlogs(self) -> list[Backlog]:
         """Return the backlog of the current response."""
         return [Backlog(self._timer.taken_at, self.backlog_bytes, self.abort)]

@@ -347,6 +347,11 @@ class ServerProtocol(Http2Protocol):
         """The bytes that wait in memory for the client, or for the readers of its uploads."""
         return self._connection.outbox.pending_bytes + self._connection.held_bytes
 
+    @property
+    def taken_at(self) -> float:
+        """When the client last took a part of its backlog, on the loop's clock."""
+        return self._connection.outbox.moved_at
+
     def backlogs(self) -> list[Backlog]:
         """Return the backlog of each stream."""
         streams = self._connection.streams.values()

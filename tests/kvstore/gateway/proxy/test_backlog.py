@@ -67,6 +67,13 @@ class StalledClient:
         now = self._front.dispatcher.now()
         await until(lambda: self._front.dispatcher.now() > now)
 
+    async def read(self, stream_id: int) -> None:
+        """Take a few bytes of one response."""
+        before = _backlog_bytes(self._front)
+        self._connection.increment_flow_control_window(100, stream_id)
+        self._writer.write(self._connection.data_to_send())
+        await until(lambda: _backlog_bytes(self._front) < before)
+
     async def canceled(self) -> list[int]:
         """Return the streams that the gateway has reset so far."""
         received = await _exchange_ping(self._connection, self._reader, self._writer)
@@ -105,6 +112,27 @@ async def test_streams_that_waited_longest_are_canceled_above_a_limit(
             BacklogLimit([front.server]).check()
             assert (await modest.canceled(), await greedy.canceled()) == canceled
     assert ("waited longest" in caplog.text) == any(canceled)
+
+
+@pytest.mark.parametrize(
+    ("stall_seconds", "responses_max", "canceled"), [(600, 4, []), (600, 3, [3]), (0, 4, [3, 5])]
+)
+async def test_client_exceeds_its_limit_while_it_reads_and_the_worker_has_room(
+    stall_seconds: float, responses_max: int, canceled: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backlog, "STALL_SECONDS", stall_seconds)
+    monkeypatch.setattr(backlog, "CLIENT_BYTES_MAX", UNREAD_BYTES)
+    monkeypatch.setattr(backlog, "TOTAL_BYTES_MAX", responses_max * UNREAD_BYTES)
+    async with gateway(await FakeInstance(_respond).start()) as front, asyncio.timeout(30):
+        with (
+            closing(StalledClient(front, *await front.open())) as modest,
+            closing(StalledClient(front, *await front.open())) as greedy,
+        ):
+            for client in (modest, greedy, greedy, greedy):
+                await client.request()
+            await greedy.read(1)
+            BacklogLimit([front.server]).check()
+            assert (await modest.canceled(), await greedy.canceled()) == ([], canceled)
 
 
 async def test_http1_client_counts_toward_the_total(monkeypatch: pytest.MonkeyPatch) -> None:
