@@ -160,6 +160,7 @@ class Worker:
             inherited_counts(settings.buffers.counts[settings.process]),
         )
         self._dispatcher = Dispatcher(self._registry, self._records, rng, time.time_ns)
+        self._dispatcher.is_tracing = tracing.is_configured
         self.proxy = Proxy(self._registry, self._dispatcher)
         self.proxy.trusted_proxies = settings.trusted_proxies
         if settings.instance_tls is not None:

@@ -69,6 +69,7 @@ class Dispatcher:
     Attributes:
         draw: Returns a random number in [0, 1).
         draining_since: When the gateway began to shut down, on the loop's clock.
+        is_tracing: Whether the gateway adds its span to each trace.
         revision: The store revision by which requests are routed.
     """
 
@@ -93,6 +94,7 @@ class Dispatcher:
         """More precise than the loop's clock, which has millisecond resolution on uvloop."""
         self.wall_clock = wall_clock
         self.draining_since = math.inf
+        self.is_tracing = True
         self.revision = 0
         self._loop = loop
         self.draw = rng.random

@@ -31,7 +31,7 @@ from kvstore.shared.http.bodies import CHUNKED, NO_BODY
 from kvstore.shared.http.client import UPLOAD_CUT, ClientConnection
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.head_parser import SWITCHING, Request, ResponseHead
-from kvstore.shared.tracing.propagation import formats_of, lines
+from kvstore.shared.tracing.propagation import formats_of, lines, passed_through
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -321,9 +321,7 @@ class Relay:
     def _send(self, connection: ClientConnection | ClientStream, state: InstanceState) -> None:
         self._server = connection
         request = self.request
-        metadata = state.instance.metadata
-        formats = formats_of(metadata[TRACE]) if TRACE in metadata else ()
-        head = self._head + lines(self.context, formats)
+        head = self._head + self._trace_lines(state)
         if request.upgrade:
             head += b"Connection: Upgrade\r\nUpgrade: %b\r\n" % request.upgrade
         buffered, self._buffered = self._buffered, b""
@@ -339,6 +337,17 @@ class Relay:
             self._write_last(connection, b"")
         elif not is_whole:
             self.client.resume_body()
+
+    def _trace_lines(self, state: InstanceState) -> bytes:
+        metadata = state.instance.metadata
+        formats = formats_of(metadata[TRACE]) if TRACE in metadata else ()
+        if self._dispatcher.is_tracing:
+            return lines(self.context, formats)
+        assert self._decision is not None, "a request is routed before it is sent"
+        headers = self.request.head.headers
+        if removed := self._decision.policy.without:
+            headers = tuple(field for field in headers if field[0] not in removed)
+        return passed_through(headers, formats)
 
     def _write_last(self, connection: ClientConnection | ClientStream, data: bytes) -> None:
         assert self._decision is not None, "a request is routed before it is sent"

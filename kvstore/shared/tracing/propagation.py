@@ -97,3 +97,27 @@ def lines(context: Context, formats: Collection[str] = ()) -> bytes:
     if formats or context.state:
         return b"".join([b"%b: %b\r\n" % field for field in write(context, formats)])
     return b"traceparent: %b\r\n" % w3c.parent(context)
+
+
+def passed_through(headers: Headers, formats: Collection[str] = ()) -> bytes:
+    """Return the header lines of a proxy that has no span of its own.
+
+    They are the caller's propagation headers, and its context in each format that the backend needs
+    and the caller did not send. A context without a sampling decision is not converted, because
+    ``traceparent`` cannot leave that open.
+    """
+    fields = [field for field in headers if field[0] in HEADER_NAMES]
+    if not fields:
+        return b""
+    caller = read(fields)
+    if caller is not None and caller.trace_id and caller.is_sampled is not None:
+        context = Context(
+            caller.trace_id, caller.span_id, caller.is_sampled, is_debug=caller.is_debug
+        )
+        for writer in (w3c.write, *(FORMATS[name] for name in formats)):
+            converted = dict(writer(context))
+            sent = read([field for field in fields if field[0] in converted])
+            if sent is None or sent.trace_id != caller.trace_id:
+                fields = [field for field in fields if field[0] not in converted]
+                fields += converted.items()
+    return b"".join([b"%b: %b\r\n" % field for field in fields])

@@ -74,6 +74,11 @@ class TracingSettings(msgspec.Struct, frozen=True):
         "or OTEL_TRACES_EXPORTER=none to disable export"
     )
 
+    @property
+    def is_configured(self) -> bool:
+        """Whether the variables name a collector or a sampler."""
+        return bool(self.endpoint) or self.sampler != SAMPLER_DEFAULT
+
 
 class _Variables:
     """A reader of environment variables that collects warnings. Empty values count as unset."""
