@@ -79,6 +79,7 @@ class Relay:
         "_body",
         "_body_bytes_max",
         "_buffered",
+        "_cause",
         "_decision",
         "_dispatcher",
         "_error",
@@ -138,7 +139,7 @@ class Relay:
         self._is_body_complete = request.length == 0
         self._server: ClientConnection | ClientStream | None = None
         self._attempts = Attempts(dispatcher)
-        self._error = ""
+        self._error = self._cause = ""
         self._grpc_code: int | None = None
         self._has_length = False
         """Whether a streamed response declares its length to the client."""
@@ -532,6 +533,7 @@ class Relay:
         else:
             self._attempts.fail(f"Service {decision.service} did not respond", reason)
         if self.status:
+            self._cause = reason
             self._abort("backend_lost")
             return
         if unread is not None:
@@ -549,6 +551,10 @@ class Relay:
         # Many idle connections can expire together, which is no sign of overload.
         self._retry("connection_lost", decision, is_free=was_kept_alive)
 
+    def on_canceled(self, reason: str) -> None:
+        """Note why the server gives up on the client."""
+        self._cause = reason
+
     def on_client_lost(self) -> None:
         """Abort the request because the client disconnected."""
         if wait := self.wait(self._dispatcher.now()):
@@ -557,6 +563,8 @@ class Relay:
         if server is not None:
             self._attempts.disconnect(server)
         self._error = "client_lost"
+        if self._stream is None:
+            self._cause = self._cause or "its connection or stream was closed"
         self._grpc_code = grpc_status.CANCELLED
         self._finish()
 
@@ -640,7 +648,8 @@ class Relay:
             self.request.head.first(b"grpc-timeout"), elapsed
         ):
             self.status, self._grpc_code = 504, grpc_status.DEADLINE_EXCEEDED
-            trailers = grpc_status.status_lines(self._grpc_code, "Deadline exceeded")
+            self._cause = "Deadline exceeded"
+            trailers = grpc_status.status_lines(self._grpc_code, self._cause)
             self.client.respond(grpc_status.HEAD + trailers, b"")
             self._finish()
             return
@@ -652,6 +661,8 @@ class Relay:
         if not self._is_ended:
             self._attempts.end()
             self.status = rejection.status
+            if rejection.is_error:
+                self._cause = f"{rejection.title}: {rejection.detail}"
             if self.edits is not None:
                 lines = self.edits.apply(rejection.lines)
                 rejection = msgspec.structs.replace(rejection, lines=lines)
@@ -719,5 +730,6 @@ class Relay:
             code,
             b"" if self.origin is None else self.origin.request_id,
             self._stream is not None,
+            self._cause,
         )
         self._dispatcher.on_ended(self, outcome)

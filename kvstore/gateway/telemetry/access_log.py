@@ -26,6 +26,7 @@ class AccessLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     host: str
     grpc_status: str = ""
     request_id: str = ""
+    error: str = ""
 
 
 def line(outcome: RequestOutcome) -> AccessLine:
@@ -49,6 +50,7 @@ def line(outcome: RequestOutcome) -> AccessLine:
         as_text(head.first(b"host") or b""),
         outcome.grpc_status,
         outcome.request_id.decode(),
+        outcome.failure,
     )
 
 

@@ -139,7 +139,8 @@ class Counts(msgspec.Struct):
     def add(self, outcome: RequestOutcome) -> None:
         """Count a completed request."""
         method = METHODS.get(outcome.head.method, OTHER_METHOD)
-        key = (outcome.route, outcome.service, method, outcome.status, outcome.grpc_status)
+        status = outcome.counted_status if outcome.error else outcome.status
+        key = (outcome.route, outcome.service, method, status, outcome.grpc_status)
         series = self.requests.get(key)
         if series is None:
             series = self.requests[key] = _empty_series()

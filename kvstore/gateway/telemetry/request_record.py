@@ -1,6 +1,6 @@
 """The outcome of a request, from which its log line, span and metrics are derived."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -22,6 +22,24 @@ GRPC_FAILURES: Final = frozenset(
     {"DATA_LOSS", "DEADLINE_EXCEEDED", "INTERNAL", "UNAVAILABLE", "UNIMPLEMENTED", "UNKNOWN"}
 )
 """The gRPC codes that OpenTelemetry classifies as server errors."""
+
+
+class _Interruption(NamedTuple):
+    """The status that an unfinished response counts as, and its description for the log."""
+
+    status: int
+    description: str
+
+
+_INTERRUPTIONS: Final = {
+    "backend_lost": _Interruption(502, "The instance did not finish its response"),
+    "body_too_long": _Interruption(413, "The request body exceeded the route's body_limit"),
+    "buffer_unreadable": _Interruption(507, "The gateway could not read its buffer file"),
+    "client_lost": _Interruption(0, "The client did not receive the whole response"),
+    "left": _Interruption(503, "The stream was ended for draining"),
+    "timeout": _Interruption(504, "The response exceeded the route's idle or total timeout"),
+}
+"""By ``RequestOutcome.error``."""
 
 
 def is_failure(status: int, grpc_status: str, error: str = "") -> bool:
@@ -72,6 +90,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
         grpc_status: The gRPC status name, or empty if the request is not gRPC.
         request_id: A trusted proxy's ``X-Request-Id``, or empty.
         is_stream: Whether the response is a WebSocket or an event stream.
+        cause: The details of ``error``, or the text of the gateway's own error response.
     """
 
     head: RequestHead
@@ -93,6 +112,23 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
     grpc_status: str = ""
     request_id: bytes = b""
     is_stream: bool = False
+    cause: str = ""
+
+    @property
+    def counted_status(self) -> int:
+        """The status for metrics, in which a response that was cut off is no success."""
+        # gRPC has its own status. Healthy streams end when clients leave, time out or are drained.
+        if not self.error or self.grpc_status or (self.is_stream and self.error != "backend_lost"):
+            return self.status
+        return _INTERRUPTIONS[self.error].status
+
+    @property
+    def failure(self) -> str:
+        """Why the client did not get an instance's complete response, or an empty string."""
+        text = self.cause
+        if self.error and (text or self.error != "client_lost" or not self.is_stream):
+            text = f"{_INTERRUPTIONS[self.error].description}: {text}".removesuffix(": ")
+        return text[:_TEXT_BYTES_MAX]
 
     @property
     def has_failed(self) -> bool:

@@ -43,6 +43,20 @@ class BodyErrorReceiver(Receiver, Protocol):
         """End the response soon. No more data follows."""
 
 
+@runtime_checkable
+class CancelReceiver(Receiver, Protocol):
+    """A receiver that wants to know why the server gives up on a client."""
+
+    def on_canceled(self, reason: str) -> None:
+        """Note the reason. ``on_client_lost`` follows."""
+
+
+def pass_cancel_reason(receiver: Receiver | None, reason: str) -> None:
+    """Tell a receiver why its request is about to be canceled, if it wants to know."""
+    if isinstance(receiver, CancelReceiver):
+        receiver.on_canceled(reason)
+
+
 class HeadReader(Protocol):
     """A parser and cache of HTTP/1 request heads."""
 

@@ -17,10 +17,10 @@ from kvstore.shared.http.bodies import (
 )
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import HEAD_END, Request, head_end
-from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver
+from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver, pass_cancel_reason
 from kvstore.shared.http.peer import Peer, peer_of
 from kvstore.shared.http.reset import reset_on_close
-from kvstore.shared.http.timeouts import LATE_BODY, LATE_HEAD, ClientTimer
+from kvstore.shared.http.timeouts import BACKLOG_FULL, LATE_BODY, LATE_HEAD, STALLED, ClientTimer
 
 if TYPE_CHECKING:
     from kvstore.shared.http.interfaces import Receiver
@@ -250,6 +250,7 @@ class ServerConnection(asyncio.Protocol):
             return
         self._receiver = None
         if receiver is not None:
+            pass_cancel_reason(receiver, str(error))
             receiver.on_client_lost()
         self._reject(error)
 
@@ -343,7 +344,11 @@ class ServerConnection(asyncio.Protocol):
 
     def backlogs(self) -> list[Backlog]:
         """Return the backlog of the current response."""
-        return [Backlog(self._timer.taken_at, self.backlog_bytes, self.abort)]
+        return [Backlog(self._timer.taken_at, self.backlog_bytes, self._shed)]
+
+    def _shed(self) -> None:
+        pass_cancel_reason(self._receiver, BACKLOG_FULL)
+        self.abort()
 
     def on_tick(self, now: float) -> None:
         """See ``Timed``."""
@@ -355,6 +360,7 @@ class ServerConnection(asyncio.Protocol):
         deadlines = self._server.deadlines
         limits = deadlines.limits
         if self._timer.has_stalled(transport.get_write_buffer_size(), now, limits.stall_seconds):
+            pass_cancel_reason(self._receiver, STALLED)
             self.abort()
             return
         waited = now - self._timer.since

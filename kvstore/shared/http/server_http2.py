@@ -17,9 +17,9 @@ from kvstore.shared.http.h2.messages import Requests, read_request_fields
 from kvstore.shared.http.h2.protocol import Http2Protocol
 from kvstore.shared.http.h2.proxy_stream import PipedStream
 from kvstore.shared.http.h2.server_connection import Http2Connection
-from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver
+from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver, pass_cancel_reason
 from kvstore.shared.http.peer import Peer, peer_of
-from kvstore.shared.http.timeouts import LATE_BODY
+from kvstore.shared.http.timeouts import BACKLOG_FULL, LATE_BODY, STALLED
 
 if TYPE_CHECKING:
     import asyncio
@@ -153,6 +153,7 @@ class ServerStream(PipedStream):
         return Backlog(moved_at, self.pending_bytes + self._held_bytes, self._shed)
 
     def _shed(self) -> None:
+        pass_cancel_reason(self._receiver, BACKLOG_FULL)
         # gRPC clients report this code as RESOURCE_EXHAUSTED.
         self.connection.reset(self, ErrorCode.ENHANCE_YOUR_CALM)
         self._protocol.wake()
@@ -190,6 +191,7 @@ class ServerStream(PipedStream):
             return
         elif self.connection.outbox.has_stalled(self, now, limits.stall_seconds):
             self.connection.counters.untaken += 1
+            pass_cancel_reason(self._receiver, STALLED)
             self.connection.reset(self, ErrorCode.CANCEL)
         elif (
             self.is_awaited
@@ -200,6 +202,7 @@ class ServerStream(PipedStream):
                 self._receiver.on_body_error(LATE_BODY)
             elif not self._requests[0].is_grpc:
                 # A gRPC stream may be silent for a long time.
+                pass_cancel_reason(self._receiver, str(LATE_BODY))
                 self.connection.reset(self, ErrorCode.CANCEL)
 
     def send_continue(self) -> None:

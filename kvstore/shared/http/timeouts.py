@@ -17,6 +17,8 @@ from kvstore.shared.http.errors import HttpError
 TICK_SECONDS: Final = 1.0
 LATE_HEAD: Final = HttpError("timed out reading the request headers", 408)
 LATE_BODY: Final = HttpError("timed out reading the request body", 408)
+STALLED: Final = "the client stopped reading the response"
+BACKLOG_FULL: Final = "too much data was waiting for slow readers"
 _CHECKS_PER_BATCH: Final = 1_000
 
 
