@@ -28,7 +28,6 @@ from kvstore.gateway.discovery.instances import SERVICES, read_instance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.explain import STARTING, Explanation, explain
 from kvstore.gateway.routing.matchers import shown
-from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import read_request
@@ -202,10 +201,10 @@ def explain_dry_run(
     is_public: bool = False,
 ) -> tuple[Consumer | None, Explanation]:
     """Return the request's consumer and an explanation of how it would be handled."""
-    decision = table.decide(head, 0.0, is_public=is_public)
+    policy = table.access_policy(table.decide(head, 0.0, is_public=is_public))
     consumer: AuthResult = named
-    if consumer is None and isinstance(decision, Decision):
-        consumer = identify(decision.policy.rules is None)
+    if consumer is None and policy is not None:
+        consumer = identify(policy.rules is None)
     if isinstance(consumer, GatewayError):
         explanation = explain(table, head, unhealthy=unhealthy, is_public=is_public)
         return None, msgspec.structs.replace(explanation, refusal=consumer, sent=None)

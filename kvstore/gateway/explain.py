@@ -106,7 +106,7 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
         callers: The consumers and groups that the route allows, or empty if it is open.
         instances: The instances of the relevant services.
         sent: The forwarded request, or None.
-        warnings: The services that deleting the route would expose.
+        warnings: The services that deleting the route would expose, and a 503 behind a denial.
     """
 
     route: str
@@ -148,15 +148,22 @@ def explain(
     rules = table.routes.by_name[matched].policy.rules if matched else None
     shares = _shares(table, matched)
     service, rejection, sent = "", None, None
+    caller, groups = (consumer.name, consumer.groups) if consumer else (None, ())
+    is_denied = rules and table.access_policy(decision) and not rules.allow(caller, groups)
+    warnings = deletion_warnings(table, [matched])
     if isinstance(decision, GatewayError):
         rejection = decision
+        if is_denied:
+            rejection = access_error(consumer)
+            warnings.insert(0, f"allowed clients get 503: {decision.title}. {decision.detail}")
         services = dict.fromkeys(share.service for share in shares) or _called(table, head)
-        instances = [reason for name in services for reason in _instances(table, name, None, {})]
+        instances = [
+            reason for name in services for reason in _instances(table, name, None, {}, shares)
+        ]
     else:
         service = decision.service
-        instances = list(_instances(table, service, decision, unhealthy or {}))
-        name, groups = (consumer.name, consumer.groups) if consumer else (None, ())
-        if rules and not rules.allow(name, groups):
+        instances = list(_instances(table, service, decision, unhealthy or {}, shares))
+        if is_denied:
             rejection = access_error(consumer)
         else:
             lines = forwarded_request_headers(
@@ -176,7 +183,7 @@ def explain(
         tuple(instances),
         sent,
         _response_headers(table, decision, head),
-        tuple(deletion_warnings(table, [matched])),
+        tuple(warnings),
     )
 
 
@@ -269,7 +276,11 @@ def _called(table: RoutingTable, head: RequestHead) -> list[str]:
 
 
 def _instances(
-    table: RoutingTable, service: str, decision: Decision | None, unhealthy: Mapping[bytes, str]
+    table: RoutingTable,
+    service: str,
+    decision: Decision | None,
+    unhealthy: Mapping[bytes, str],
+    shares: tuple[Share, ...],
 ) -> Iterator[Reason]:
     known = table.services.by_name.get(service)
     entries = dict(known.entries.items()) if known else {}
@@ -303,11 +314,23 @@ def _instances(
             why_not = "its protocol is tcp, which the gateway does not proxy"
         elif chosen and entry.name not in names:
             why_not = f"its version is {entry.version or 'unknown'}, not {chosen[0].version}"
+        elif shares and not chosen:
+            why_not = _why_untargeted(entry, shares)
         elif faults.get(key):
             why_not = faults[key]
         elif pinned and entry is not pinned:
             why_not = f"the route is sticky, and pins this client to {pinned.name}"
         yield Reason(entry.name, why_not, entry.address)
+
+
+def _why_untargeted(instance: ServiceInstance, shares: tuple[Share, ...]) -> str:
+    """Return why a route gives an available instance no share, or an empty string."""
+    own = [share for share in shares if share.service == instance.service]
+    matching = [share for share in own if share.version in ("", instance.version)]
+    if not matching:
+        versions = " or ".join(share.version for share in own)
+        return f"its version is {instance.version or 'unknown'}, not {versions}"
+    return "" if any(share.percent for share in matching) else "its target's weight is 0"
 
 
 def _sent(decision: Decision, head: RequestHead, lines: bytes) -> Sent:

@@ -56,6 +56,13 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
     edits: HeaderEdits | None
 
 
+class _Routed(msgspec.Struct, frozen=True, gc=False):
+    """A routing result, and the policy that must admit the client first."""
+
+    decision: Decision | GatewayError
+    policy: Policy
+
+
 class Proxy:
     """The handler for requests on the gateway's client ports.
 
@@ -146,17 +153,17 @@ class Proxy:
         consumer = await self._registry.complete(head, names, pending, is_open=is_open)
         relay.task = None
         # The routes may have changed in the meantime.
-        decision = self._route(relay, is_public)
-        if decision is not None:
-            self._admit(relay, decision, consumer, is_public)
+        routed = self._route(relay, is_public)
+        if routed is not None:
+            self._admit(relay, routed, consumer, is_public)
 
     def _on_buffered(self, relay: Relay, consumer: Consumer | None, is_public: bool) -> None:
         # The routes and instances may have changed during the upload.
-        decision = self._route(relay, is_public)
-        if decision is not None:
-            self._admit(relay, decision, consumer, is_public, is_buffered=True)
+        routed = self._route(relay, is_public)
+        if routed is not None:
+            self._admit(relay, routed, consumer, is_public, is_buffered=True)
 
-    def _route(self, relay: Relay, is_public: bool) -> Decision | None:
+    def _route(self, relay: Relay, is_public: bool) -> _Routed | None:
         """Route a request, or send an error response and return None."""
         if not self.is_loaded:
             relay.reject(_NOT_LOADED)
@@ -176,15 +183,16 @@ class Proxy:
             )
             relay.edits = response_edits(self._table.routes.by_name.get(decision.route), head)
         relay.service, relay.route = decision.service, decision.route
-        if isinstance(decision, GatewayError):
-            relay.reject(decision)
-            return None
-        return decision
+        if (policy := self._table.access_policy(decision)) is not None:
+            return _Routed(decision, policy)
+        assert isinstance(decision, GatewayError), "every decision has a policy"
+        relay.reject(decision)
+        return None
 
     def _admit(
         self,
         relay: Relay,
-        decision: Decision,
+        routed: _Routed,
         consumer: Consumer | GatewayError | None,
         is_public: bool,
         *,
@@ -193,9 +201,9 @@ class Proxy:
         if isinstance(consumer, GatewayError):
             relay.reject(consumer)
             return
-        rules = decision.policy.rules
+        decision, rules = routed.decision, routed.policy.rules
         if consumer is not None and consumer.is_ambient:
-            forged = forgery_error(relay.request.head, decision.policy)
+            forged = forgery_error(relay.request.head, routed.policy)
             if forged is not None and rules is not None:
                 relay.reject(forged)
                 return
@@ -207,6 +215,20 @@ class Proxy:
         if rules is not None and not rules.allow(name, groups):
             relay.reject(access_error(consumer))
             return
+        if isinstance(decision, GatewayError):
+            relay.reject(decision)
+        else:
+            self._forward(relay, decision, consumer, is_public, is_buffered=is_buffered)
+
+    def _forward(
+        self,
+        relay: Relay,
+        decision: Decision,
+        consumer: Consumer | None,
+        is_public: bool,
+        *,
+        is_buffered: bool,
+    ) -> None:
         limit = decision.policy.rate_limit
         if limit is not None and not is_buffered:
             head = relay.request.head

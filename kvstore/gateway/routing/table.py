@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Final, TypeAlias
 
 from kvstore.gateway.discovery.catalog import KnownServices
@@ -22,6 +23,7 @@ from kvstore.gateway.path_normalization import (
     split_target,
     with_slashes,
 )
+from kvstore.gateway.routing.availability import unavailable_error
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
 from kvstore.gateway.routing.matchers import cookie_of, has_fields, host_of, shown
 from kvstore.gateway.routing.policy import Decision, Policy
@@ -133,8 +135,7 @@ class RoutingTable:
             draw, affinity = digest / (1 << 8 * _DIGEST_BYTES), digest % _AFFINITIES
         chosen = _choose(route, self.services, head, draw, health_of)
         if chosen is None:
-            names = dict.fromkeys(target.service for target in route.targets)
-            return self._unavailable(list(names), next(iter(names)), route.name)
+            return unavailable_error(self.services, route.targets, route.name)
         prefix = base = b""
         if route.rewrite:
             prefix, base = route.rewrite.prefixes(path)
@@ -145,6 +146,17 @@ class RoutingTable:
         service, instances = chosen[0].service, chosen[1]
         path += query
         return Decision(route.name, service, instances, path, route.policy, prefix, base, affinity)
+
+    def access_policy(self, decision: Decision | GatewayError) -> Policy | None:
+        """Return the policy that admits a request's client, or None if anyone gets the response.
+
+        Only the clients that a protected route allows may learn that it has no instances.
+        """
+        if isinstance(decision, Decision):
+            return decision.policy
+        lacks_instances = decision.status == HTTPStatus.SERVICE_UNAVAILABLE and decision.service
+        route = self.routes.by_name.get(decision.route) if lacks_instances else None
+        return route.policy if route and route.policy.rules else None
 
     def has_drawn(self, decision: Decision) -> bool:
         """Return whether the decision depended on more than the request head and this table."""
@@ -251,7 +263,7 @@ class RoutingTable:
                 return _invalid_route_error(name, route)
         instances = self.services.instances(name)
         if not instances:
-            return self._unavailable([name], name if name in self.services.by_name else "")
+            return unavailable_error(self.services, [RouteTarget(name)])
         prefix = b""
         if not is_host:
             part, slash, rest = path[1:].partition(b"/")
@@ -259,24 +271,6 @@ class RoutingTable:
                 return slash_redirect(path, query, name)
             prefix, path = b"/" + part, b"/" + rest
         return Decision("", name, instances, path + query, _BY_NAME, prefix)
-
-    def _unavailable(self, names: Sequence[str], service: str, route: str = "") -> GatewayError:
-        """Return the error for a request whose services have no instance to proxy to."""
-        name = " or ".join(names)
-        title = f"Service {name} has no available instances"
-        detail = f"Start an instance and register it under services/{name}/."
-        if all(self.services.is_tcp_only(each) for each in names):
-            title = f"Service {name} has only TCP instances"
-            detail = (
-                "The gateway does not proxy to instances with the protocol tcp. Look up their "
-                "addresses in DNS (--listen-dns), or register them with http, h2c or grpc."
-            )
-        elif draining := next(filter(self.services.is_draining, names), ""):
-            detail = (
-                f"Its instances are draining or have weight 0 (kvstore service list {draining}). "
-                "Resume one with 'kvstore service drain --undo', or make its agent's checks pass."
-            )
-        return GatewayError(503, title, detail, service=service, route=route)
 
 
 def _forwards_alike(route: GatewayRoute, path: bytes, other: GatewayRoute, decoded: bytes) -> bool:

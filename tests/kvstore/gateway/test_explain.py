@@ -83,7 +83,11 @@ def test_explanation_agrees_with_the_table(seed: int) -> None:
         matched = [reason.name for reason in explanation.routes if not reason.why_not]
         assert matched == [explanation.route] * bool(explanation.route)
         if isinstance(decision, GatewayError):
-            assert (explanation.refusal, explanation.sent) == (decision, None)
+            is_hidden = decision.status == 503 and explanation.callers
+            expected = access_error(None) if is_hidden else decision
+            assert (explanation.refusal, explanation.sent) == (expected, None)
+            if decision.status == 503:
+                assert all(reason.why_not for reason in explanation.instances)
             continue
         eligible = {reason.name for reason in explanation.instances if not reason.why_not}
         assert (explanation.route, explanation.service) == (decision.route, decision.service)

@@ -16,7 +16,9 @@ from kvstore.gateway.config import older_gateways
 from kvstore.gateway.config.document_types import GATEWAY, READERS, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value, search_history
 from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import build_table
+from kvstore.gateway.routing.availability import has_instance, unavailable_error
 from kvstore.gateway.routing.exposure import exposure_warnings
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.consequences.changes import KeyChanges
@@ -33,6 +35,7 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     """Yield the warnings about changing keys under ``gateway/``."""
     for question, warnings, needs in (
         ("whether this exposes a service", _route_warnings, ROUTES),
+        ("whether the routes have instances", _unavailable_routes, SERVICES.decode()),
         ("whether all gateways support buffer", _older_gateway_warnings, GATEWAYS),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
@@ -127,6 +130,24 @@ def _route_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     existing = {_name(key, ROUTES) for key, (old, _) in changed.items() if old is not None}
     if any(name not in before or before[name].policy.rules for name in existing & after.keys()):
         yield from exposure_warnings(routing_table(reader), after)
+
+
+def _unavailable_routes(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    if not any(put.key.startswith(ROUTES.encode()) for put in changes.puts):
+        return
+    before, after = _documents(reader, changes, ROUTES, read_route)
+    for name, route in after.items():
+        if route is None or route == before.get(name):
+            continue
+        stored: dict[bytes, bytes | None] = {}
+        for service in sorted(route.services):
+            prefix = b"%b%b/" % (SERVICES, service.encode())
+            stored |= reader.under(prefix)
+            stored |= {key: new for key, (_, new) in changes.under(reader, prefix).items()}
+        services = build_table({key: it for key, it in stored.items() if it is not None}).services
+        if not has_instance(services, route.targets):
+            reason = unavailable_error(services, route.targets).detail
+            yield f"route {name} has no instance, so gateways respond with 503. {reason}"
 
 
 def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

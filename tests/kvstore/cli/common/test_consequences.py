@@ -72,6 +72,8 @@ def test_every_way_to_delete_a_protected_route_warns(warned, db, tmp_path, comma
     lease = "--lease 7" if command.startswith("lease") else ""
     (tmp_path / "routes.yaml").write_text("other: 'service: web'")
     command = command.format(empty=tmp_path / "routes.yaml")
+    if command.startswith("apply"):
+        db.put("services/web/1", "10.0.0.7:80")
     warned("lease grant 60 --id 7")
     warned(f"put {ROUTE} {shlex.quote(PROTECTED)} {lease}")
     assert warned(f"{command} --dry-run") == [f"deleting {BY_NAME}"]
@@ -89,6 +91,7 @@ def test_transaction_warns_only_about_the_branch_that_runs(warned, db, monkeypat
 
 
 def test_restoring_an_open_version_of_a_route_warns(warned, db):
+    db.put("services/billing/1", "10.0.0.7:80")
     opened, protected = db.put(ROUTE, OPEN), db.put(ROUTE, PROTECTED)
     assert f"changing {BY_NAME}" in warned(f"history {ROUTE} --restore {opened}")
     assert db.get(ROUTE).text == OPEN
@@ -96,6 +99,7 @@ def test_restoring_an_open_version_of_a_route_warns(warned, db):
 
 
 def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
+    db.put("services/billing/1", "10.0.0.7:80")
     expected = [
         f"changing {BY_NAME}",
         f"changing {EXPOSED}reach it through route invoices, which has no allow",
@@ -110,9 +114,22 @@ def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
 
 
 def test_renaming_a_route_warns_only_if_it_stops_being_one(db):
+    db.put("services/billing/1", "10.0.0.7:80")
     db.put(ROUTE, PROTECTED)
     assert rename(db, ROUTE, "gateway/routes/bills") == []
     assert rename(db, ROUTE, "archive/invoices") == [f"deleting {BY_NAME}"]
+
+
+def test_route_change_warns_only_if_it_leaves_no_instance(warned, db):
+    db.put("services/web/1", '{"address": "10.0.0.7:80", "version": "1"}')
+    one, two = "{service: web, version: 1}", "{service: web, version: 2}"
+    assert warned(f"put {ROUTE} 'targets: [{one}, {two}]'") == []
+    [warning] = warned(f"put {ROUTE} 'targets: [{two}]'")
+    assert warning.startswith("route invoices has no instance, so gateways respond with 503")
+    assert "has version 2; they have 1" in warning
+    assert warned(f"put {ROUTE} 'targets: [{two}] # unchanged'") == []
+    together = [Put(ROUTE.encode(), b"service: new"), Put(b"services/new/1", b"10.0.0.8:80")]
+    assert warnings_for(Reader.of(db.transport), KeyChanges(together)) == []
 
 
 def test_consumer_changes_name_the_lost_credentials_and_routes(warned, db):

@@ -15,6 +15,12 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 MEMBER = "gateway/members/x"
 
 
+@pytest.fixture(autouse=True)
+def instances(db):
+    for service in ("api", "shop"):
+        db.put(f"services/{service}/1", "10.0.0.7:80")
+
+
 @pytest.fixture
 def folder(tmp_path):
     (tmp_path / "consumers").mkdir()

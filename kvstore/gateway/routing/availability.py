@@ -1,0 +1,60 @@
+"""The reason why a request has no instance to go to, for the 503, ``explain`` and warnings."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from kvstore.gateway.discovery.catalog import KnownServices
+from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.routing.routes import RouteTarget
+
+_VERSIONS_MAX: Final = 5
+"""How many of a service's versions a reason lists."""
+
+
+def has_instance(services: KnownServices, targets: Sequence[RouteTarget]) -> bool:
+    """Return whether a request that matches no target's headers has an instance to go to."""
+    return any(each.weight and services.instances(each.service, each.version) for each in targets)
+
+
+def unavailable_error(
+    services: KnownServices, targets: Sequence[RouteTarget], route: str = ""
+) -> GatewayError:
+    """Return the error for a request whose targets have no instance for it."""
+    names = list(dict.fromkeys(target.service for target in targets))
+    lack = "only TCP" if all(map(services.is_tcp_only, names)) else "no available"
+    reasons = dict.fromkeys(_reason(services, target) for target in targets)
+    # The service becomes a metric label, so it must come from the store.
+    service = names[0] if route or names[0] in services.by_name else ""
+    title = f"Service {' or '.join(names)} has {lack} instances"
+    return GatewayError(503, title, " ".join(reasons), service=service, route=route)
+
+
+def _reason(services: KnownServices, target: RouteTarget) -> str:
+    name, version = target.service, target.version
+    if services.instances(name, version):
+        label = f"{name} {version}".rstrip()
+        return f"The target {label} has instances, but its weight in the route is 0."
+    if others := services.instances(name):
+        versions = sorted({each.version or "no version" for each in others})
+        listed = ", ".join(versions[:_VERSIONS_MAX])
+        more = " and others" if len(versions) > _VERSIONS_MAX else ""
+        return (
+            f"No available instance of {name} has version {version}; they have {listed}{more}. "
+            "Register one, or change the route."
+        )
+    if services.is_tcp_only(name):
+        return (
+            "The gateway does not proxy to instances with the protocol tcp. Look up their "
+            "addresses in DNS (--listen-dns), or register them with http, h2c or grpc."
+        )
+    if services.is_draining(name):
+        return (
+            f"The instances of {name} are draining or have weight 0 (kvstore service list {name}). "
+            "Resume one with 'kvstore service drain --undo', or make its agent's checks pass."
+        )
+    advice = f"Start an instance and register it under services/{name}/."
+    if name in services.by_name and services.by_name[name].entries:
+        return f"The registrations of {name} are invalid (kvstore gateway status). {advice}"
+    return f"No instance of {name} is registered. {advice}"
