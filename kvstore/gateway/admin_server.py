@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from kvstore.gateway.errors import date_line
 from kvstore.gateway.telemetry.metrics import Counts, increase, text, total
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.status import status_line
@@ -102,14 +103,15 @@ class AdminServer:
 
 def closing_response(status: int, reason: str) -> bytes:
     """Return a complete error response that closes the connection."""
-    return status_line(status) + _TEXT + b"Connection: close\r\n\r\n" + reason.encode() + b"\n"
+    head = status_line(status) + _TEXT + date_line()
+    return head + b"Connection: close\r\n\r\n" + reason.encode() + b"\n"
 
 
 def _respond(
     exchange: Exchange, status: bytes, message: str, kind: bytes = _TEXT, *, is_head: bool = False
 ) -> None:
     body = message.encode() if kind is _METRICS else f"{message}\n".encode()
-    head = b"HTTP/1.1 %b\r\n%b" % (status, kind)
+    head = b"HTTP/1.1 %b\r\n%b%b" % (status, kind, date_line())
     if is_head:
         exchange.begin_response(head + b"Content-Length: %d\r\n" % len(body), NO_BODY)
         exchange.end_response()

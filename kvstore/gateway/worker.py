@@ -10,6 +10,7 @@ import socket
 import time
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
 from itertools import islice
 from mmap import mmap
@@ -168,7 +169,7 @@ class Worker:
         self.proxy.is_loaded = self._dispatcher.balancer.has_started = False
         counts = self._records.counts
         self._connection_limit = limit = ConnectionLimit(
-            settings.connections_max, closing_error_response(_FULL)
+            settings.connections_max, partial(closing_error_response, _FULL)
         )
         limit.rejected = counts.connections_rejected
         self._server = Server(
@@ -398,7 +399,8 @@ class Worker:
         """Serve until ``stopping`` is set and all requests have finished."""
         self._tls = sockets.tls or admin_sockets.tls
         limit = ConnectionLimit(
-            self._settings.side_connections_max, closing_response(503, "too many connections")
+            self._settings.side_connections_max,
+            partial(closing_response, 503, "too many connections"),
         )
         server = Server(self._admin, limit.release)
         listeners = admin_sockets.listen(server, limit)

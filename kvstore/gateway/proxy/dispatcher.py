@@ -16,7 +16,7 @@ import msgspec
 from kvstore.gateway import grpc_status
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.instances import ServiceInstance
-from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.errors import GatewayError, date_line
 from kvstore.gateway.proxy.buffering import BufferSpace
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.request_limit import RequestCounts
@@ -107,9 +107,10 @@ class Dispatcher:
     def send_error(self, exchange: Exchange, rejection: GatewayError, request: Request) -> int:
         """Send the gateway's own response and return the length of its body."""
         if request.is_grpc:
-            exchange.respond(grpc_status.HEAD + grpc_status.error_trailers(rejection), b"")
+            trailers = grpc_status.error_trailers(rejection)
+            exchange.respond(grpc_status.HEAD + date_line() + trailers, b"")
             return 0
-        lines = NOT_ON_OWN_RESPONSES.apply(rejection.lines)
+        lines = NOT_ON_OWN_RESPONSES.apply(rejection.lines) + date_line()
         if not rejection.is_error:
             length = NO_BODY if rejection.status == _NO_CONTENT else 0
             exchange.begin_response(status_line(rejection.status) + lines, length)
@@ -233,7 +234,7 @@ def closing_error_response(rejection: GatewayError) -> bytes:
     """Return a complete error response that closes the connection."""
     body = _problem_json(rejection)
     lines = b"Content-Length: %d\r\nConnection: close\r\n\r\n" % len(body)
-    return status_line(rejection.status) + _PROBLEM + lines + body
+    return status_line(rejection.status) + _PROBLEM + date_line() + lines + body
 
 
 def _problem_json(rejection: GatewayError) -> bytes:

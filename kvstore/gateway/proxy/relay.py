@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kvstore.gateway import grpc_status
-from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.errors import GatewayError, date_line
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedBody
 from kvstore.gateway.proxy.request_headers import forwarded_trailers
 from kvstore.gateway.proxy.response_headers import (
@@ -650,7 +650,7 @@ class Relay:
             self.status, self._grpc_code = 504, grpc_status.DEADLINE_EXCEEDED
             self._cause = "Deadline exceeded"
             trailers = grpc_status.status_lines(self._grpc_code, self._cause)
-            self.client.respond(grpc_status.HEAD + trailers, b"")
+            self.client.respond(grpc_status.HEAD + date_line() + trailers, b"")
             self._finish()
             return
         detail = "Check the instance's log, or raise the route's timeout."

@@ -1,6 +1,7 @@
 """The limit on open connections, which count from the moment they are accepted."""
 
 import logging
+from collections.abc import Callable
 from typing import Final
 
 log = logging.getLogger("kvstore.listener")
@@ -19,7 +20,7 @@ class ConnectionLimit:
 
     Args:
         connections_max: The maximum number of open connections.
-        rejection: The response sent to a rejected plaintext client.
+        rejection: The response sent to a rejected plaintext client, or a function that returns it.
 
     Attributes:
         open: The number of open connections.
@@ -31,13 +32,18 @@ class ConnectionLimit:
     silent_for = b""
     """A rejected request that contains these bytes is closed without a response."""
 
-    def __init__(self, connections_max: int, rejection: bytes = b"") -> None:
+    def __init__(self, connections_max: int, rejection: bytes | Callable[[], bytes] = b"") -> None:
         self.connections_max = connections_max
-        self.rejection = rejection
+        self._rejection = rejection
         self.open = 0
         self.rejected = 0
         self.handshakes_open = 0
         self.handshakes_failed = 0
+
+    @property
+    def rejection(self) -> bytes:
+        """The response to send to a rejected plaintext client."""
+        return self._rejection() if callable(self._rejection) else self._rejection
 
     @property
     def is_nearly_full(self) -> bool:

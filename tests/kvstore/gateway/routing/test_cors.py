@@ -66,6 +66,7 @@ async def _send(front: Gateway, method: str, *headers: str) -> tuple[int, set[st
     lines = (f"{method} / HTTP/1.1", "Host: a", "Connection: close", *headers, "", "")
     head, _, body = (await front.send("\r\n".join(lines).encode())).partition(b"\r\n\r\n")
     status, *fields = head.decode().split("\r\n")
+    fields = [each for each in fields if not each.startswith("Date: ")]
     assert bool(body) == (int(status.split()[1]) >= 400)
     return int(status.split()[1]), set(fields) - {"Connection: close", "Content-Length: 0"}
 
