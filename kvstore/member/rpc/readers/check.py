@@ -14,6 +14,7 @@ from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents.errors import DocumentConflictError
+from kvstore.member.rpc.readers.overrides import OverrideCheck, describe_overrides
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Document, Documents
@@ -72,6 +73,7 @@ class ReaderCheck:
         self._deleted, self._changed = Coverage(deleted), Coverage(deleted + written)
         auth = access.backend.machine.auth
         self._visibility = Visibility(read_coverage(auth, identity))
+        self._overrides = OverrideCheck(documents, self._visibility, self._client, self._puts)
         self._may_write = (
             not auth.enabled
             or auth.is_root(identity.user)
@@ -79,11 +81,11 @@ class ReaderCheck:
         )
 
     async def warnings(self, readers: Sequence[t.ConfigReader]) -> list[str]:
-        """Return one warning for each combination of layers and format that would break."""
+        """Return one warning for each combination of layers and format that the change harms."""
         groups = await self._access.sliced(partial(self._affected, readers))
         clock = self._access.backend.loop.time
         deadline = clock() + CHECK_SECONDS_MAX
-        warnings: list[str] = []
+        warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
         for position, group in enumerate(groups):
             if position == SELECTIONS_MAX or clock() > deadline:
                 skipped = counted(sum(map(len, groups[position:])), "more reader")
@@ -110,6 +112,28 @@ class ReaderCheck:
                 groups.setdefault(selection, []).append(reader)
         return list(groups.values())
 
+    def _hidden_overrides(
+        self, groups: list[list[t.ConfigReader]], budget: Budget
+    ) -> Sliced[list[str]]:
+        """Warn if a layer that the caller may not read could override a changed key."""
+        replaced, hidden = [], 0
+        for count, (key, value) in enumerate(self._puts.items(), 1):
+            if not count % _STEP and budget.spent():
+                yield
+            record = self._access.store.get(key) if self._visibility.may_read([key]) else None
+            # The CLI asks after its put, which may have created the key.
+            if record is not None and (record.version > 1 or record.value != value):
+                replaced.append(key)
+        for group in groups[:SELECTIONS_MAX]:
+            if budget.spent():
+                yield
+            if self._overrides.is_partial(group[0].prefixes, replaced):
+                hidden += len(group)
+        if not hidden:
+            return []
+        readers = counted(hidden, "reader")
+        return [f"overrides not checked for {readers} with layers that you may not read"]
+
     def _concerns(self, layers: Sequence[bytes]) -> bool:
         """Return whether the writes change one of some layers, and the caller may learn of it."""
         changed = [each for each in layers if self._changed.within(prefix_area(each))]
@@ -127,10 +151,12 @@ class ReaderCheck:
             after = await self._values(snapshot, changes, self._hints, self._policy)
             problem, empty = await self._problem(reader, after, self._policy), _empty_layers(after)
             surprises = [] if problem else await self._merge_warnings(reader, after)
-            if not (problem or empty or surprises):
+            overrides = await self._overrides.find(after.layers, reader.format)
+            if not (problem or empty or surprises or overrides):
                 return ""
             before = await self._values(snapshot, self._undone(snapshot.revision), {})
             known = set(await self._merge_warnings(reader, before) if surprises else ())
+            earlier = await self._overrides.find(before.layers, reader.format) if overrides else {}
             was_served = not await self._problem(reader, before)
         except KvError as error:
             if ErrorKind.STOPPED.matches(error):
@@ -156,7 +182,7 @@ class ReaderCheck:
                 return f"with this change, an override may lose values: {HIDDEN}"
             more = f" (and {len(new) - 1} more; see 'kvstore explain')" if new[1:] else ""
             return f"with this change, {new[0]}{more}"
-        return ""
+        return describe_overrides(earlier, overrides)
 
     async def _merge_warnings(self, reader: t.ConfigReader, values: Values) -> list[str]:
         """Describe the overrides that drop list items, or that apply in some formats only."""

@@ -243,3 +243,26 @@ async def test_refresh_is_not_a_read_and_an_idle_one_raises_no_alert(cluster: Cl
     for kind, is_failing in (("idle", False), ("true", True)):
         assert (await refresh(leader, kind))["failed"] == is_failing
         assert leader.service.handlers.readers.table.count_failing() == is_failing
+
+
+@scenario(1, size=1)
+async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: Cluster) -> None:
+    client = RestClient(host := await ready(cluster))
+    await read(host, f"{LAYERS}&format=json")
+    assert await patch(client, "base/", {"db": {"port": 2}}) == []
+    assert await patch(client, "prod/", {"db": {"host": "db2"}}) == []
+    (warning,) = await patch(client, "base/", {"db": {"host": "new"}})
+    assert warning.endswith("overridden by prod/db/host")
+    applied = t.PolicyValidateRequest([t.PutRequest(b"base/db/host", b"new")], types_only=True)
+    assert (await host.call("policy_validate", applied)).warnings == [warning]
+
+    await client("PUT", "/v1/config?prefix=base/&format=json&whole", b'{"db.host": "a", "n": 1}')
+    assert await patch(client, "base/", {"n": 2}) == []
+    assert await patch(client, "base/", {"db.host": "b"}) == [warning]
+
+    await add_user(host, "dev", (t.PermissionType.READWRITE, b"base/", b"base0"))
+    await enable(host)
+    dev = RestClient(host, await log_in(host, "dev"))
+    for change in ({"db.host": "c"}, {"n": 3}):
+        (warning,) = await patch(dev, "base/", change)
+        assert warning.startswith("overrides not checked for 1 reader")
