@@ -86,7 +86,7 @@ def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: P
             assert "kvstore backup" in finalized or before == FORMAT
             raised = f"Raised the state format from {before} to {FORMAT}"
             assert (raised if before < FORMAT else "already uses the newest") in finalized
-            assert "rollback to an earlier format is not possible" in run(second, "doctor")
+            assert ": up to date" in run(second, "doctor")
             use_ordinary_features(second, FORMAT)
             writes.wait_progress()
         check_everywhere(cluster, writes)

@@ -24,6 +24,7 @@ from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS, rollback_range,
 from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.encryption import encryption_summary
 from kvstore.tools.doctor.formatting import format_duration
+from kvstore.tools.doctor.models import Problem
 
 WIDTH_MAX: Final = 100
 
@@ -61,19 +62,38 @@ def doctor(client: Client, *, cluster: bool) -> int:
 
 
 def _show(diagnosis: Diagnosis) -> None:
+    """Print the status first, and then each finding in one line with its advice below."""
     width = min(shutil.get_terminal_size((WIDTH_MAX, 24)).columns, WIDTH_MAX)
+    problems = [each for each in diagnosis.problems if not each.is_symptom]
+    warnings = diagnosis.warnings
+    _show_status(diagnosis)
+    print()
+    for problem in (*problems, *warnings):
+        _show_finding(problem, width)
+    print("\n".join(textwrap.wrap(f"checked: {', '.join(diagnosis.checked)}", width)))
+    for area in diagnosis.skipped:
+        print(textwrap.fill(f"not checked: {escape_text(area)}", width))
+    rest = f", apart from {counted(len(warnings), 'setup warning')}" if warnings else ""
+    if not problems:
+        print(f"no problems found{rest}")
+    elif pressing := sum(each.severity != "info" for each in problems):
+        print(f"{counted(pressing, 'problem')} found{rest}")
+
+
+def _show_finding(problem: Problem, width: int) -> None:
     # Flags, host names and URLs stay on one line, so that they can be copied.
     wrapper = textwrap.TextWrapper(
         max(width - 2, 20), break_long_words=False, break_on_hyphens=False
     )
-    warnings = diagnosis.warnings
-    for problem in (*diagnosis.problems, *warnings):
-        print(f"{problem.severity}: {escape_text(problem.title)}")
-        for line in wrapper.wrap(escape_text(problem.advice)):
-            print(f"  {line}")
-        if problem.command:
-            print(f"  $ {escape_text(problem.command)}")
-        print(f"  {locate_page(problem.runbook)}\n")
+    print(f"{problem.severity}: {escape_text(problem.title)}")
+    for line in wrapper.wrap(escape_text(problem.advice)):
+        print(f"  {line}")
+    if problem.command:
+        print(f"  $ {escape_text(problem.command)}")
+    print(f"  {locate_page(problem.runbook)}\n")
+
+
+def _show_status(diagnosis: Diagnosis) -> None:
     for member in diagnosis.members:
         state = member.role or "member"
         if not member.reachable:
@@ -86,20 +106,14 @@ def _show(diagnosis: Diagnosis) -> None:
     for endpoint in diagnosis.endpoints:
         print(f"{endpoint.url}: {escape_text(endpoint.error) or 'reachable'}")
     current, newest = state_formats(diagnosis.members)
-    if current:
-        rollback = "to an earlier format is not possible"
-        if current in OLDEST_VERSIONS:
-            rollback += f"; {OLDEST_VERSIONS[current]} and later support this one"
-        if current < newest:
-            rollback = f"is still possible, but {rollback_range(current)}"
-            if any(member.encryption_key or member.old_key_files for member in diagnosis.members):
-                rollback += "; turn off encryption at rest first"
-        print(f"state format {current}: rollback {rollback}")
+    if 0 < current < newest:
+        rollback = f"rollback is still possible, but {rollback_range(current)}"
+        if any(member.encryption_key or member.old_key_files for member in diagnosis.members):
+            rollback += "; turn off encryption at rest first"
+        print(f"state format {current}: {rollback}")
+    elif current:
+        oldest = OLDEST_VERSIONS.get(current)
+        requirement = f"; members need kvstore {oldest} or later" if oldest else ""
+        print(f"state format {current}: up to date{requirement}")
     if encryption := encryption_summary(diagnosis.members):
         print(escape_text(encryption))
-    print("\n".join(textwrap.wrap(f"checked: {', '.join(diagnosis.checked)}", width)))
-    for area in diagnosis.skipped:
-        print(textwrap.fill(f"not checked: {escape_text(area)}", width))
-    if not diagnosis.problems:
-        rest = f", apart from {counted(len(warnings), 'setup warning')}"
-        print(f"no problems found{rest if warnings else ''}")

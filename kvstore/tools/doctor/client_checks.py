@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore.tools.doctor.formatting import HOUR, RENEWAL_NOTE, SYSTEMD_NOTE, listed
 from kvstore.tools.doctor.member_checks import check_certificate_expiry
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, EndpointStatus, Problem, warning
@@ -24,15 +26,7 @@ def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem
     if unreachable and len(unreachable) == len(client.endpoints):
         yield _all_unreachable(unreachable)
     else:
-        # Members that are down have already been reported.
-        reported = {
-            url for member in cluster.members if not member.reachable for url in member.client_urls
-        }
-        yield from [
-            _unreachable_endpoint(cluster, each)
-            for each in unreachable
-            if each.is_protocol_error or each.url not in reported
-        ]
+        yield from _some_unreachable(cluster, unreachable)
     for each in client.endpoints:
         if each.is_rejection:
             yield _rejected(each)
@@ -93,6 +87,22 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
         command="systemctl start kvstore",
         runbook="docs/runbooks/members.md#etcdinsufficientmembers",
     )
+
+
+def _some_unreachable(
+    cluster: ClusterHealth, unreachable: list[EndpointStatus]
+) -> Iterator[Problem]:
+    """Report the unreachable endpoints, except those of members that are reported as down."""
+    down = [member for member in cluster.members if not member.reachable]
+    reported = {url for member in down for url in member.client_urls}
+    advertised = {url for member in cluster.members for url in member.client_urls}
+    for each in unreachable:
+        if each.is_protocol_error:
+            yield _unreachable_endpoint(cluster, each)
+        elif each.url not in reported:
+            # Behind a port mapping, as in Compose, no endpoint is a URL that its member advertises.
+            is_symptom = each.url not in advertised and len(unreachable) <= len(down)
+            yield replace(_unreachable_endpoint(cluster, each), is_symptom=is_symptom)
 
 
 def _unreachable_endpoint(cluster: ClusterHealth, endpoint: EndpointStatus) -> Problem:

@@ -7,6 +7,8 @@ waits for minutes before it fires, a problem is reported as soon as it is seen.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore.tools.doctor.certificate_checks import (
     check_client_certificates,
     check_revocation_lists,
@@ -55,6 +57,14 @@ CHECKED: Final = (
 )
 """The areas that the checks cover, for display."""
 
+_UNREACHABLE: Final = (
+    "member-down",
+    "member-not-started",
+    "member-rejected",
+    "members-disconnected",
+)
+"""The findings that explain why a member does not respond."""
+
 
 def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[Problem, ...]:
     """Return all problems, most severe first. A second cluster comes before all others.
@@ -73,9 +83,28 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         result += check_client(cluster, client)
     result += check_client_certificates(cluster, client)
     result += check_revocation_lists(cluster, client)
+    result = _with_risk_merged(cluster, result)
     if split := find_split(cluster, client):
         result = [split, *map(deferred, result)]
     return tuple(sorted(result, key=lambda problem: SEVERITIES.index(problem.severity)))
+
+
+def _with_risk_merged(cluster: ClusterHealth, findings: list[Problem]) -> list[Problem]:
+    """State a risk to the quorum in the finding about its cause: one dead member is one finding."""
+    down = {each.display_name for each in cluster.members if each.votes and not each.reachable}
+    risk = next((each for each in findings if each.id == "quorum-at-risk"), None)
+    cause = next((it for it in findings if it.member in down and it.id in _UNREACHABLE), None)
+    if risk is None or cause is None:
+        return findings
+    merged = {
+        risk: replace(risk, is_symptom=True),
+        cause: replace(
+            cause,
+            title=f"{cause.title}; one more failure stops the cluster",
+            advice=f"Do not restart or upgrade another member now. {cause.advice}",
+        ),
+    }
+    return [merged.get(each, each) for each in findings]
 
 
 def _of_cluster(cluster: ClusterHealth) -> Iterator[Problem]:

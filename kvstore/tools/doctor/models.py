@@ -246,6 +246,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
         advice: How to fix it.
         command: A shell command that fixes the problem or shows more detail.
         runbook: The relevant documentation page.
+        is_symptom: Whether the finding about an unreachable member already covers it. Scripts
+            can still look for its ID, but ``doctor`` and the console do not display it.
     """
 
     id: str
@@ -255,6 +257,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     advice: str = msgspec.field(default="", name="remedy")
     command: str = ""
     runbook: str = ""
+    is_symptom: bool = False
 
 
 warning: Final = partial(Problem, severity="warning")

@@ -100,17 +100,29 @@ def test_doctor_prints_the_fix_and_fails(reports, run):
     code, out, _ = run("doctor")
     text = out.decode()
     assert code == 1
-    assert text.startswith("warning: One more failure stops the cluster\n")
-    assert "warning: n2 has not responded for 5 minutes\n" in text
+    assert text.startswith("n1: leader")
+    assert [line for line in text.splitlines() if line.startswith("warning: ")] == [
+        "warning: n2 has not responded for 5 minutes; one more failure stops the cluster"
+    ]
+    assert text.endswith("1 problem found\n")
     docs = Path(__file__).parents[3] / "docs"
     runbook = f"{docs}/runbooks/members.md (section etcdmembersdown)"
     assert f"  $ journalctl -u kvstore -e\n  {runbook}\n" in text
     assert max(map(len, text.replace(str(docs), "docs").splitlines())) <= 100
 
 
+def test_dead_member_behind_a_port_mapping_is_one_finding(reports, run):
+    reports["http://a:1"] = ONE_DOWN
+    assert run("doctor", "--endpoints=a:1,b:2")[1].endswith(b"1 problem found\n")
+    assert run("doctor", "--endpoints=a:1,b:2,c:3")[1].endswith(b"3 problems found\n")
+    problems = json.loads(run("doctor", "--endpoints=a:1,b:2", "-w", "json")[1])["problems"]
+    symptoms = {each["id"]: each["is_symptom"] for each in problems}
+    assert symptoms == {"quorum-at-risk": True, "member-down": False, "endpoint-silent": True}
+
+
 def test_doctor_does_not_split_a_word_of_its_advice(reports, run, monkeypatch):
     name = "kvstore-member-two.eu-west.example.com"
-    down = member(2, name=name, reachable=False, unreachable_seconds=300)
+    down = member(2, name=name, reachable=False, unreachable_seconds=5)
     reports["http://127.0.0.1:2379"] = health(member(1, role="leader"), down, member(3))
     monkeypatch.setenv("COLUMNS", "30")
     assert f"'kvstore member replace {name}'" in " ".join(run("doctor")[1].decode().split())
@@ -128,7 +140,7 @@ def test_doctor_fails_on_endpoints_of_two_clusters(reports, run):
 def test_setup_warnings_are_printed_and_do_not_fail(reports, run):
     reports["http://127.0.0.1:2379"] = health(member(1, role="leader", up_seconds=5.0))
     code, out, _ = run("doctor")
-    assert (code, out.startswith(b"warning: No backup has been taken")) == (0, True)
+    assert (code, b"\n\nwarning: No backup has been taken" in out) == (0, True)
     assert out.endswith(b"no problems found, apart from 1 setup warning\n")
     found = json.loads(run("doctor", "-w", "json")[1])
     assert (found["problems"], found["warnings"][0]["id"]) == ([], "no-backup")
@@ -137,13 +149,13 @@ def test_setup_warnings_are_printed_and_do_not_fail(reports, run):
 def test_advice_does_not_fail(reports, run):
     reports["http://127.0.0.1:2379"] = health(member(1, role="leader"), member(2))
     code, out, _ = run("doctor")
-    assert (code, out.startswith(b"info: 2 voting members")) == (0, True)
+    assert (code, b"\n\ninfo: 2 voting members" in out) == (0, True)
 
 
 def test_doctor_explains_when_no_endpoint_is_reachable(reports, run):
     code, out, _ = run("doctor", "--endpoints=a:1,b:2")
     assert code == 1
-    assert out.startswith(b"critical: No endpoint is reachable\n")
+    assert b"\n\ncritical: No endpoint is reachable\n" in out
     assert b"Start at least a majority" in b" ".join(out.split())
     assert b"http://a:1: Connection refused" in out
     assert b"checked: endpoints\n" in out
