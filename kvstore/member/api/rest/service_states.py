@@ -1,4 +1,4 @@
-"""The endpoint that lists the instances that are not passing, which the console shows."""
+"""The endpoints for the health of services and instances, which the console shows."""
 
 from typing import Annotated, Final, Literal
 
@@ -12,6 +12,7 @@ from kvstore.member.api.rest.route import Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_response, revision_of
 from kvstore.member.api.rest.services import ROOT
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.discovery.summaries import ServiceSummaries
 from kvstore.types.rows import Rest
 
 INSTANCES_MAX: Final = 2000
@@ -20,8 +21,11 @@ INSTANCES_MAX: Final = 2000
 _NAME: Final = Syntax(lambda value, _: value, {"type": "string"})
 
 
-class _StatesQuery(Query, frozen=True):
+class _ServiceQuery(Query, frozen=True):
     service: Annotated[bytes, _NAME, "consider only this service"] = b""
+
+
+class _StatesQuery(_ServiceQuery, frozen=True):
     start: Annotated[bytes, _NAME, "begin at this key, such as the previous 'next'"] = b""
 
 
@@ -38,14 +42,14 @@ class ServiceStates(msgspec.Struct):
 
 
 class RestServiceStates(Handlers):
-    """The REST handler for the states of instances."""
+    """REST handlers for the health of services and instances."""
 
     @route(Rest("GET", "/v1/service-states"), Returns(ServiceStates))
     async def get_service_states(
         self, _: RestRequest, query: _StatesQuery, caller: CallContext
     ) -> Response:
         """List the instances that are starting, ejected, failing or unchecked."""
-        first, end = below(ROOT + query.service + b"/" if query.service else ROOT)
+        first, end = below(_prefix(query))
         read = t.RangeRequest(max(first, query.start), end, INSTANCES_MAX + 1)
         page: t.RangeResponse = await response_to(self._service.range, read, caller)
         items, rest = page.kvs[:INSTANCES_MAX], page.kvs[INSTANCES_MAX:]
@@ -56,3 +60,17 @@ class RestServiceStates(Handlers):
         }
         following = rest[0].key.decode(errors="replace") if rest else ""
         return json_response({"revision": revision_of(page), "states": states, "next": following})
+
+    @route(Rest("GET", "/v1/service-summaries"), Returns(ServiceSummaries))
+    async def get_service_summaries(
+        self, _: RestRequest, query: _ServiceQuery, caller: CallContext
+    ) -> Response:
+        """Count the instances of each service that the caller may read, by status."""
+        service, listing = self._service, t.ChildrenRequest(_prefix(query), limit=1)
+        # This call catches up with the leader, waits for its turn, and appears in the audit log.
+        await response_to(service.children, listing, caller)
+        return json_response(await response_to(service.handlers.lookups.summaries, listing, caller))
+
+
+def _prefix(query: _ServiceQuery) -> bytes:
+    return ROOT + query.service + b"/" if query.service else ROOT

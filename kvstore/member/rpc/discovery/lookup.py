@@ -11,6 +11,7 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.discovery.summaries import ServiceSummaries, summarize
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
@@ -112,6 +113,12 @@ class LookupHandlers:
             verdicts = self.verdicts(revision, request.prefix, prefix_end(request.prefix))
             response.kept = list(verdicts.kept)
         return response
+
+    def summaries(
+        self, request: t.ChildrenRequest, caller: CallContext, reply: Reply[ServiceSummaries]
+    ) -> None:
+        """Summarize the services under a prefix, with the permissions of a listing."""
+        self._tasks.start(summarize(self._access, self._statuses, request, caller), reply)
 
     def subscribe(self, callback: Callable[[object], None]) -> None:
         """Call back periodically, with the same object as long as the verdicts are unchanged."""

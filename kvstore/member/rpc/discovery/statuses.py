@@ -112,6 +112,11 @@ class Statuses:
             for each in items
         ]
 
+    @property
+    def ejected(self) -> frozenset[bytes]:
+        """The keys that gateways avoid after failed requests, as of the last ``verdicts``."""
+        return self._ejected
+
     def version(self) -> object:
         """Return a value that stays equal while no current verdict can have changed."""
         machine = self._backend.machine

@@ -1,7 +1,7 @@
 """The listing of instances and rollouts, limited to what the caller may read."""
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -91,7 +91,8 @@ class StatusReader:
         revision = access.store.revision
         current = await access.rollouts(ROLLOUTS, [prefix], revision)
         records: dict[int, t.KeyValue | StoredRollout] = {}
-        for result in await access.rollouts(RESULTS, [prefix], revision):
+        results = await access.rollouts(RESULTS, [prefix], revision)
+        for result in self._recent(results, prefix):
             # Version 0.3.0 writes only the result, which has no values.
             changes = [replace(each, truncated=True) for each in result.rollout.changes]
             bare = result._replace(rollout=replace(result.rollout, changes=changes))
@@ -105,6 +106,20 @@ class StatusReader:
         if sum(not each.in_progress for each in rollouts) == t.ROLLOUTS_KEPT:
             skipped.append(t.SKIPPED_LIMIT)
         return t.RolloutStatusResponse(header, rollouts=rollouts, skipped=skipped)
+
+    def _recent(self, results: list[StoredRollout], prefix: bytes) -> Iterator[StoredRollout]:
+        """Yield the results of the prefixes that can contribute to a history, newest first.
+
+        A prefix's entries are no newer than its result, so a large fleet has few such prefixes.
+        """
+        listed = 0
+        for result in sorted(results, key=lambda each: -each.record.mod_revision):
+            own = result.rollout.prefix
+            if self._visibility.lists(prefix, [own]):
+                yield result
+                listed += own.startswith(prefix) and self._visibility.may_read([own])
+            if listed == t.ROLLOUTS_KEPT:
+                return
 
     def _newest(
         self,

@@ -56,6 +56,8 @@ async def test_every_reader_sees_the_same_state(cluster: Cluster) -> None:
         assert instance_states(running, lookup.kvs, {KEY: lookup.statuses[0]}) == {KEY: state}
         listed = (await rest("GET", "/v1/service-states?service=shop")).json["states"]
         assert listed.get(NAME, "passing") == (state or "unchecked")
+        (summary,) = (await rest("GET", "/v1/service-summaries")).json["services"]
+        assert summary["not_serving"] == ({} if state in ("", "passing") else {state: 1})
         if not own_fails:
             is_avoided = KEY in unhealthy_instances({KEY: VALUE}, running)
             assert is_avoided == (state not in ("", "passing"))

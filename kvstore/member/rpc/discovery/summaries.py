@@ -1,0 +1,185 @@
+"""One summary per service, so that an overview need not download every instance and report."""
+
+from collections.abc import Callable, Sequence
+from typing import Final, TypeVar
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.rollout_records import REPORTS, report_in
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.store.apply.expiries import Expiry
+from kvstore.store.auth.authorize import read_coverage
+from kvstore.store.auth.ranges import Coverage
+from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.types.service_health import DRAINING, FAILING, INVALID, KEPT, READY
+from kvstore.util.time_slicing import Budget, Sliced
+
+T = TypeVar("T")
+
+INSTANCES_MAX: Final = 50_000
+"""The limit on the registrations of one request, and on its reports."""
+LAYER_LISTS_MAX: Final = 100
+"""Instances with a prefix per host have one list of layers each."""
+EXPIRED_SECONDS: Final = 3600
+"""How long a service stays listed after its last instance has expired."""
+EXPIRED: Final = "expired"
+
+_SERVICES: Final = b"services/"
+_FAULTS: Final = frozenset({FAILING, INVALID, KEPT, t.HEALTH_EJECTED})
+_STEP: Final = 64
+
+
+class ServiceSummary(msgspec.Struct):
+    """The instances of one service.
+
+    Attributes:
+        serving: The number of instances that are ready for traffic.
+        not_serving: The number of the others, by status. ``ejected`` instances fail requests, and
+            ``expired`` ones are counted only if the service has no other.
+        rejecting: The number of processes that reject their configuration.
+        needs_attention: Whether no instance is serving, or any is faulty or rejecting.
+        layers: The distinct lists of prefixes that its instances report, if it alone was requested.
+    """
+
+    service: str
+    serving: int = 0
+    not_serving: dict[str, int] = {}
+    rejecting: int = 0
+    needs_attention: bool = False
+    layers: list[list[str]] = []
+
+
+class ServiceSummaries(msgspec.Struct):
+    """The services, sorted by name.
+
+    Attributes:
+        more: Whether a limit cut off some instances, reports or layers.
+        is_restricted: Whether the caller may read only some of the requested keys.
+    """
+
+    revision: int
+    more: bool
+    is_restricted: bool
+    services: list[ServiceSummary]
+
+
+async def summarize(
+    access: SystemAccess, statuses: Statuses, request: t.ChildrenRequest, caller: CallContext
+) -> ServiceSummaries:
+    """Summarize the instances under a prefix that the caller may read."""
+    identity = await access.admit(request, caller)
+    readable = read_coverage(access.backend.machine.auth, identity)
+    return await access.sliced(_Tally(access, statuses, readable, request.prefix).run)
+
+
+class _Tally:
+    """The summaries of one request, at the revision at which it began."""
+
+    def __init__(
+        self, access: SystemAccess, statuses: Statuses, readable: Coverage, prefix: bytes
+    ) -> None:
+        self._machine = access.backend.machine
+        self._revision = access.store.revision
+        self._readable = readable
+        self._visibility = Visibility(readable)
+        self._prefix = prefix
+        self._verdicts = statuses.verdicts(self._revision, prefix, prefix_end(prefix))
+        self._ejected = statuses.ejected
+        self._departures = Departures(self._machine, self._revision)
+        self._expired_since_ms = 1000 * (access.backend.authorizer.wall_clock() - EXPIRED_SECONDS)
+        self._services: dict[bytes, ServiceSummary] = {}
+        self._more = False
+
+    def run(self, budget: Budget) -> Sliced[ServiceSummaries]:
+        """Count the registrations, then the recent expiries, and then the reports."""
+        items = [each for each in self._verdicts.kept if self._is_visible(each.key)]
+        for start, end in self._readable.within(prefix_area(self._prefix)):
+            assert end is not None, "a prefix under services/ has an end"
+            items += yield from self._read(start, end, INSTANCES_MAX - len(items), budget)
+        yield from _for_each(items, self._add_instance, budget)
+        if not self._more:
+            # Beyond the limit, a service with instances would seem to have none.
+            expiries = list(self._machine.expiries.instances.values())
+            yield from _for_each(expiries, self._add_expiry, budget)
+        reports = yield from self._read(REPORTS, prefix_end(REPORTS), INSTANCES_MAX, budget)
+        yield from _for_each(reports, self._add_report, budget)
+        services = [self._services[name] for name in sorted(self._services)]
+        yield from _for_each(services, _judge, budget)
+        is_restricted = not self._visibility.may_read([self._prefix])
+        return ServiceSummaries(self._revision, self._more, is_restricted, services)
+
+    def _read(
+        self, start: bytes, end: bytes, limit: int, budget: Budget
+    ) -> Sliced[list[t.KeyValue]]:
+        limit = max(limit, 0)
+        request = t.RangeRequest(start, end, limit + 1, self._revision)
+        page = yield from self._machine.store.range(request, budget, 2**63)
+        self._more |= len(page.kvs) > limit
+        return page.kvs[:limit]
+
+    def _is_visible(self, key: bytes) -> bool:
+        return key.startswith(self._prefix) and self._readable.covers(key)
+
+    def _summary_of(self, key: bytes) -> ServiceSummary:
+        name = _service_name(key)
+        if name not in self._services:
+            self._services[name] = ServiceSummary(name.decode(errors="replace"))
+        return self._services[name]
+
+    def _add_instance(self, item: t.KeyValue) -> None:
+        summary, status = self._summary_of(item.key), self._verdicts.status_of(item)
+        if item.key in self._ejected and status not in (FAILING, DRAINING):
+            status = t.HEALTH_EJECTED
+        if status in READY:
+            summary.serving += 1
+        else:
+            summary.not_serving[status] = summary.not_serving.get(status, 0) + 1
+
+    def _add_expiry(self, expiry: Expiry) -> None:
+        key = expiry.item.key
+        if expiry.time < self._expired_since_ms or not self._is_visible(key):
+            return
+        known = self._services.get(_service_name(key))
+        if known is not None and EXPIRED not in known.not_serving:
+            return
+        if self._departures.expiry(key) and not self._departures.is_removed(key):
+            counts = self._summary_of(key).not_serving
+            counts[EXPIRED] = counts.get(EXPIRED, 0) + 1
+
+    def _add_report(self, record: t.KeyValue) -> None:
+        report, wants_layers = report_in(record), self._prefix != _SERVICES
+        if report is None or not (report.error or wants_layers):
+            return
+        key = report.registration.encode()
+        if not (self._is_visible(key) and self._visibility.lists(b"", report.prefixes)):
+            return
+        summary = self._summary_of(key)
+        summary.rejecting += bool(report.error)
+        shown = self._visibility.reader_layers(report.prefixes)
+        layers = [each.decode(errors="replace") for each in shown]
+        if wants_layers and layers not in summary.layers:
+            if len(summary.layers) < LAYER_LISTS_MAX:
+                summary.layers.append(layers)
+            else:
+                self._more = True
+
+
+def _service_name(key: bytes) -> bytes:
+    return key.split(b"/", 2)[1]
+
+
+def _judge(summary: ServiceSummary) -> None:
+    has_fault = bool(summary.rejecting) or not _FAULTS.isdisjoint(summary.not_serving)
+    summary.needs_attention = has_fault or not summary.serving
+
+
+def _for_each(items: Sequence[T], visit: Callable[[T], None], budget: Budget) -> Sliced[None]:
+    for count, item in enumerate(items, 1):
+        visit(item)
+        if not count % _STEP and budget.spent():
+            yield
