@@ -28,7 +28,17 @@ _DECIMAL: Final = "^-?(0|[1-9][0-9]*)$"
 _BASE64: Final = "^[A-Za-z0-9+/]*={0,2}$"
 
 _DESCRIPTION: Final = """\
-etcd's v3 API as JSON over HTTP. Every call is a POST; `/v3beta` serves the same paths.
+## REST
+
+The routes under `/v1/` take plain keys, values and JSON:
+
+    curl -X PUT http://127.0.0.1:2379/v1/kv/config/shop/db/host -d db1
+    curl 'http://127.0.0.1:2379/v1/config?prefix=config/shop/&format=json'
+    curl -X PUT 'http://127.0.0.1:2379/v1/services/shop/shop-1?ttl=30s' -d 10.0.0.7:8080
+
+## etcd's API
+
+`/v3/` is etcd's v3 API as JSON over HTTP. Every call is a POST; `/v3beta` serves the same paths.
 
 Keys and values are base64-encoded. 64-bit integers are strings in responses, and strings or numbers
 in requests. Default values (0, false, "", an empty list, an enum's first value) are omitted from
@@ -106,12 +116,12 @@ def document(version: str) -> Json:
     services = dict.fromkeys(_tag(row) for row in rows)
     rest = RestDescription()
     assert rest.schemas.keys().isdisjoint(schemas.by_name), "schema names are unique"
-    paths |= rest.paths | PLAIN_PATHS
+    paths = rest.paths | paths | PLAIN_PATHS
     _avoid_go_clashes(paths, schemas.by_name)
     return {
         "openapi": "3.1.0",
         "info": {"title": "kvstore", "description": _DESCRIPTION, "version": version},
-        "tags": [{"name": name} for name in (*services, TAG, "Server")],
+        "tags": [{"name": name} for name in (TAG, *services, "Server")],
         "paths": paths,
         "components": {
             "schemas": {"Error": _ERROR, "StreamError": _STREAM_ERROR}

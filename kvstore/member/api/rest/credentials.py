@@ -1,5 +1,7 @@
 """The ``/v1/password``, ``/v1/tokens`` and ``/v1/issuers`` endpoints."""
 
+from typing import ClassVar
+
 import msgspec
 from msgspec import UNSET
 
@@ -7,10 +9,11 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
+from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.errors import CORS, JSON_HEAD
 from kvstore.member.api.rest.fields import Count, Maybe, Timestamp
 from kvstore.member.api.rest.query import Query
-from kvstore.member.api.rest.request import RestRequest, bad_request, decode_body, decode_key
+from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
 from kvstore.member.api.rest.route import Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import format_time, json_response
 from kvstore.member.rpc.context import CallContext
@@ -19,12 +22,14 @@ from kvstore.types import calls
 _LIST_ISSUERS, _GET_ISSUER = calls.ISSUER_LIST.rest
 
 
-class NewToken(msgspec.Struct, forbid_unknown_fields=True):
+class NewToken(Body):
     """A service token to create. `ttl` is in seconds, or 0 for no expiry."""
 
     name: str
     roles: list[str]
     ttl: Count = 0
+
+    example: ClassVar = {"name": "shop", "roles": ["shop"], "ttl": 86400}
 
 
 class CreatedToken(msgspec.Struct):
@@ -35,11 +40,13 @@ class CreatedToken(msgspec.Struct):
     expires: Timestamp | None
 
 
-class Rotation(msgspec.Struct, forbid_unknown_fields=True):
+class Rotation(Body):
     """A rotation. Earlier secrets work for `overlap` seconds. A `ttl` of 0 keeps the lifetime."""
 
     overlap: Count = t.TOKEN_OVERLAP_SECONDS
     ttl: Count = 0
+
+    example: ClassVar = {"overlap": 3600}
 
 
 class RotatedToken(CreatedToken):
@@ -48,11 +55,13 @@ class RotatedToken(CreatedToken):
     overlap_ends: Timestamp | None
 
 
-class PasswordChange(msgspec.Struct, forbid_unknown_fields=True):
+class PasswordChange(Body):
     """The caller's current and new password."""
 
     current_password: str
     new_password: str
+
+    example: ClassVar = {"current_password": "OLD", "new_password": "NEW"}
 
 
 class _Token(msgspec.Struct):
@@ -83,7 +92,7 @@ class _SignIn(msgspec.Struct, forbid_unknown_fields=True):
     scopes: list[str] = []
 
 
-class Issuer(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class Issuer(Body, kw_only=True):
     """A trusted issuer. A PUT ignores `name`, so that a response can be edited and sent back."""
 
     name: str = ""
@@ -93,9 +102,15 @@ class Issuer(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     keys: str = ""
     ca: str = ""
     subject_claim: str = ""
-    mappings: list[_Mapping] = []
+    mappings: list[_Mapping] = msgspec.field(default_factory=list)
     revision: Count = 0
     sign_in: Maybe[_SignIn] = UNSET
+
+    example: ClassVar = {
+        "issuer": "https://ci.example.com",
+        "audiences": ["kvstore"],
+        "mappings": [{"subject": "deploy-shop", "roles": ["shop"]}],
+    }
 
 
 class Issuers(msgspec.Struct):

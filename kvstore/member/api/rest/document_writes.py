@@ -115,6 +115,7 @@ class RestDocumentWrites(Handlers):
         _PUT,
         Returns(AppliedDocument, REVISION),
         body={"application/octet-stream": bytes},
+        example="db:\n  host: db1\n  port: 5432\n",
         headers=WRITE_HEADERS,
     )
     async def put_config(
@@ -136,6 +137,7 @@ class RestDocumentWrites(Handlers):
         _PATCH,
         Returns(AppliedDocument, REVISION),
         body={JSON: dict[str, Any]},
+        example={"db": {"port": 6432}},
         headers=WRITE_HEADERS,
     )
     async def patch_config(

@@ -1,7 +1,7 @@
 """REST error responses: the common error fields, plus a human-readable title and detail."""
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET
@@ -10,6 +10,7 @@ from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.api.error_map import error_fields as common_fields
 from kvstore.member.api.error_map import error_status, reason
 from kvstore.member.api.response import HttpResponse, HttpStatusError
+from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
 from kvstore.member.rpc.documents.errors import (
     BodyViolationError,
@@ -123,6 +124,8 @@ class RestError(msgspec.Struct, kw_only=True):
     detail: str
     line: Maybe[int] = UNSET
     violations: Maybe[list[RestViolation]] = UNSET
+    problems: Maybe[list[str]] = UNSET
+    example: Maybe[dict[str, Any]] = UNSET
 
 
 def error_fields(error: KvError) -> RestError:
@@ -138,7 +141,7 @@ def error_fields(error: KvError) -> RestError:
     elif not detail and status_of(error) == 412:
         detail = _READ_FIRST
     lines = error.lines if isinstance(error, BodyViolationError) else {}
-    return RestError(
+    body = RestError(
         **common_fields(error.code, error.message, error.hint),
         title=title or reason(status_of(error)),
         detail=detail or error.message,
@@ -147,6 +150,9 @@ def error_fields(error: KvError) -> RestError:
         if isinstance(error, ViolationError)
         else UNSET,
     )
+    if isinstance(error, RejectedBodyError):
+        body.problems, body.example = error.problems, error.example
+    return body
 
 
 def rest_violations(

@@ -8,7 +8,7 @@ the event loop for too long.
 import asyncio
 from collections.abc import Coroutine
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
 from msgspec import UNSET
@@ -16,6 +16,7 @@ from msgspec import UNSET
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
+from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.fields import Maybe
 from kvstore.member.api.rest.query import Query
 from kvstore.member.api.rest.request import RestRequest, bad_request, below
@@ -49,18 +50,17 @@ _CONFIG_PREFIXES: Final = (
 _MEMBERS: Final = b"gateway/members/"
 
 
-class GatewayExplainRequest(msgspec.Struct, forbid_unknown_fields=True):
+class GatewayExplainRequest(Body):
     """A request to explain."""
 
     url: str
     method: str = "GET"
-    headers: list[str] = []
+    headers: list[str] = msgspec.field(default_factory=list)
     consumer: str | None = None
     revision: int = 0
     public: bool = False
 
-
-_decode_explain_request: Final = msgspec.json.Decoder(GatewayExplainRequest).decode
+    example: ClassVar = {"url": "http://web/hello", "headers": ["X-Tenant: acme"]}
 
 
 class _Target(msgspec.Struct):
@@ -132,13 +132,7 @@ class RestGateway(Handlers):
         self, request: RestRequest, _: Query, caller: CallContext
     ) -> Response:
         """Explain how the gateways would handle a request, without sending it."""
-        try:
-            query = _decode_explain_request(request.body)
-        except (msgspec.DecodeError, RecursionError) as error:
-            names = ", ".join(GatewayExplainRequest.__struct_fields__)
-            raise bad_request(
-                f"invalid explain request: {error}; allowed fields: {names}"
-            ) from None
+        query = decode_body(request.body, GatewayExplainRequest)
         return await self._one_at_a_time(self._explain(query, caller))
 
     async def _one_at_a_time(self, response: Coroutine[Any, Any, object]) -> HttpResponse:

@@ -140,6 +140,7 @@ class RestKeys(Handlers):
         Returns(None, (*TAGGED, WARNING), 200, "The key was written."),
         Returns(None, (*TAGGED, WARNING), 201, "The key was created."),
         body={"application/octet-stream": str},
+        example="db1",
         headers=WRITE_HEADERS,
         prepare=_prepare_put,
     )

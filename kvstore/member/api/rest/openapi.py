@@ -24,6 +24,12 @@ TAG: Final = "REST"
 _BYTES: Final = "application/octet-stream"
 _LIST: Final = select_mode(KeyQuery.modes, ["prefix"])
 
+_PATH_EXAMPLES: Final = {
+    "key": "config/shop/db/host",
+    "prefix": "config/shop/",
+    "instance": "shop-1",
+    "lease": "0x5c1e7a90b3d2f401",
+}
 _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "If-Match": (str, 'Proceed only if the revision matches one of these tags ("42"), or *.'),
     "If-None-Match": (str, "Proceed only if no tag matches. With PUT, * creates only a new key."),
@@ -90,6 +96,7 @@ class RestDescription:
     def _operation(self, route: Route) -> Json:
         parameters = [
             {"name": name, "in": "path", "required": True, "schema": self.schema(str)}
+            | {"example": _PATH_EXAMPLES.get(name, "shop")}
             for name in re.findall(r"\{(\w+)\}", route.rest.path)
         ]
         parameters += [
@@ -111,7 +118,10 @@ class RestDescription:
         if route.query.modes[-1].summary:
             operation["description"] = _describe_modes(route.query.modes)
         if route.body:
-            operation["requestBody"] = {"content": self._content(route.body)}
+            content = self._content(route.body)
+            for media, kind in route.body.items():
+                content[media]["example"] = getattr(kind, "example", route.example)
+            operation["requestBody"] = {"content": content}
         if "wait" in route.query.parameters:
             operation["x-shape"] = "may wait"
         return operation

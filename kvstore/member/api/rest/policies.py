@@ -1,6 +1,6 @@
 """The ``/v1/policies`` and ``/v1/validate`` endpoints."""
 
-from typing import Annotated, Final
+from typing import Annotated, ClassVar, Final
 
 import msgspec
 from msgspec import UNSET, Meta
@@ -9,11 +9,12 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
+from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.errors import CORS, RestViolation, rest_violations
 from kvstore.member.api.rest.fields import Base64, Count, Maybe, Skipped, plain, text_field
 from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import Bytes, Flag, Query, Serializable
-from kvstore.member.api.rest.request import RestRequest, decode_body, decode_key
+from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.route import REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_as_of, json_response, revision_of, sliced
 from kvstore.member.rpc.context import CallContext
@@ -50,7 +51,7 @@ class _DeleteQuery(Query, frozen=True):
     dry_run: Annotated[Flag, "only report the rules that keys lose"] = False
 
 
-class PolicyRules(msgspec.Struct, forbid_unknown_fields=True):
+class PolicyRules(Body):
     """The rules to set. The prefix and usage are ignored, so that a response can be sent back."""
 
     schema: _JsonSchema = msgspec.Raw()
@@ -67,6 +68,11 @@ class PolicyRules(msgspec.Struct, forbid_unknown_fields=True):
     prefix: str = ""
     prefix_base64: str = ""
     used_bytes: int = 0
+
+    example: ClassVar = {
+        "schema": {"properties": {"port": {"type": "integer"}}},
+        "keep_versions": 20,
+    }
 
 
 class RestPolicy(msgspec.Struct, kw_only=True):
@@ -117,12 +123,17 @@ class _Put(msgspec.Struct, forbid_unknown_fields=True):
     value: str
 
 
-class Writes(msgspec.Struct, forbid_unknown_fields=True):
+class Writes(Body):
     """The writes to check."""
 
     puts: Annotated[tuple[_Put, ...], Meta(max_length=WRITES_MAX)] = ()
     deletes: Annotated[tuple[_Key, ...], Meta(max_length=WRITES_MAX)] = ()
     whole: bool = False
+
+    example: ClassVar = {
+        "puts": [{"key": "config/shop/port", "value": "8080"}],
+        "deletes": ["config/shop/old"],
+    }
 
 
 class Violations(msgspec.Struct):

@@ -1,10 +1,9 @@
 """Parsing and validation of REST requests: keys, headers and bodies."""
 
 import re
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-import msgspec
 from multidict import MultiMapping
 
 from kvstore.errors import Code, ErrorKind, KvError
@@ -12,8 +11,6 @@ from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.store.mvcc.keyrange import prefix_end
 
 PATH: Final = "/v1/kv/"
-
-_Body = TypeVar("_Body")
 
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 DECIMAL: Final = re.compile(rb"-?(?:0|[1-9][0-9]{0,18})")
@@ -119,11 +116,3 @@ def parse_lease(value: bytes, what: str) -> int:
 def below(prefix: bytes) -> Range:
     """Return the range of all keys with a prefix."""
     return Range(prefix or b"\0", prefix_end(prefix))
-
-
-def decode_body(data: bytes, kind: type[_Body]) -> _Body:
-    """Decode a JSON request body, or raise a 400 error."""
-    try:
-        return msgspec.json.decode(data.decode(), type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise bad_request(f"invalid JSON body: {error}") from None

@@ -1,21 +1,25 @@
 """The bodies of the REST requests that start a rollout and act on it."""
 
 import secrets
-from typing import Literal, TypeVar
+from typing import ClassVar, Literal
 
 import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
 from kvstore.member.api.json import base64
+from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
 from kvstore.member.api.rest.fields import Base64, Count, Maybe
-from kvstore.member.api.rest.request import bad_request
-
-T = TypeVar("T")
 
 
 class _Base64Bytes(msgspec.Struct, forbid_unknown_fields=True):
     base64: Base64
+
+    def __post_init__(self) -> None:
+        try:
+            base64.decode(self.base64)
+        except ValueError:
+            raise ValueError("invalid base64") from None
 
 
 class _NewChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -25,8 +29,12 @@ class _NewChange(msgspec.Struct, forbid_unknown_fields=True):
     revision: Maybe[Count] = UNSET
     hint: Maybe[str] = UNSET
 
+    def __post_init__(self) -> None:
+        if self.deleted != (self.value is UNSET):
+            raise ValueError("needs either 'value' or \"deleted\": true")
 
-class NewRollout(msgspec.Struct, forbid_unknown_fields=True):
+
+class NewRollout(Body):
     """A change for the leader to roll out. `revision` is the mod revision that a key must have."""
 
     changes: list[_NewChange]
@@ -38,8 +46,13 @@ class NewRollout(msgspec.Struct, forbid_unknown_fields=True):
     ignore: Maybe[list[str]] = UNSET
     require_traffic: bool = False
 
+    example: ClassVar = {
+        "changes": [{"key": "config/shop/rps", "value": "5"}],
+        "steps": ["1", "100%"],
+    }
 
-class RolloutCommand(msgspec.Struct, forbid_unknown_fields=True):
+
+class RolloutCommand(Body):
     """An action on a rollout. To approve it, copy the `digest` of the diff that you reviewed."""
 
     id: str
@@ -49,14 +62,16 @@ class RolloutCommand(msgspec.Struct, forbid_unknown_fields=True):
     no_check: bool = False
     now: bool = False
 
+    example: ClassVar = {"id": "5c1e7a90b3d2f401", "action": "abort", "reason": "wrong port"}
+
 
 def parse_rollout(prefix: bytes, body: bytes) -> t.Rollout:
     """Parse a new rollout, or raise ``KvError``."""
-    given = _decode(body, NewRollout, '{"changes": [{"key": "config/rps", "value": "5"}]}')
+    given = decode_body(body, NewRollout)
     return t.Rollout(
         prefix,
         given.id or secrets.token_hex(8),
-        [_change(each, f"changes[{index}]") for index, each in enumerate(given.changes)],
+        list(map(_change, given.changes)),
         list(t.DEFAULT_STEPS) if given.steps is UNSET else given.steps,
         given.bake_ms,
         given.timeout_ms,
@@ -69,9 +84,10 @@ def parse_rollout(prefix: bytes, body: bytes) -> t.Rollout:
 
 def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
     """Parse an action on a rollout, or raise ``KvError``."""
-    given = _decode(body, RolloutCommand, '{"id": "…", "action": "abort"}')
+    given = decode_body(body, RolloutCommand)
     if given.action == "approve" and not given.digest:
-        raise bad_request("'digest' is required: copy it from the rollout that you reviewed")
+        problem = "'digest' is required: copy it from the rollout that you reviewed"
+        raise RejectedBodyError(RolloutCommand, [problem])
     return t.RolloutUpdateRequest(
         prefix,
         given.id,
@@ -85,28 +101,16 @@ def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
     )
 
 
-def _decode(body: bytes, kind: type[T], example: str) -> T:
-    try:
-        return msgspec.json.decode(body, type=kind)
-    except (ValueError, RecursionError) as error:
-        raise bad_request(f"invalid body: {error}; for example, send {example}") from None
-
-
-def _change(given: _NewChange, where: str) -> t.RolloutChange:
-    if given.deleted != (given.value is UNSET):
-        raise bad_request(f"{where} needs either 'value' or \"deleted\": true")
+def _change(given: _NewChange) -> t.RolloutChange:
     return t.RolloutChange(
-        _bytes(given.key, where),
+        _bytes(given.key),
         t.CURRENT_REVISION if given.revision is UNSET else given.revision,
         given.deleted,
-        b"" if given.value is UNSET else _bytes(given.value, where),
+        b"" if given.value is UNSET else _bytes(given.value),
         hint="" if given.hint is UNSET else given.hint,
         sets_hint=given.hint is not UNSET,
     )
 
 
-def _bytes(given: str | _Base64Bytes, where: str) -> bytes:
-    try:
-        return given.encode() if isinstance(given, str) else base64.decode(given.base64)
-    except ValueError:
-        raise bad_request(f"{where} has invalid base64") from None
+def _bytes(given: str | _Base64Bytes) -> bytes:
+    return given.encode() if isinstance(given, str) else base64.decode(given.base64)

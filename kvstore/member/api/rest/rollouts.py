@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, ClassVar, Final, Literal
 
 import msgspec
 from msgspec import UNSET
@@ -12,6 +12,7 @@ from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
+from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
 from kvstore.member.api.rest.body_cache import RECORDS_MAX, BodyCache
 from kvstore.member.api.rest.documents import (
     FORMAT,
@@ -158,7 +159,7 @@ class ConfigView(msgspec.Struct):
     layers: list[_Layer]
 
 
-class Report(msgspec.Struct, forbid_unknown_fields=True):
+class Report(Body):
     """The revision that an instance applied, or rejected with an error."""
 
     revision: int
@@ -170,6 +171,8 @@ class Report(msgspec.Struct, forbid_unknown_fields=True):
     max_down: str = ""
     service: str = ""
     unready: str = ""
+
+    example: ClassVar = {"revision": 42, "rollout": "", "error": ""}
 
 
 class Reported(msgspec.Struct):
@@ -267,7 +270,6 @@ class Rollouts(msgspec.Struct):
     skipped: Skipped = UNSET
 
 
-_decode_report: Final = msgspec.json.Decoder(Report).decode
 _json: Final = msgspec.json.Encoder().encode
 
 
@@ -336,13 +338,9 @@ class RestRollouts(Handlers):
     ) -> Response:
         """Report that an instance applied or rejected a revision, or renew the report."""
         report = t.ConfigReportRequest(_reporter(request, query))
-        try:
-            body = _decode_report(request.body)
-        except ValueError as error:
-            example = '{"revision": 42, "rollout": "", "error": ""}'
-            raise bad_request(f"invalid report: {error}; expected {example}") from None
+        body = decode_body(request.body, Report)
         if body.revision > INT64_MAX:
-            raise bad_request("revision must be copied from the view")
+            raise RejectedBodyError(Report, ["revision must be copied from the view"])
         report.revision, report.rollout, report.error = body.revision, body.rollout, body.error
         report.ttl, report.reload, report.turn = math.ceil(query.ttl), body.reload, body.turn
         report.hold_seconds, report.max_down = body.hold_seconds, body.max_down

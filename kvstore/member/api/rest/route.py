@@ -56,6 +56,7 @@ class Route(NamedTuple):
     headers: tuple[str, ...]
     streams: Callable[[RestRequest, Any], bool] | None
     prepare: Prepare | None
+    example: object
 
 
 class Handlers:
@@ -78,6 +79,7 @@ def route(
     headers: tuple[str, ...] = (),
     streams: Callable[[RestRequest, Any], bool] | None = None,
     prepare: Prepare | None = None,
+    example: object = None,
 ) -> Callable[[Handler], Route]:
     """Declare a route that is served by a method ``(self, request, query, caller)``.
 
@@ -93,6 +95,7 @@ def route(
         prepare: Returns the call that the method would make for a head, if that is all it would do.
             The server then makes the call itself, which is faster. Only the most frequent requests
             need this.
+        example: A valid body, for a media type that has no ``Body`` struct.
     """
     (rest,) = (operation,) if isinstance(operation, Rest) else operation.rest
     bodies = {JSON: body} if isinstance(body, type) else body or {}
@@ -100,6 +103,6 @@ def route(
     def declare(handler: Handler) -> Route:
         _, _, query, _ = inspect.signature(handler).parameters.values()
         parser = parser_of(query.annotation)
-        return Route(rest, handler, parser, returns, bodies, headers, streams, prepare)
+        return Route(rest, handler, parser, returns, bodies, headers, streams, prepare, example)
 
     return declare

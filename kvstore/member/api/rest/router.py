@@ -151,6 +151,9 @@ class RestRouter:
         """
         start = path[: path.find("/", len(ROOT)) + 1]
         methods = self._routes.get(start) or self._routes.get(start := path)
+        if methods is None and method == "GET" and f"{path}/" != PATH:
+            # Without its slash, a route that takes a prefix covers all keys.
+            methods = self._routes.get(f"{path}/")
         if methods is None:
             others = ", ".join(start for start in self._routes if start[-1] != "/")
             message = f"Not Found: keys are at {PATH}, all at {PATH}?prefix"

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from operator import attrgetter
 from typing import Annotated, Any, Final, Literal
 
@@ -19,11 +19,13 @@ from kvstore.member.api.await_reply import await_response, response_to
 from kvstore.member.api.caller_headers import check_deadline
 from kvstore.member.api.event_cache import SharedEvents
 from kvstore.member.api.response import HttpResponse, HttpStatusError
+from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.keys import delete, renewed, stored
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
+from kvstore.member.api.rest.registration import Registration, registration_problems, value_to_store
 from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, decode_key
 from kvstore.member.api.rest.route import (
     JSON,
@@ -45,7 +47,7 @@ from kvstore.member.api.rest.ttl import put_for
 from kvstore.member.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.types.health_check import as_stored, from_stored
+from kvstore.types.health_check import from_stored
 from kvstore.types.rows import Rest
 from kvstore.types.service_drain import (
     clear_draining,
@@ -54,17 +56,13 @@ from kvstore.types.service_drain import (
     mark_draining,
     merge_registration,
 )
-from kvstore.types.service_instance import MARK, SELECTORS, normalized, parse_instance
+from kvstore.types.service_instance import MARK, SELECTORS, normalized
 
 PATH: Final = "/v1/services"
 ROOT: Final = b"services/"
 
 ATTEMPTS_MAX: Final = 10
 """Maximum attempts at a read-modify-write of an instance."""
-
-CHECKED_VALUES_MAX: Final = 16_384
-CHECKED_VALUE_BYTES_MAX: Final = 512
-"""Registrations up to this size are validated once, rather than at every heartbeat."""
 
 _INSTANCE: Final = PATH + "/{service}/{instance}"
 
@@ -125,24 +123,6 @@ class _WriteQuery(Query, frozen=True):
     )
 
 
-class Registration(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """An instance's registration."""
-
-    address: str
-    weight: Annotated[int, msgspec.Meta(ge=0)] | None = None
-    zone: str | None = None
-    version: str | None = None
-    tags: list[str] | None = None
-    protocol: str | None = None
-    health: str | None = None
-    health_host: str | None = None
-    health_port: int | None = None
-    health_interval: float | str | None = None
-    health_timeout: float | str | None = None
-    metadata: dict[str, str] | None = None
-    draining: bool | None = None
-
-
 class Instance(Registration, kw_only=True):
     """A registered instance. Only ``delete`` events have no status."""
 
@@ -181,7 +161,6 @@ class TargetGroup(msgspec.Struct):
 
 _PLAIN_NAMES: Final = re.compile(r"([\w.:-]+)(?:/([\w.:-]+))?", re.ASCII)
 """Matches the usual paths, which need no decoding or further checks."""
-_ADDRESS: Final = re.compile(r"""[^\s"']+""")
 _decode: Final = msgspec.json.Decoder(Registration).decode
 _ALL: Final = Filter()
 _created: Final = attrgetter("create_revision")
@@ -282,6 +261,7 @@ class RestServices(Handlers):
         Returns(None, TAGGED, 200, "The instance existed."),
         Returns(None, TAGGED, 201, "The instance was created."),
         body={JSON: Registration, "text/plain": str},
+        example="10.0.0.7:8080",
         headers=WRITE_HEADERS,
     )
     async def put_instance(
@@ -291,13 +271,21 @@ class RestServices(Handlers):
         if "draining" in query.given:
             change = mark_draining if query.draining else clear_draining
             return await self._change(_instance_key(request.path), change, caller)
+        problems = []
+        if not all(_names(request.path)):
+            problems.append(f"the path must be {PATH}/SERVICE/INSTANCE")
         if not query.ttl:
-            raise bad_request(
-                "parameter 'ttl' is missing: with ttl=30s the instance expires after 30 seconds, "
+            problems.append(
+                "parameter 'ttl' is missing: with ?ttl=30s the instance expires after 30 seconds, "
                 "unless it is registered again"
             )
-        is_small = len(request.body) <= CHECKED_VALUE_BYTES_MAX
-        put = _as_key(request, (_cached_usable_value if is_small else _usable_value)(request.body))
+        try:
+            value = value_to_store(request.body)
+        except ValueError as error:
+            problems += registration_problems(request.body) or [str(error)]
+        if problems:
+            raise RejectedBodyError(Registration, problems, "registration")
+        put = _as_key(request, value)
         return await put_for(self._service, put, query.ttl, caller, merge_registration)
 
     async def _change(
@@ -408,41 +396,6 @@ def _instance_key(path: str) -> bytes:
     if not service or not instance:
         raise bad_request(f"the path must be {PATH}/SERVICE/INSTANCE")
     return ROOT + service + b"/" + instance
-
-
-def _usable_value(body: bytes) -> bytes:
-    """Return the value to store for a registration, unless gateways would ignore it."""
-    value = _stored_value(body)
-    try:
-        parse_instance("", "", value.decode())
-    except ValueError as error:
-        raise bad_request(f"invalid registration: {error}") from None
-    return value
-
-
-_cached_usable_value: Final = lru_cache(CHECKED_VALUES_MAX)(_usable_value)
-
-
-def _stored_value(value: bytes) -> bytes:
-    """Return the value to store for an address, or an object with one and no unknown fields."""
-    try:
-        is_object = value.lstrip().startswith(b"{")
-        record = _decode(value) if is_object else Registration(value.decode())
-    except ValueError as error:
-        names = ", ".join(Registration.__struct_fields__)
-        raise bad_request(f"invalid registration: {error}; allowed fields: {names}") from None
-    if not _ADDRESS.fullmatch(record.address) or not record.address.isprintable():
-        raise bad_request(
-            "the body must be an address such as 10.0.0.7:8080, without spaces, quotes or line "
-            "breaks, or a JSON object with such an 'address'"
-        )
-    if b"health" not in value:
-        return value
-    try:
-        converted = as_stored(record)
-    except ValueError as error:
-        raise bad_request(f"invalid registration: {error}") from None
-    return value if converted == record else _json(converted)
 
 
 def _registration(value: bytes) -> Registration:

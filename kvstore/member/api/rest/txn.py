@@ -1,9 +1,10 @@
 """``POST /v1/txn``: transactions in a human-friendly JSON format."""
 
+import codecs
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, ClassVar, Final
 
 import msgspec
 from msgspec import UNSET
@@ -11,9 +12,10 @@ from msgspec import UNSET
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.json import base64
+from kvstore.member.api.rest.bodies import PROBLEMS_MAX, Body, RejectedBodyError
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Count, Maybe
 from kvstore.member.api.rest.query import Flag, Query
-from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, parse_lease
+from kvstore.member.api.rest.request import Range, RestRequest, below, parse_lease
 from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import Key, joined, json_as_of, record, revision_of
 from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
@@ -67,15 +69,21 @@ class _Delete(msgspec.Struct, forbid_unknown_fields=True):
     prefix: bool = False
 
 
-class Txn(msgspec.Struct, forbid_unknown_fields=True, rename={"if_": "if", "else_": "else"}):
+class Txn(Body, rename={"if_": "if", "else_": "else"}):
     """A transaction.
 
     ``parse`` reads it by hand, to detect duplicate fields and to locate errors.
     """
 
-    if_: list[_Condition] = []
-    then: list[_Put | _Get | _Delete] = []
-    else_: list[_Put | _Get | _Delete] = []
+    if_: list[_Condition] = msgspec.field(default_factory=list)
+    then: list[_Put | _Get | _Delete] = msgspec.field(default_factory=list)
+    else_: list[_Put | _Get | _Delete] = msgspec.field(default_factory=list)
+
+    example: ClassVar = {
+        "if": [{"key": "deploy/lock", "exists": False}],
+        "then": [{"put": "deploy/lock", "value": "web-1"}, {"delete": "deploy/old"}],
+        "else": [{"get": "deploy/lock"}],
+    }
 
 
 class _Result(msgspec.Struct):
@@ -93,6 +101,7 @@ class TxnResult(msgspec.Struct):
     results: list[_Result]
 
 
+_SUBJECT: Final = "transaction"
 _BRANCHES: Final = Txn.__struct_encode_fields__
 _CONDITION: Final = _Condition.__struct_fields__
 _OPERATIONS: Final = {it.__struct_fields__[0]: it.__struct_fields__ for it in (_Put, _Get, _Delete)}
@@ -125,32 +134,34 @@ class RestTxn(Handlers):
 
 
 class Part:
-    """An object in the request body, with typed accessors whose errors give its location.
+    """An object in the request body. Its accessors report an invalid field, and return a default.
 
     Args:
-        value: Any JSON value.
+        members: Its fields.
         where: Its location, such as ``then[0]``.
-
-    Raises:
-        KvError: The value is not an object.
+        problems: The problems of the whole body so far.
     """
 
-    def __init__(self, value: Any, where: str) -> None:
-        if not isinstance(value, dict):
-            raise bad_request(f"{where} must be an object")
-        self.members: dict[str, Any] = value
+    def __init__(self, members: dict[str, Any], where: str, problems: list[str]) -> None:
+        self.members = members
         self.where = where
+        self.problems = problems
+
+    def report(self, problem: str) -> None:
+        """Record a problem, and stop parsing once no more can be listed."""
+        self.problems.append(problem)
+        if len(self.problems) > PROBLEMS_MAX:
+            raise RejectedBodyError(Txn, self.problems, _SUBJECT)
 
     def check(self, known: tuple[str, ...]) -> None:
-        """Reject unknown fields."""
+        """Report unknown fields."""
         for name in self.members:
             if name not in known:
-                expected = ", ".join(known)
-                raise bad_request(f"{self.where}: unknown field {name!r}; expected: {expected}")
+                self.report(f"{self.where}: unknown field {name!r}; expected: {', '.join(known)}")
 
-    def invalid(self, name: str, expected: str) -> KvError:
-        """Create the error for a field with an invalid value."""
-        return bad_request(f"{self.where}: {name!r} must be {expected}")
+    def invalid(self, name: str, expected: str) -> None:
+        """Report a field with an invalid value."""
+        self.report(f"{self.where}: {name!r} must be {expected}")
 
     def bytes(self, name: str) -> bytes:
         """Return a field given as a string or as base64."""
@@ -162,20 +173,23 @@ class Part:
             with suppress(ValueError):
                 if isinstance(encoded, str):
                     return base64.decode(encoded)
-        raise self.invalid(name, 'a string, or bytes as {"base64": "…"}')
+        self.invalid(name, 'a string, or bytes as {"base64": "…"}')
+        return b""
 
     def flag(self, name: str) -> bool:
         """Return a boolean field, or False if absent."""
         value = self.members.get(name, False)
         if not isinstance(value, bool):
-            raise self.invalid(name, "true or false")
+            self.invalid(name, "true or false")
+            return False
         return value
 
     def number(self, name: str) -> int:
         """Return a non-negative integer field, or 0 if absent."""
         value = self.members.get(name, 0)
         if type(value) is not int or not 0 <= value <= INT64_MAX:
-            raise self.invalid(name, "a number of at least 0")
+            self.invalid(name, "a number of at least 0")
+            return 0
         return value
 
     def lease(self) -> int:
@@ -184,45 +198,51 @@ class Part:
         if type(value) is int:
             value = str(value)
         if not isinstance(value, str):
-            raise self.invalid("lease", "a lease ID")
-        return parse_lease(value.encode(), f"{self.where}: 'lease'")
+            self.invalid("lease", "a lease ID")
+            return 0
+        try:
+            return parse_lease(value.encode(), f"{self.where}: 'lease'")
+        except KvError as error:
+            self.report(error.message)
+            return 0
 
 
 def parse(body: bytes) -> TxnRequest:
     """Parse a transaction from a request body. It is a batch if it has hints.
 
     Raises:
-        KvError: The body is invalid. The message gives the location.
+        RejectedBodyError: The body is invalid. Each problem gives its location.
     """
+    body = body.removeprefix(codecs.BOM_UTF8)
     try:
         msgspec.json.decode(body)
         # Parse the valid JSON again, because msgspec silently drops duplicate fields.
         value = json.loads(body.decode(), object_pairs_hook=_unique_fields)
     except (ValueError, RecursionError) as error:
-        raise bad_request(f"the body must be a JSON object: {error}") from None
-    whole = Part(value, "the body")
+        problem = f"the body must be a JSON object: {error}"
+        raise RejectedBodyError(Txn, [problem], _SUBJECT) from None
+    if not isinstance(value, dict):
+        raise RejectedBodyError(Txn, ["the body must be an object"], _SUBJECT)
+    whole = Part(value, "the body", [])
     whole.check(_BRANCHES)
     compares: list[Compare] = []
     for part in _parts(whole, "if"):
         compares += _condition(part)
-    then, otherwise = ([_operation(part) for part in _parts(whole, name)] for name in _BRANCHES[1:])
-    parts = (part for name in _BRANCHES[1:] for part in _parts(whole, name))
-    if hints := [_hint(part) for part in parts if "hint" in part.members]:
+    hints: list[KeyHint] = []
+    then = [_operation(part, hints) for part in _parts(whole, "then")]
+    otherwise = [_operation(part, hints) for part in _parts(whole, "else")]
+    if whole.problems:
+        raise RejectedBodyError(Txn, whole.problems, _SUBJECT)
+    if hints:
         return BatchRequest(compares, then, otherwise, hints)
     return TxnRequest(compares, then, otherwise)
-
-
-def _hint(part: Part) -> KeyHint:
-    if not isinstance(hint := part.members["hint"], str):
-        raise part.invalid("hint", "a string")
-    return KeyHint(part.bytes("put"), hint)
 
 
 def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members: dict[str, Any] = {}
     for name, value in pairs:
         if name in members:
-            raise bad_request(f"duplicate field {name!r}; each operation needs its own {{}}")
+            raise ValueError(f"duplicate field {name!r}; each operation needs its own {{}}")
         members[name] = value
     return members
 
@@ -230,16 +250,20 @@ def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _parts(whole: Part, name: str) -> Iterator[Part]:
     values = whole.members.get(name, [])
     if not isinstance(values, list):
-        raise whole.invalid(name, "a list")
+        whole.invalid(name, "a list")
+        return
     for index, value in enumerate(values):
-        yield Part(value, f"{name}[{index}]")
+        if isinstance(value, dict):
+            yield Part(value, f"{name}[{index}]", whole.problems)
+        else:
+            whole.report(f"{name}[{index}] must be an object")
 
 
 def _condition(part: Part) -> Iterator[Compare]:
     part.check(_CONDITION)
     key = part.bytes("key")
-    if len(part.members) < 2:
-        raise bad_request(f"{part.where} needs one of: {', '.join(_CONDITION[1:])}")
+    if part.members.keys().isdisjoint(_CONDITION[1:]):
+        part.report(f"{part.where} needs one of: {', '.join(_CONDITION[1:])}")
     if "revision" in part.members:
         revision = part.number("revision")
         yield Compare(CompareResult.EQUAL, CompareTarget.MOD, key, mod_revision=revision)
@@ -250,14 +274,20 @@ def _condition(part: Part) -> Iterator[Compare]:
         yield Compare(result, CompareTarget.VERSION, key, version=0)
 
 
-def _operation(part: Part) -> RequestOp:
+def _operation(part: Part, hints: list[KeyHint]) -> RequestOp:
+    """Parse an operation, and add any hint of a put to ``hints``."""
     names = [name for name in _OPERATIONS if name in part.members]
     if len(names) != 1:
-        raise bad_request(f"{part.where} must have one of: {', '.join(_OPERATIONS)}")
+        part.report(f"{part.where} must have one of: {', '.join(_OPERATIONS)}")
+        return RequestOp()
     (name,) = names
     part.check(_OPERATIONS[name])
     key = part.bytes(name)
     if name == "put":
+        if isinstance(hint := part.members.get("hint"), str):
+            hints.append(KeyHint(key, hint))
+        elif "hint" in part.members:
+            part.invalid("hint", "a string")
         return RequestOp(request_put=PutRequest(key, part.bytes("value"), part.lease()))
     keys = below(key) if part.flag("prefix") else Range(key)
     if name == "get":

@@ -66,6 +66,11 @@ def test_route_tells_whether_a_request_streams_or_waits(method, target, accept, 
     assert route.waits(request) == (expected == "waits")
 
 
+def test_prefix_route_without_its_slash_reads_all_keys():
+    route, request = routed("GET", "/v1/history")
+    assert (route.declared.handler.__name__, request.path) == ("get_history", "")
+
+
 def test_query_is_parsed_once():
     route, request = routed("GET", "/v1/config?prefix=a/&revision=7&prefix=b%2F&wait=1m30s")
     query = route.query(request)
