@@ -20,6 +20,8 @@ SECTIONS: Final = {
         "put": Entry("rollout.single_key:put", "Store VALUE under KEY."),
         "get": Entry("keys.get:get", "Read KEY, or the keys from KEY up to RANGE_END."),
         "del": Entry("keys.kv:delete", "Delete KEY, or the keys from KEY up to RANGE_END."),
+        "cp": Entry("keys.copy:cp", "Copy a key, or the keys under a prefix."),
+        "mv": Entry("keys.copy:mv", "Rename a key, or the keys under a prefix."),
         "txn": Entry("keys.txn:txn", "Run an atomic transaction from standard input."),
         "watch": Entry("keys.watch:watch", "Watch KEY, or the keys from KEY up to RANGE_END."),
         "tree": Entry("keys.tree:tree", "Print the keys under PREFIX as a tree."),

@@ -79,8 +79,7 @@ SETUP: Final = {
     "init client": """
         unset KVSTORE_PASSWORD
         kvstore serve --config-file prod/n1/kvstore.yaml &>n1.log &
-        eventually 'kvstore --config prod/admin.yaml endpoint health'
-        kvstore --config prod/admin.yaml role add shop""",
+        eventually 'kvstore --config prod/admin.yaml endpoint health'""",
     "init revoke": "kvstore init client ./prod apiserver --cert",
     "cluster": "mkdir another; cd another",
 }

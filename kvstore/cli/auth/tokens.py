@@ -7,11 +7,13 @@ from typing import Final
 
 import click
 
+from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
+from kvstore.tools.service_role import Grants, granted_roles
 from kvstore.types import TOKEN_OVERLAP_SECONDS, TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import whole_seconds
 
@@ -33,20 +35,33 @@ def token() -> None:
 
 @token.command(forms=_FORMS)
 @click.argument("name")
+@access_options
 @click.option(
-    "--role", "roles", metavar="ROLE", multiple=True, required=True, help="A role. Repeat for more."
+    "--role", "roles", metavar="ROLE", multiple=True, help="An existing role. Repeat for more."
 )
 @click.option(
     "--expires", metavar="DURATION", help="Lifetime, such as 90d or 12h.  [default: none]"
 )
 @client_command
-def create(client: Client, name: str, roles: tuple[str, ...], expires: str | None) -> None:
+def create(
+    client: Client,
+    name: str,
+    roles: tuple[str, ...],
+    read: list[bytes],
+    write: list[bytes],
+    expires: str | None,
+) -> None:
     """Create a token, and print it once.
 
     Use it as KVSTORE_TOKEN, as a Bearer token, or as the password of user NAME in an etcd client.
     """
+    grants, ttl = Grants(roles, read, write), _ttl(expires)
+    if not any(grants):
+        raise click.UsageError("give the token access with --read, --write or --role")
+    warn_if_unenforced(client)
     try:
-        response = client.token_create(name, roles, _ttl(expires))
+        with granted_roles(client, name, grants) as granted:
+            response = client.token_create(name, granted, ttl)
     except UnknownOutcomeError as error:
         error.hint = "if 'kvstore token list' shows the token, revoke it and create it again"
         raise

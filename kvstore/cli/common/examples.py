@@ -12,6 +12,9 @@ EXAMPLES: Final = {
     "kvstore history --since 1h",
     "revert": "kvstore revert 4 --dry-run\nkvstore revert --prefix config/shop/ --to 2 --dry-run",
     "del": "kvstore del alive/web-1\nkvstore del --prefix config/shop/ --dry-run",
+    "cp": "kvstore cp --prefix config/shop/ staging/shop/",
+    "mv": "kvstore mv staging/shop/db/host staging/shop/db/server\n"
+    "kvstore mv --prefix staging/shop/ staging/store/",
     "txn": r"""printf 'create("owner") = "0"\n\nput owner me\n\nget owner\n' | kvstore txn""",
     "watch": "kvstore watch --prefix config/shop/ --rev 2",
     "tree": "kvstore tree --prefix config/",
@@ -68,7 +71,8 @@ EXAMPLES: Final = {
     "kvstore role add root\nkvstore user grant-role root root\nkvstore auth enable",
     "rollout approve": "kvstore --user alice rollout approve config/shop/ --dry-run",
     "auth disable": "kvstore --user root auth disable",
-    "token create": "kvstore token create shop-prod --role shop --expires 90d",
+    "token create": "kvstore token create web --read config/web/ --write services/web/\n"
+    "kvstore token create shop-prod --role shop --expires 90d",
     "token list": "kvstore token list",
     "token rotate": "kvstore token rotate shop-prod --overlap 1h",
     "token revoke": "kvstore token revoke shop-prod",
@@ -116,7 +120,7 @@ EXAMPLES: Final = {
     "member replace": "kvstore member replace node4 --dry-run",
     "init cluster": "kvstore init ./prod n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3",
     "serve": "kvstore serve --config-file prod/n1/kvstore.yaml",
-    "init client": "kvstore init client ./prod shop --role shop --expires 90d",
+    "init client": "kvstore init client ./prod shop --read config/shop/ --expires 90d",
     "init renew": "kvstore init renew ./prod",
     "init rotate-ca": "kvstore init rotate-ca ./prod",
     "init revoke": "kvstore init revoke ./prod apiserver",

@@ -22,6 +22,8 @@ _NAMES: Final[dict[str, Source]] = {
 _ARGUMENTS: Final[dict[str, Source]] = {
     "key": names.keys,
     "range_end": names.keys,
+    "source_key": names.keys,
+    "target_key": names.keys,
     "prefix": names.keys,
     "prefix_option": names.keys,
     "prefixes": names.keys,

@@ -11,6 +11,7 @@ from typing import Any, Final
 import click
 
 from kvstore.cli.admin.members import wait_option
+from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
 from kvstore.cli.common import global_options, passwords, pflag
 from kvstore.cli.init import client_folders, files, member_folders, revocation, rotation
 from kvstore.cli.init.addresses import (
@@ -43,6 +44,7 @@ from kvstore.tools.authority import (
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.membership.new_machine import Succession
 from kvstore.tools.membership.replace import current_members
+from kvstore.tools.service_role import Grants, granted_roles
 from kvstore.util.durations import whole_seconds
 from kvstore.util.quoting import counted
 
@@ -278,6 +280,7 @@ def _expiry(path: Path) -> str:
 @init.command()
 @_directory_argument
 @click.argument("name")
+@access_options
 @click.option(
     "--role",
     "roles",
@@ -297,38 +300,44 @@ def client(
     expires: str | None,
     days: int | None,
     *,
+    read: list[bytes],
+    write: list[bytes],
     cert: bool,
 ) -> None:
     """Write a client configuration to DIR/clients/NAME.
 
-    With --role, this creates the token NAME, and writes it to the file 'token'. Without it, this
-    works offline and the configuration has no credentials. --cert is for gRPC clients that cannot
-    send a token, such as kube-apiserver.
+    With --read, --write or --role, this creates the token NAME, and writes it to the file 'token'.
+    Otherwise, it works offline and the configuration has no credentials. --cert is for gRPC clients
+    that cannot send a token, such as kube-apiserver.
     """
     check_name(name)
+    grants = Grants(roles, read, write)
     if cert:
         if expires is not None:
             raise click.UsageError("--expires: applies to tokens; use --days for a certificate")
-        _certificate_client(directory, name, roles, days)
+        _certificate_client(directory, name, grants, days)
         return
     ttl = 0 if expires is None else whole_seconds(expires) or -1
-    if ttl < 0 or (ttl and not roles):
-        raise click.UsageError("--expires: requires --role and a positive duration, such as 90d")
+    if ttl < 0 or (ttl and not any(grants)):
+        raise click.UsageError(
+            "--expires: requires --role, --read or --write, and a positive duration, such as 90d"
+        )
     endpoints = _admin_settings(directory)["endpoints"].split(",")
     path = directory / files.CLIENTS / name / files.CLIENT_CONFIG_FILE
     token_path = path.with_name(files.TOKEN_FILE)
     contents = {
-        path: files.client_file(endpoints, {"token-file": token_path.name} if roles else {}),
+        path: files.client_file(endpoints, {"token-file": token_path.name} if any(grants) else {}),
         path.with_name(CA_FILE): (directory / CA_FILE).read_bytes(),
     }
-    if roles:
+    if any(grants):
         contents[token_path] = b""
     # The files come first, so that no token is created that cannot be stored.
     with files.creating(contents):
-        if roles:
-            with _admin_client(directory) as admin:
+        if any(grants):
+            with _admin_client(directory) as admin, granted_roles(admin, name, grants) as granted:
+                warn_if_unenforced(admin)
                 try:
-                    token = admin.token_create(name, roles, ttl).token
+                    token = admin.token_create(name, granted, ttl).token
                 except UnknownOutcomeError as error:
                     error.hint = "if 'kvstore token list' shows the token, revoke it and retry"
                     raise
@@ -337,9 +346,7 @@ def client(
     print(f"  KVSTORE_CONFIG={shlex.quote(str(path))}")
 
 
-def _certificate_client(
-    directory: Path, name: str, roles: tuple[str, ...], days: int | None
-) -> None:
+def _certificate_client(directory: Path, name: str, grants: Grants, days: int | None) -> None:
     if name in (PEER_NAME, SERVER_NAME):
         raise ConfigError(f"the name {name} is reserved for members; choose another")
     authority, ledger = Authority.load(directory), Ledger.load(directory)
@@ -350,8 +357,9 @@ def _certificate_client(
         path.with_name(CA_FILE): authority.certificate_pem,
     }
     with files.creating(contents):
-        if roles:
-            with _admin_client(directory) as admin:
+        if any(grants):
+            with _admin_client(directory) as admin, granted_roles(admin, name, grants) as roles:
+                warn_if_unenforced(admin)
                 for role in set(roles) - {ROOT}:
                     admin.role_get(role)
                 if name not in admin.user_list().users:

@@ -60,6 +60,16 @@ def check_plan(store: Store, plan: Plan) -> list[str]:
     return describe_missing(lacked)
 
 
+def check_values(store: Store, plan: Plan) -> None:
+    """Validate each new value alone, as a write does.
+
+    Raises:
+        PolicyViolationError: The message lists the violations.
+    """
+    if any(policy.schema or policy.format for policy in plan.policies):
+        _validate_in_parts(store, plan.changes)
+
+
 def _check_locally(
     store: Store, policy: Policy, changes: Sequence[PlannedChange]
 ) -> list[Violation]:

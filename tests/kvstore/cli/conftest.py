@@ -15,7 +15,7 @@ from kvstore.client.base import ClientMethods
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.sync import Endpoint
 from kvstore.member.config.sources import CLIENT_VARIABLES
-from kvstore.types import MemberListResponse, StatusResponse
+from kvstore.types import AuthStatusResponse, MemberListResponse, StatusResponse
 
 
 class FakeTransport:
@@ -73,6 +73,7 @@ def fake(monkeypatch):
         responses: ClassVar[dict[str, Any]] = {
             "status": StatusResponse(),
             "member_list": MemberListResponse(),
+            "auth_status": AuthStatusResponse(enabled=True),
         }
         calls: ClassVar[list[Any]] = []
 

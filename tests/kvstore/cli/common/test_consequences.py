@@ -260,7 +260,7 @@ def log_in(kvstore_server, db, warned, monkeypatch, tmp_path):
         f"issuer set ci --issuer https://id.test --audience a --keys-file {keys}",
         "issuer map ci --subject repo --role reader", "auth enable",
     ):  # fmt: skip
-        assert warned(command) == []
+        assert len(warned(command)) == command.startswith("token")  # Authentication is still off.
 
     def log_in(name):
         store = kvstore_server.connect(user=name, password=name)

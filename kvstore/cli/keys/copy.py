@@ -1,0 +1,92 @@
+"""``kvstore cp`` and ``mv``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import click
+
+from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.dry_run import dry_run_option
+from kvstore.cli.common.escaping import escape_bytes, write_lines
+from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.message import message_option
+from kvstore.cli.common.output import counted, write_line
+from kvstore.cli.common.output_json import encode_printable, named
+from kvstore.cli.common.param_types import encoded
+from kvstore.client import Client, Store
+from kvstore.tools.common.consequences import KeyChanges
+from kvstore.tools.common.permissions import check_writable
+from kvstore.tools.common.retry import print_status
+from kvstore.tools.gitops.validation import check_values
+from kvstore.tools.key_copy import CopyOptions, plan_copy, write_copy
+
+_ROLLOUT_ADVICE: Final = "make the change in an export, and pass that to 'kvstore rollout'"
+
+
+def _copy_parameters(function: Callable[..., Any]) -> Callable[..., Any]:
+    decorators: list[Callable[..., Any]] = [
+        click.argument("source_key", metavar="SOURCE"),
+        click.argument("target_key", metavar="TARGET"),
+        click.option("--prefix", is_flag=True, help="SOURCE and TARGET are folders of keys."),
+        click.option("--overwrite", is_flag=True, help="Replace keys that already exist."),
+        click.option("--unmask", is_flag=True, help="Let secrets leave their secret policy."),
+        message_option,
+        dry_run_option,
+    ]
+    for decorator in reversed(decorators):
+        function = decorator(function)
+    return function
+
+
+@click.command(cls=ClientCommand, forms=("simple", "json"))
+@_copy_parameters
+@client_command
+def cp(client: Client, **options: Any) -> None:
+    """Copy a key, or the keys under a prefix.
+
+    All keys are written in one revision, with their types, but without their leases. A single key
+    keeps its name if TARGET ends with a slash.
+    """
+    _copy(client, options, move=False)
+
+
+@click.command(cls=ClientCommand, forms=("simple", "json"))
+@_copy_parameters
+@client_command
+def mv(client: Client, **options: Any) -> None:
+    """Rename a key, or the keys under a prefix.
+
+    All keys move in one revision, with their types and leases. History, policies and permissions
+    stay with the old names. A single key keeps its name if TARGET ends with a slash.
+    """
+    _copy(client, options, move=True)
+
+
+def _copy(client: Client, options: dict[str, Any], *, move: bool) -> None:
+    source, target = encoded(options["source_key"]), encoded(options["target_key"])
+    if not (source and target):
+        raise click.UsageError("SOURCE and TARGET must not be empty")
+    store = Store(client.transport)
+    flags = {name: options[name] for name in ("prefix", "overwrite", "unmask")}
+    copy = plan_copy(store, source, target, CopyOptions(move=move, **flags))
+    plan = copy.plan
+    plan.check_direct(_ROLLOUT_ADVICE)
+    plan.check_message(options["message"])
+    check_writable(client.transport, [change.key for change in plan.changes])
+    # As with 'del', a required key that is missing afterward gets only a warning.
+    check_values(store, plan)
+    for notice in plan.notices:
+        print_status(notice)
+    warn_about(client.transport, KeyChanges.of_plan(plan.changes))
+    revision = None if options["dry_run"] else write_copy(store, copy)
+
+    pairs = copy.names.items()
+    if current_options().write_out == "json":
+        names = [named("source", old) | named("target", new) for old, new in pairs]
+        write_line(encode_printable({"revision": revision, "keys": names}))
+        return
+    write_lines(*(f"{escape_bytes(old)} -> {escape_bytes(new)}" for old, new in pairs))
+    summary = f"{counted(len(pairs), 'key')} {'moved' if move else 'copied'}"
+    write_lines(f"{summary}, revision {revision}" if revision else f"dry run: {summary}")

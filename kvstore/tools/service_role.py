@@ -1,0 +1,75 @@
+"""The role that a service gets together with its credential."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from kvstore.client import Client, prefix_end
+from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
+from kvstore.tools.errors import ToolError
+from kvstore.types import Permission, PermissionType
+
+
+class Grants(NamedTuple):
+    """A credential's existing roles, and the prefixes that it may read, or read and write."""
+
+    roles: Sequence[str] = ()
+    read: Sequence[bytes] = ()
+    write: Sequence[bytes] = ()
+
+    def permissions(self) -> list[Permission]:
+        """Return the permissions for the prefixes, sorted by key."""
+        kinds = dict.fromkeys(self.read, PermissionType.READ)
+        kinds |= dict.fromkeys(self.write, PermissionType.READWRITE)
+        return [Permission(kinds[prefix], prefix, prefix_end(prefix)) for prefix in sorted(kinds)]
+
+
+@contextmanager
+def granted_roles(client: Client, name: str, grants: Grants) -> Iterator[list[str]]:
+    """Yield the roles for a new credential, after creating the role ``name`` for any prefixes.
+
+    An existing role is never changed. It is reused if it has exactly these permissions, so that a
+    revoked token can be created again. A new role is deleted if the credential is rejected.
+
+    Raises:
+        ToolError: The role exists with other permissions.
+    """
+    permissions = grants.permissions()
+    roles = list(dict.fromkeys([*grants.roles, name] if permissions else grants.roles))
+    if not permissions or _exists(client, name, permissions):
+        yield roles
+        return
+    client.role_add(name)
+    try:
+        for each in permissions:
+            kind = PermissionType(each.permType)
+            client.role_grant_permission(name, kind, each.key, each.range_end)
+        yield roles
+    except KvstoreError as error:
+        if not isinstance(error, UnknownOutcomeError):
+            _delete_unused(client, name)
+        raise
+
+
+def _exists(client: Client, name: str, permissions: list[Permission]) -> bool:
+    if name == "root":
+        raise ToolError("the role root has all permissions; choose another name")
+    if name not in client.role_list().roles:
+        return False
+    if sorted(client.role_get(name).perm, key=lambda each: each.key) != permissions:
+        role = shlex.quote(name)
+        raise ToolError(
+            f"nothing was created: the role {role} already exists with other permissions; choose "
+            f"another name, or check it with 'kvstore role get {role}' and pass only --role {role}"
+        )
+    return True
+
+
+def _delete_unused(client: Client, name: str) -> None:
+    """Delete a new role, unless a concurrent run of the same command has given it to a token."""
+    with suppress(KvError):
+        if not any(name in token.roles for token in client.token_list().tokens):
+            client.role_delete(name)

@@ -1,0 +1,101 @@
+"""``kvstore cp`` and ``mv``."""
+
+import json
+
+import pytest
+
+from kvstore.cli.keys import copy
+from kvstore.tools.key_copy import write_copy
+from tests.kvstore.cli.support import set_policy
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+
+def stored(db):
+    return {item.key: item.text for item in db.items("")}
+
+
+def hints(db, prefix):
+    return {it.key.removeprefix(prefix): db.history(it.key)[-1].hint for it in db.items(prefix)}
+
+
+@pytest.fixture(autouse=True)
+def document(run, db, tmp_path):
+    (tmp_path / "app.yaml").write_text("port: 80\ndebug: false\nx.io/team: '7'\n")
+    assert run("apply", str(tmp_path / "app.yaml"), "--prefix", "app/", "--yes")[0] == 0
+    db.put("apple", "text")
+
+
+@pytest.mark.parametrize("command", ["cp", "mv"])
+def test_prefix_keeps_its_types_in_one_revision_that_can_be_reverted(run, db, command):
+    before, expected = stored(db), hints(db, "app/")
+    assert b"app/port -> a/b/port\n" in run(command, "--prefix", "app", "a/b", "--dry-run")[1]
+    assert stored(db) == before
+    revision = json.loads(run(command, "--prefix", "app", "a/b", "-w", "json")[1])["revision"]
+    assert hints(db, "a/b/") == expected
+    assert hints(db, "app/") == (expected if command == "cp" else {})
+    assert run("revert", str(revision))[0] == 0
+    assert stored(db) == before
+
+
+def test_key_takes_its_own_type_to_the_target(run, db):
+    run("mv", "app/port", "other/")
+    run("cp", "apple", "app/debug", "--overwrite")
+    run("mv", "app/x.io/team", "app/labels/team")
+    assert [db.history(key)[-1].type for key in ("other/port", "app/debug")] == ["number", ""]
+    assert not db.history("app/labels/team")[-1].hint.endswith(":0")
+
+
+def test_type_marker_moves_with_its_key(run, db):
+    for key in ("old/a", "old/.types/a=number/", "old/b", "old/.types/b=string/"):
+        db.put(key, "" if key.endswith("/") else "1")
+    assert run("mv", "old/a", "old/b", "--overwrite")[0] == 0
+    assert [item.key for item in db.items("old/")] == ["old/.types/b=number/", "old/b"]
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("app/port apple", "requires --overwrite"),
+        ("app/ new/", "add --prefix"),
+        ("--prefix none/ new/", "no key begins with none/"),
+        ("--prefix app app/ --overwrite", "both a source and a target"),
+        ("apple __kvstore/a", "reserved"),
+        ("apple typed/port --dry-run", "is not an integer"),
+    ],
+)
+def test_rejected_move_writes_nothing(run, db, line, message):
+    set_policy(db, b"typed/", schema='{"properties": {"port": {"type": "integer"}}}')
+    before = stored(db)
+    code, _, err = run("mv", *line.split())
+    assert (code, message in err, stored(db)) == (1, True, before), err
+
+
+def test_prefix_with_a_required_key_can_be_renamed(run, db):
+    for prefix in (b"app/", b"new/"):
+        set_policy(db, prefix, schema='{"required": ["port"]}')
+    assert run("mv", "--prefix", "app/", "new/")[0] == 0
+
+
+@pytest.mark.parametrize("command", ["cp", "mv"])
+def test_secret_leaves_its_policy_only_on_request(run, db, command):
+    set_policy(db, secret=True)
+    assert run(command, "app/port", "app/listen")[0] == 0
+    assert "would not be secret" in run(command, "--prefix", "app/", "new/")[2]
+    assert run(command, "--prefix", "app/", "new/", "--unmask")[0] == 0
+    assert stored(db)["new/listen"] == "80"
+
+
+def test_lease_is_moved_but_not_copied(run, db):
+    run("put", "a", "1", "--ttl=600")
+    lease = db.get("a").lease
+    assert "b will not expire" in run("cp", "a", "b")[2]
+    run("mv", "a", "c")
+    assert (db.get("b").lease, db.get("c").lease) == (0, lease)
+
+
+@pytest.mark.parametrize("key", ["app/port", "new/port"])
+def test_concurrent_write_stops_the_move(run, db, monkeypatch, key):
+    monkeypatch.setattr(copy, "write_copy", lambda *a: db.put(key, "9") and write_copy(*a))
+    assert "changed in the meantime" in run("mv", "--prefix", "app/", "new/")[2]
+    assert (stored(db)[key], db.get("new/debug")) == ("9", None)
