@@ -49,6 +49,9 @@ SECTIONS: Final = {
         "policy": Entry(
             "policy:policy", "Validate, attribute, retain and mask the keys under a prefix."
         ),
+        "explain": Entry(
+            "explain:explain", "Show where each value of a merged document comes from."
+        ),
         "readers": Entry("readers:readers", "Show who reads the configuration under PREFIX."),
         "run": Entry(
             "programs.run:run",

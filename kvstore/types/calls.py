@@ -200,6 +200,12 @@ CONFIG_APPLY: Final = Rpc(
     access=Access.READ_PREFIX, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
+CONFIG_EXPLAIN: Final = Rpc(
+    "config_explain", t.ConfigExplainRequest, t.ConfigExplainResponse, Shape.UNARY,
+    rpc="/kvstorepb.Documents/Explain", path="/config/explain", rest=(),
+    access=Access.READ_LAYERS, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 CONFIG_READERS: Final = Rpc(
     "config_readers", t.ConfigReadersRequest, t.ConfigReadersResponse, Shape.UNARY,
     rpc="/kvstorepb.Documents/Readers", path="/config/readers",

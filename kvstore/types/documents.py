@@ -1,4 +1,4 @@
-"""Messages for storing a configuration file, or a patch, as the keys of a prefix."""
+"""Messages for storing a configuration file or a patch, and for explaining a merged document."""
 
 from typing import Final
 
@@ -78,3 +78,85 @@ class ConfigApplyResponse(Record):
     changes: list[DocumentChange] = []
     warnings: list[str] = []
     rollout: str = ""
+
+
+class ConfigExplainRequest(Record):
+    """List each property of a merged document with its origin.
+
+    Attributes:
+        prefixes: The layers, in order.
+        against: The layers of another document. Only the differences are then listed.
+        format: The format whose merge rules apply; by default ``json``.
+        reveal: Do not mask secrets.
+    """
+
+    prefixes: list[bytes] = []
+    against: list[bytes] = []
+    format: str = ""
+    reveal: bool = False
+
+
+class ValueOrigin(Record):
+    """A property's value in one key, and the last write of that key.
+
+    Attributes:
+        time: Unix milliseconds, or 0 if unknown.
+        value: The value as JSON.
+        type: ``string``, ``number``, ``boolean``, ``null``, ``array`` or ``object``.
+        masked: Whether the value is secret and was replaced by the mask.
+    """
+
+    key: bytes = b""
+    revision: Int64 = 0
+    time: Int64 = 0
+    user: str = ""
+    message: str = ""
+    commit: str = ""
+    value: bytes = b""
+    type: str = ""
+    masked: bool = False
+
+    def __repr__(self) -> str:
+        return masked(self, "value")
+
+
+class ExplainedProperty(Record):
+    """One leaf of a merged document.
+
+    Attributes:
+        merged_keys: The other keys that provide items of a list.
+        overrides: The values that it replaces, the latest first.
+    """
+
+    path: list[str] = []
+    origin: ValueOrigin | None = None
+    merged_keys: list[bytes] = []
+    overrides: list[ValueOrigin] = []
+
+
+class PropertyDifference(Record):
+    """A property on which two documents differ.
+
+    Attributes:
+        difference: ``value``, ``type``, ``only_first`` or ``only_against``.
+    """
+
+    name: str = ""
+    difference: str = ""
+    first: ExplainedProperty | None = None
+    against: ExplainedProperty | None = None
+
+
+class ConfigExplainResponse(Record):
+    """The properties of a document, or the differences between two, at one revision.
+
+    Attributes:
+        author_note: Why authors may be missing, if they may.
+    """
+
+    header: ResponseHeader | None = None
+    revision: Int64 = 0
+    properties: list[ExplainedProperty] = []
+    differences: list[PropertyDifference] = []
+    warnings: list[str] = []
+    author_note: str = ""

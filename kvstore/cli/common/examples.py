@@ -28,6 +28,7 @@ EXAMPLES: Final = {
     "policy list": "kvstore policy list",
     "policy delete": "kvstore policy delete config/shop/",
     "run": "kvstore run --prefix config/shop/ -- printenv DB_HOST",
+    "explain": "kvstore explain config/base/ config/shop/",
     "readers": "kvstore readers config/shop/",
     "render": "kvstore render app.conf.j2 app.conf --prefix config/shop/ --reload ./reload.sh",
     "rollout start": "kvstore rollout shop.yaml --prefix config/shop/ --steps 1,25%,100% --bake 2m",

@@ -25,6 +25,7 @@ _ARGUMENTS: Final[dict[str, Source]] = {
     "source_key": names.keys,
     "target_key": names.keys,
     "prefix": names.keys,
+    "against": names.keys,
     "prefix_option": names.keys,
     "prefixes": names.keys,
     "words": names.keys,

@@ -182,6 +182,9 @@ def _arguments(request: t.Record, response: Any) -> dict[str, Any]:
         arguments["lost_rules"] = [loss.rule for loss in response.losses]
     if isinstance(request, t.IssuerSetRequest) and request.issuer is not None:
         arguments |= _issuer_fields(request.issuer)
+    if isinstance(request, t.ConfigExplainRequest):
+        layers = (request.prefixes + request.against)[: 2 * t.INSTANCE_PREFIXES_MAX]
+        arguments["prefixes"] = list(map(text_of, layers))
     if isinstance(request, t.RolloutStartRequest) and request.dry_run:
         arguments["dry_run"] = True
     # The cluster chooses these IDs.

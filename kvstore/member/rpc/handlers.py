@@ -12,6 +12,7 @@ from kvstore.member.rpc.credentials.last_use import LastUse
 from kvstore.member.rpc.credentials.tokens import ServiceTokens
 from kvstore.member.rpc.discovery.lookup import LookupHandlers
 from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.documents.explain import ExplainHandlers
 from kvstore.member.rpc.documents.handlers import DocumentHandlers
 from kvstore.member.rpc.drain_status import DrainHandlers
 from kvstore.member.rpc.election import ElectionHandlers
@@ -54,6 +55,7 @@ class ServiceHandlers(NamedTuple):
     rollouts: RolloutHandlers
     documents: Documents
     document_edits: DocumentHandlers
+    explanations: ExplainHandlers
     readers: ReaderHandlers
     watch: WatchHandlers
     lease: LeaseHandlers
@@ -131,6 +133,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         documents,
         # Its own thread, so that a large file does not delay the validation of other writes.
         DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks),
+        ExplainHandlers(access, documents, policies.view_violations, tasks),
         readers,
         watch,
         lease,

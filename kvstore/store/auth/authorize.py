@@ -32,6 +32,7 @@ from kvstore.types import (
     AuthUserGetRequest,
     CampaignRequest,
     ChildrenRequest,
+    ConfigExplainRequest,
     ConfigReadersRequest,
     ConfigReportRequest,
     ConfigViewRequest,
@@ -380,11 +381,15 @@ def _require_delete(access: Access | None, request: DeleteRangeRequest) -> None:
 def _instance(
     auth: AuthStore,
     identity: Identity,
-    request: ConfigViewRequest | ConfigReportRequest,
+    request: ConfigViewRequest | ConfigReportRequest | ConfigExplainRequest,
     _: LeaseKeys,
 ) -> None:
     access = _access(auth, identity)
-    for prefix in request.reporter.prefixes if request.reporter is not None else ():
+    if isinstance(request, ConfigExplainRequest):
+        prefixes = request.prefixes + request.against
+    else:
+        prefixes = request.reporter.prefixes if request.reporter is not None else []
+    for prefix in prefixes:
         _read(access, prefix or b"\0", prefix_end(prefix))
 
 

@@ -9,6 +9,7 @@ import msgspec
 
 from kvstore.member.api.error_map import HTTP_STATUS, reason
 from kvstore.member.api.rest.errors import RestError
+from kvstore.member.api.rest.explain import ConfigExplanation
 from kvstore.member.api.rest.fields import Base64
 from kvstore.member.api.rest.keys import KeyQuery, Listing
 from kvstore.member.api.rest.modes import Mode, select_mode
@@ -87,8 +88,9 @@ class RestDescription:
                 method, path = route.rest
                 self.paths.setdefault(path, {})[method.lower()] = self._operation(route)
         self.paths["/v1/kv/{directory}/"] = {"get": self._list_keys()}
-        # get_config declares any object, and its description refers to this schema.
+        # get_config declares any object, and its description refers to these schemas.
         self.schema(ConfigView)
+        self.schema(ConfigExplanation)
         for name, former in _FORMER_NAMES.items():
             alias = {"description": f"The former name of {name}.", "deprecated": True}
             self.schemas[former] = self.schemas[name] | alias
@@ -101,7 +103,7 @@ class RestDescription:
         ]
         parameters += [
             {"name": name, "in": "query", "description": f"{text[0].upper()}{text[1:]}."}
-            | {"required": syntax.repeats > 0, "schema": syntax.schema}
+            | {"required": syntax.is_required, "schema": syntax.schema}
             for name, (_, _, syntax, text, _) in route.query.parameters.items()
         ]
         parameters += [{"name": it, "in": "header", **self._header(it)} for it in route.headers]

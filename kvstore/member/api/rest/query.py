@@ -59,12 +59,17 @@ class Syntax(NamedTuple):
     Attributes:
         parse: Converts the decoded value. Its second argument names the parameter in errors.
         schema: The JSON Schema of the value.
-        repeats: If not 0, the parameter is a required list of about this many values at most.
+        repeats: If not 0, the parameter is a list of about this many values at most.
     """
 
     parse: Callable[[Any, str], object]
     schema: dict[str, Any]
     repeats: int = 0
+
+    @property
+    def is_required(self) -> bool:
+        """Whether the parameter is a list that must not be empty."""
+        return "minItems" in self.schema
 
 
 def matching(pattern: str) -> dict[str, Any]:
@@ -182,7 +187,7 @@ class QueryParser:
             self.parameters[name] = Parameter(
                 field.name, f"parameter {name!r}", syntax, description, field.default
             )
-        self._list = next((name for name, it in self.parameters.items() if it.syntax.repeats), "")
+        self._lists = {name: it for name, it in self.parameters.items() if it.syntax.repeats}
         self.modes = kind.modes or (Mode("", " ".join(self.parameters), ""),)
         declared = {name for mode in self.modes for name in mode.names}
         assert declared == self.parameters.keys(), f"the modes of {kind} list all its parameters"
@@ -197,7 +202,8 @@ class QueryParser:
         """
         query = self._parsed.get(text)
         if query is None:
-            query = self._convert(self._split_with_list(text) if self._list else self._split(text))
+            given = self._split_with_lists(text) if self._lists else self._split(text)
+            query = self._convert(given)
             if len(text) <= CACHED_LENGTH_MAX:
                 if len(self._parsed) >= CACHED_QUERIES_MAX:
                     self._parsed.clear()
@@ -238,20 +244,21 @@ class QueryParser:
             given[name] = percent_decoded(value.replace("+", " "), parameter.label)
         return given
 
-    def _split_with_list(self, text: str) -> dict[str, Any]:
-        name, start = self._list, f"{self._list}="
-        label, syntax = self.parameters[name].label, self.parameters[name].syntax
-        items, others = [], []
-        for pair in text.split("&", syntax.repeats + len(self.parameters)):
-            if pair.startswith(start):
-                items.append(self._split(pair)[name])
+    def _split_with_lists(self, text: str) -> dict[str, Any]:
+        lists: dict[str, list[bytes]] = {}
+        others = []
+        repeats = sum(each.syntax.repeats for each in self._lists.values())
+        for pair in text.split("&", repeats + len(self.parameters)):
+            name, equals, _ = pair.partition("=")
+            if equals and name in self._lists:
+                lists.setdefault(name, []).append(self._split(pair)[name])
             else:
                 others.append(pair)
-        if not items:
-            raise bad_request(f"{label} is missing, as in {start}{syntax.schema['examples'][0][0]}")
-        given = self._split("&".join(others))
-        given[name] = items
-        return given
+        for name, parameter in self._lists.items():
+            if name in others or (name not in lists and parameter.syntax.is_required):
+                example = parameter.syntax.schema["examples"][0][0]
+                raise bad_request(f"{parameter.label} is missing, as in {name}={example}")
+        return self._split("&".join(others)) | lists
 
 
 parser_of: Final = cache(QueryParser)

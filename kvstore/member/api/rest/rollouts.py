@@ -21,6 +21,7 @@ from kvstore.member.api.rest.documents import (
     document_reporter,
 )
 from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
+from kvstore.member.api.rest.explain import explanation_body
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
@@ -77,6 +78,11 @@ _PREFIXES: Final = Syntax(
     {"type": "array", "items": {"type": "string"}, "minItems": 1, "examples": [["config/shop/"]]},
     repeats=t.INSTANCE_PREFIXES_MAX,
 )
+_OTHER_PREFIXES: Final = Syntax(
+    lambda values, _: values,
+    {"type": "array", "items": {"type": "string"}, "examples": [["prod/shop/"]]},
+    repeats=t.INSTANCE_PREFIXES_MAX,
+)
 
 
 class _ReporterQuery(Query, frozen=True):
@@ -95,8 +101,14 @@ class _ConfigQuery(_ReporterQuery, frozen=True):
     watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
     stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
     required: Annotated[Flag, "with 'format', a prefix without keys is an error"] = False
+    explain: Annotated[Flag, "list each property with its key, author and overrides"] = False
+    against: Annotated[
+        Sequence[bytes], _OTHER_PREFIXES, "with 'explain', a layer of the document to compare with"
+    ] = ()
+    reveal: Annotated[Flag, "with 'explain', do not mask secrets"] = False
 
     modes = (
+        Mode("explain", "prefix format against reveal", "list each property with its origin"),
         Mode("stored format", "prefix", "read one prefix's text for editing"),
         Mode("watch format", f"{_READER} required", "stream each document", streams=True),
         Mode("wait format", f"{_READER} required revision", "wait for the next document"),
@@ -287,7 +299,7 @@ class RestRollouts(Handlers):
             # Some generators would decode every member of a union as its first.
             dict[str, Any],
             _DOCUMENT_HEADERS,
-            description="With 'format', the document. Otherwise a ConfigView.",
+            description="The document ('format'), a ConfigExplanation ('explain') or a ConfigView.",
             media=("application/yaml", "text/plain", EVENTS),
         ),
         Returns(None, _DOCUMENT_HEADERS, 304, "The tag matches, or nothing changed in time."),
@@ -301,6 +313,8 @@ class RestRollouts(Handlers):
         if _REFRESH in request.headers:
             is_idle = request.header(_REFRESH) == IDLE_REFRESH
             caller = RefreshContext(**msgspec.structs.asdict(caller), is_idle=is_idle)
+        if query.explain:
+            return await self._explain(query, caller)
         if query.stored:
             return await self._documents.stored(query.prefix, query.format, caller)
         if query.format:
@@ -319,6 +333,15 @@ class RestRollouts(Handlers):
             return HttpResponse(start + b"]}\n", None, 200, JSON_HEAD + as_of(view.revision))
         name = (view.rollout.encode(), *query.prefix)
         return self._views.response(name, view.revision, start, view.layers, _encode_layers)
+
+    async def _explain(self, query: _ConfigQuery, caller: CallContext) -> Response:
+        read = t.ConfigExplainRequest(
+            list(query.prefix), list(query.against), query.format, query.reveal
+        )
+        result = await response_to(self._service.config_explain, read, caller)
+        return json_as_of(
+            result.revision, explanation_body(result, is_comparison=bool(read.against))
+        )
 
     async def _get_document(
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext

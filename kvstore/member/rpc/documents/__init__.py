@@ -1,1 +1,1 @@
-"""The Documents service, which stores a configuration file or a patch as the keys of a prefix."""
+"""The Documents service, which stores configuration files and explains merged documents."""

@@ -152,7 +152,11 @@ class Snapshot:
 
     def stored_keys(self) -> Iterator[bytes]:
         """Yield the keys of each layer."""
-        return (record.key for records in self._records for record in records)
+        return (record.key for record in self.stored_records())
+
+    def stored_records(self) -> Iterator[t.KeyValue]:
+        """Yield the records of each layer."""
+        return (record for records in self._records for record in records)
 
     def _read_hints(self, budget: Budget) -> Sliced[None]:
         for records in self._records:

@@ -44,6 +44,8 @@ def check_exchange(
         if is_view and response.status == 200:
             # The operation declares any object, so that generated clients can read documents.
             schema = {"$ref": "#/components/schemas/ConfigView"}
+        if "explain" in given and response.status == 200:
+            schema = {"$ref": "#/components/schemas/ConfigExplanation"}
         assert faults(json.loads(response.body), schema, DOCUMENT) == [], target
 
 

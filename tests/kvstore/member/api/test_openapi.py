@@ -105,7 +105,8 @@ def test_references_resolve():
         assert target
     schemas = {f"#/components/schemas/{name}" for name in DOCUMENT["components"]["schemas"]}
     former = {f"#/components/schemas/{name}" for name in ("GatewayAnswer", "GatewayQuestion")}
-    assert schemas - result == former | {"#/components/schemas/ConfigView"}
+    described = {f"#/components/schemas/{name}" for name in ("ConfigView", "ConfigExplanation")}
+    assert schemas - result == former | described
 
 
 @pytest.mark.parametrize("path", PATHS)

@@ -99,6 +99,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("config_apply", t.ConfigApplyRequest(b"z"), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),
     ("rollout_start", t.RolloutStartRequest(), ROOT),
+    ("config_explain", t.ConfigExplainRequest([b"k"]), READERS),
+    ("config_explain", t.ConfigExplainRequest([b"k"], [b"z"]), ROOT),
     ("config_readers", t.ConfigReadersRequest(b"k"), READERS),
     ("config_readers", t.ConfigReadersRequest(b"z"), ROOT),
     ("rollout_services", t.RolloutServicesRequest(b"k"), READERS),

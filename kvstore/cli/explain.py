@@ -1,0 +1,123 @@
+"""``kvstore explain``: the origin of each value in a merged document, or two documents' diff."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import click
+
+from kvstore import types as t
+from kvstore.cli.common.consequences import print_warnings
+from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
+from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.client import Client
+from kvstore.documents.output import FORMATS
+from kvstore.errors import KvstoreError
+from kvstore.shared.runtime.json_log import timestamp
+from kvstore.tools.common.hints import print_error
+from kvstore.types import calls
+
+DIFFERENT: Final = 1
+FAILED: Final = 2
+"""The exit code for all errors of a comparison, as in ``kvstore diff``."""
+
+
+@click.command(cls=ClientCommand, forms=("simple", "json"))
+@click.argument("prefixes", metavar="PREFIX...", nargs=-1)
+@click.option("--prefix", "named", multiple=True, hidden=True)
+@click.option(
+    "--against",
+    metavar="PREFIX",
+    multiple=True,
+    help="Compare with the document of this prefix. Repeat it for layers.",
+)
+@click.option(
+    "--format",
+    "format_name",
+    type=click.Choice(list(FORMATS)),
+    default="json",
+    help="Merge as for a service that reads this format.  [default: json]",
+)
+@reveal_option
+@client_command
+def explain(
+    client: Client,
+    prefixes: Sequence[str],
+    named: Sequence[str],
+    against: Sequence[str],
+    format_name: str,
+    *,
+    reveal: bool,
+) -> int:
+    """Show where each value of a merged document comes from.
+
+    Each PREFIX is a layer, and later layers override earlier ones. A property is listed with its
+    type, its key, that key's author and time, and the keys that it overrides.
+
+    With --against, only the differences between two documents are listed. The exit code is then 0
+    if there are none, 1 if there are some, and 2 on error.
+    """
+    if bool(prefixes) == bool(named):
+        raise click.UsageError("name the layers in order, either as arguments or with --prefix")
+    layers = prefixes or named
+    request = t.ConfigExplainRequest(
+        list(map(encoded, layers)), list(map(encoded, against)), format_name, reveal
+    )
+    try:
+        response = client.call(calls.CONFIG_EXPLAIN, request)
+    except KvstoreError as error:
+        if not against:
+            raise
+        print_error(error)
+        return FAILED
+    if current_options().write_out == "json":
+        # The server's encoder is slow to import.
+        from kvstore.member.api.rest.explain import explanation_body
+
+        sys.stdout.buffer.writelines(explanation_body(response, is_comparison=bool(against)))
+    else:
+        for item in response.properties:
+            write_lines(*_property_lines(item))
+        for difference in response.differences:
+            write_lines(*_difference_lines(difference, layers, against))
+    print_warnings([escape_text(it) for it in (*response.warnings, response.author_note) if it])
+    return DIFFERENT if response.differences else 0
+
+
+def _property_lines(item: t.ExplainedProperty) -> Iterator[str]:
+    assert item.origin is not None, "the member sets the origin"
+    yield f"{escape_text('.'.join(item.path))} = {_value(item.origin)}"
+    yield f"  from {_source(item.origin)}"
+    yield from (f"  and from {escape_bytes(key)}" for key in item.merged_keys)
+    yield from (f"  overrides {_value(each)} from {_source(each)}" for each in item.overrides)
+
+
+def _difference_lines(
+    item: t.PropertyDifference, layers: Sequence[str], against: Sequence[str]
+) -> Iterator[str]:
+    if item.first is not None and item.against is not None:
+        summary = f"different {item.difference}s"
+    else:
+        summary = f"only in {' + '.join(against if item.first is None else layers)}"
+    yield escape_text(f"{item.name}: {summary}")
+    for sign, side in (("<", item.first), (">", item.against)):
+        if side is not None and side.origin is not None:
+            yield f"{sign} {_value(side.origin)} from {escape_bytes(side.origin.key)}"
+
+
+def _value(origin: t.ValueOrigin) -> str:
+    if origin.masked:
+        return f"{t.MASK.decode()} (secret {origin.type})"
+    return f"{escape_bytes(origin.value)} ({origin.type})"
+
+
+def _source(origin: t.ValueOrigin) -> str:
+    parts = [escape_bytes(origin.key), f"revision {origin.revision}"]
+    if origin.time:
+        parts.append(timestamp(origin.time))
+    if origin.user:
+        parts.append(f"by {escape_text(origin.user)}")
+    return ", ".join(parts)

@@ -1,0 +1,138 @@
+"""Explains a merged document, or compares two. The caller does not become a reader."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.documents.explanation import Explanation
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.output import FORMATS
+from kvstore.errors import Code, KvError
+from kvstore.member.rpc.authors import author_note
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.documents.origins import PropertyDescriber
+from kvstore.member.rpc.rollout_records import ROLLOUTS
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.documents import Document, Documents
+from kvstore.member.rpc.rollouts.snapshot import FindViolations, Snapshot
+from kvstore.member.rpc.rollouts.views import checked
+from kvstore.member.rpc.waiter import Tasks
+from kvstore.shared.policy.checker import key_text
+from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.util.time_slicing import Budget, Sliced
+
+_STEP: Final = 32
+
+
+class ExplainHandlers:
+    """The handler of ``Documents/Explain``."""
+
+    def __init__(
+        self,
+        access: SystemAccess,
+        documents: Documents,
+        find_violations: FindViolations,
+        tasks: Tasks,
+    ) -> None:
+        self._access = access
+        self._documents = documents
+        self._find_violations = find_violations
+        self._tasks = tasks
+
+    def config_explain(
+        self,
+        request: t.ConfigExplainRequest,
+        caller: CallContext,
+        reply: Reply[t.ConfigExplainResponse],
+    ) -> None:
+        """List each property of a merged document with its origin, or compare two documents."""
+        self._tasks.start(self._respond(request, caller), reply)
+
+    async def _respond(
+        self, request: t.ConfigExplainRequest, caller: CallContext
+    ) -> t.ConfigExplainResponse:
+        request, access = _completed(request), self._access
+        await access.admit_current(request, caller)
+        revision = access.store.revision
+        selections = filter(None, (request.prefixes, request.against))
+        snapshots = [Snapshot(access, prefixes) for prefixes in selections]
+        origins: dict[bytes, t.ValueOrigin] = {}
+        for snapshot in snapshots:
+            await snapshot.load_keys()
+            origins |= await access.sliced(partial(self._origins, snapshot, reveal=request.reveal))
+        explanations = [await self._explain(each, request.format, caller) for each in snapshots]
+
+        def describe(limit: TimeLimit) -> t.ConfigExplainResponse:
+            describer = PropertyDescriber(origins, limit.tick)
+            first, against = explanations[0].settings, explanations[-1].settings
+            if request.against:
+                differences = describer.differences(first, against, request.format)
+                return t.ConfigExplainResponse(differences=list(differences))
+            return t.ConfigExplainResponse(properties=list(map(describer.property_of, first)))
+
+        response = await self._documents.compute(describe, request.format, caller.address)
+        response.warnings = list(dict.fromkeys(it for each in explanations for it in each.warnings))
+        if await self._has_rollout([*request.prefixes, *request.against]):
+            response.warnings.append("a rollout is in progress, so its canaries have other values")
+        # Permissions may have been revoked in the meantime.
+        await access.admit(request, caller)
+        response.header, response.revision = access.backend.header(), revision
+        response.author_note = author_note(access.backend.machine)
+        return response
+
+    async def _explain(
+        self, snapshot: Snapshot, format_name: str, caller: CallContext
+    ) -> Explanation:
+        """Explain a document even if readers get an error instead, which becomes a warning."""
+        _, layers, violations = await snapshot.values([], self._find_violations, as_markers=False)
+        settings, warnings = await self._documents.explain(layers, format_name, caller.address)
+        warnings += [f"{key_text(each.prefix)} has no keys" for each in layers if not each.items]
+        view = t.ConfigViewResponse(layers=layers, violations=violations)
+        building = self._documents.start(view, format_name, caller.address, as_json=False)
+        document: Document = await self._access.outcome(building.then)
+        if document.problem is not None:
+            source = " + ".join(key_text(each.prefix) for each in layers)
+            reason = document.problem.message.removeprefix("kvstore: ")
+            warnings.append(f"reading {source} fails: {reason}")
+        return Explanation(settings, warnings)
+
+    async def _has_rollout(self, prefixes: Sequence[bytes]) -> bool:
+        rollouts = await self._access.rollouts(ROLLOUTS, list(prefixes))
+        keys = (change.key for each in rollouts for change in each.rollout.changes)
+        return any(key.startswith(tuple(prefixes)) for key in keys)
+
+    def _origins(
+        self, snapshot: Snapshot, budget: Budget, *, reveal: bool
+    ) -> Sliced[dict[bytes, t.ValueOrigin]]:
+        """Return who wrote each key and when, and whether to mask it."""
+        origins = {}
+        for count, record in enumerate(snapshot.stored_records(), 1):
+            store, key, revision = self._access.store, record.key, record.mod_revision
+            origin = origins[key] = t.ValueOrigin(key, revision, store.time_of(revision))
+            origin.masked = not reveal and store.policies.is_secret(key)
+            if (author := store.attribution_of(revision)) is not None:
+                origin.user, origin.message = author.user, author.message
+                origin.commit = author.commit
+            if not count % _STEP and budget.spent():
+                yield
+        # A compaction in the meantime may have dropped authors.
+        self._access.store.readable(snapshot.revision)
+        return origins
+
+
+def _completed(request: t.ConfigExplainRequest) -> t.ConfigExplainRequest:
+    """Fill in the format and the prefixes' slashes. Raises ``KvError`` if either is invalid."""
+    if request.format not in ("", *FORMATS):
+        raise KvError(Code.INVALID_ARGUMENT, f"'format' must be one of {', '.join(FORMATS)}")
+    checked(t.Reporter(request.prefixes))
+    if request.against:
+        checked(t.Reporter(request.against))
+    return replace(
+        request,
+        prefixes=list(map(completed_prefix, request.prefixes)),
+        against=list(map(completed_prefix, request.against)),
+        format=request.format or "json",
+    )
