@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os.path
 import shlex
+import sys
 from typing import Any, Final
 
 import click
 
+from kvstore.cli.backup.source import BackupSource, backup_options
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
@@ -23,6 +25,7 @@ from kvstore.client import Client, Store
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.gitops.backup_revert import plan_backup_revert
 from kvstore.tools.gitops.prefix_revert import plan_prefix_revert
 from kvstore.tools.gitops.revert import plan_revert, write_revert
 
@@ -47,12 +50,14 @@ class _RevisionType(click.IntRange):
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("revision", type=_RevisionType(1, 2**63 - 1), required=False)
-@click.option("--prefix", help="Restore all keys under this prefix, as they were at --to.")
+@click.option("--prefix", help="Restore all keys under this prefix, as of --to or --from-backup.")
 @click.option(
     "--to",
     type=PointType(),
     help="A revision, or a time: '2026-12-22 14:03', 14:03 (today), or 10m or 7d (ago).",
 )
+@backup_options
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--rollout", is_flag=True, help="Roll the revert out in steps, as 'kvstore rollout'.")
 @rollout_options
 @message_option
@@ -60,7 +65,9 @@ class _RevisionType(click.IntRange):
 @keys_only_option
 @reveal_option
 @client_command
-def revert(client: Client, revision: int | None, **options: Any) -> int:
+def revert(
+    client: Client, revision: int | None, backup: BackupSource | None, **options: Any
+) -> int:
     """Undo the changes of one revision, or return a prefix to an earlier state.
 
     All keys that REVISION wrote or deleted get their previous values back, in one new revision.
@@ -69,14 +76,20 @@ def revert(client: Client, revision: int | None, **options: Any) -> int:
     With --prefix and --to, changed and deleted keys are restored, and newer keys are deleted. This
     also works after compaction if a policy keeps the history; otherwise nothing is written.
 
+    With --prefix and --from-backup, the keys come from a backup of this cluster or another one.
+    --prefix '' restores all keys, after a confirmation.
+
     --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.
     """
-    given = (revision is not None, options["prefix"] is not None, options["to"] is not None)
-    if given not in ((True, False, False), (False, True, True)):
-        raise click.UsageError("give either REVISION, or both --prefix and --to")
+    sources = [each for each in (revision, options["to"], backup) if each is not None]
+    if len(sources) != 1 or (revision is None) == (options["prefix"] is None):
+        raise click.UsageError(
+            "give either REVISION, or both --prefix and --to, or both --prefix and --from-backup "
+            "(--prefix '' restores all keys)"
+        )
     options["rollout"] = wants_rollout()
     if revision is None:
-        return _revert_prefix(client, options)
+        return _revert_prefix(client, backup, options)
     inverse = plan_revert(client, revision)
     plan = inverse.plan
     if options["rollout"]:
@@ -94,17 +107,28 @@ def revert(client: Client, revision: int | None, **options: Any) -> int:
     return 0
 
 
-def _revert_prefix(client: Client, options: dict[str, Any]) -> int:
-    store = Store(client.transport)
-    plan, restored = plan_prefix_revert(store, encoded(options["prefix"]), options["to"])
-    print_status(f"reverting to revision {restored}")
+def _revert_prefix(client: Client, backup: BackupSource | None, options: dict[str, Any]) -> int:
+    store, prefix = Store(client.transport), encoded(options["prefix"])
+    asks = backup is not None and not (prefix or options["yes"] or options["dry_run"])
+    if asks and (options["rollout"] or not sys.stdin.isatty()):
+        raise click.UsageError(
+            "this restores all keys, and deletes those that the backup lacks: see the plan with "
+            "--dry-run, and confirm it with --yes"
+        )
+    if backup is None:
+        plan, restored = plan_prefix_revert(store, prefix, options["to"])
+        print_status(f"reverting to revision {restored}")
+    else:
+        saved, saved_policies = backup.read(prefix)
+        plan = plan_backup_revert(store, prefix, saved, saved_policies)
+        print_status(f"reverting to the backup's revision {saved.revision}")
     for notice in plan.notices:
         print_status(notice)
     plan.check_rollouts()
     if options["rollout"] and plan.changes:
         return _roll_out(client, plan, options)
     plan.check_direct(_ROLLOUT_ADVICE)
-    written = confirm_and_write(store, plan, options | {"yes": True}) if plan.changes else None
+    written = confirm_and_write(store, plan, options | {"yes": not asks}) if plan.changes else None
     _show_result(plan, written, options)
     return 0
 

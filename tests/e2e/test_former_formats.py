@@ -122,3 +122,6 @@ def test_old_backup_can_be_read_and_restored(former: Path) -> None:
     target = former / "again"
     done = kvstore("snapshot", "restore", str(former / "backup"), f"--data-dir={target}")
     assert b"164 keys" in done.stdout, done.stderr
+    source = f"--from-backup={former / 'backup'}"
+    done = kvstore("export", "many/", str(former / "many.yaml"), source)
+    assert b"160 keys" in done.stdout, done.stderr

@@ -11,6 +11,7 @@ from typing import Final
 
 import click
 
+from kvstore.cli.backup.source import BackupSource, backup_options
 from kvstore.cli.common.consequences import print_warnings, warn_about_rollouts
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
@@ -51,6 +52,7 @@ YAML_SUFFIXES: Final = (".yaml", ".yml")
     help="Use files byte for byte, including trailing newlines. The setting is saved in DIR.",
 )
 @revision_option
+@backup_options
 @reveal_option
 @dry_run_option
 @client_command
@@ -62,6 +64,7 @@ def export(
     revision: int,
     moment: datetime | None,
     *,
+    backup: BackupSource | None,
     prune: bool,
     yes: bool,
     exact: bool,
@@ -73,16 +76,25 @@ def export(
     All keys are read at one revision. Use 'kvstore diff DIR' and 'kvstore apply DIR' to bring your
     edits back. Values that a policy marks as secret are masked, unless DIR already has them.
     --time and --revision also work after compaction if a policy keeps the history.
+    --from-backup needs no cluster.
     """
     start = encoded(prefix)
     at = point_of(revision, moment)
     store = Store(client.transport)
-    listing = read_listing(store, start, at)
+    is_current = backup is None and not at
+    if backup is None:
+        listing = read_listing(store, start, at)
+        policies = Policies.read(client.transport, start)
+    elif at:
+        raise click.UsageError("--from-backup cannot be combined with --revision or --time")
+    else:
+        listing, policies = backup.read(start)
+    if reveal:
+        policies = Policies()
     print_warnings(list(listing.warnings))
-    if not at:
+    if is_current:
         warn_about_rollouts(client.transport, start)
     values = {key[len(start) :]: item.value for key, item in listing.items.items()}
-    policies = Policies() if reveal else Policies.read(client.transport, start)
     names = [name for name, value in values.items() if not is_marker(name, value)]
     secrets = {name for name in names if policies.is_secret(start + name)}
     hints = {key[len(start) :]: hint for key, hint in listing.hints.items() if hint}
@@ -102,7 +114,7 @@ def export(
             )
         if not dry_run:
             # An export of the past is meant to undo later changes.
-            write_baseline(location, None if at else baseline_of(store, start, listing))
+            write_baseline(location, baseline_of(store, start, listing) if is_current else None)
     except OSError as error:
         name = printable(os.fsdecode(error.filename2 or error.filename or location))
         raise click.ClickException(f"{name}: {error.strerror}") from error

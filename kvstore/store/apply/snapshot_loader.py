@@ -12,6 +12,7 @@ from kvstore.errors import StateError, UnsupportedStateError
 from kvstore.store.apply.dedup import OriginRow
 from kvstore.store.apply.publisher import Publisher
 from kvstore.store.apply.snapshot_counter import VersionCounter
+from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.store.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES, TAG_ORDER, Tag
 from kvstore.store.apply.snapshot_sections import SECTIONS
 from kvstore.store.apply.state_machine import StateLimits, StateMachine
@@ -102,6 +103,7 @@ class SnapshotLoader:
         "_counts",
         "_dangling",
         "_end",
+        "_excerpt",
         "_fed_bytes",
         "_head",
         "_machine",
@@ -135,6 +137,7 @@ class SnapshotLoader:
         self._shared: Store | None = None
         self.unshared_bytes = 0
         self._counter: VersionCounter | None = None
+        self._excerpt: Excerpt | None = None
         self._counts = dict.fromkeys((Tag.USERS, Tag.ROLES, Tag.LEASES, Tag.VERSIONS), 0)
         # Keys whose latest version so far refers to a missing lease and must be superseded.
         self._dangling: set[bytes] = set()
@@ -143,11 +146,13 @@ class SnapshotLoader:
         """Reuse the versions that a live store already has, so that memory does not double."""
         self._shared = store
 
-    def count_only(self) -> VersionCounter:
+    def count_only(self, excerpt: Excerpt | None = None) -> VersionCounter:
         """Discard versions, hints, leases and retained history, so that memory use stays constant.
 
-        ``finish`` then checks the stream, and returns a state without them.
+        ``finish`` then checks the stream, and returns a state without them. An ``excerpt``
+        receives the versions and hints before they are discarded.
         """
+        self._excerpt = excerpt
         self._counter = VersionCounter()
         return self._counter
 
@@ -270,6 +275,8 @@ class SnapshotLoader:
             raise _unsupported(f"an unknown section {name!r}")
         if self._counter is None or name not in ("retained", "hints"):
             section.load(self._machine, rows)
+        elif name == "hints" and self._excerpt is not None:
+            self._excerpt.take_hints(msgspec.convert(rows, list[tuple[bytes, int, str]]))
         self._section_counts[name] = self._section_counts.get(name, 0) + len(rows)
 
     def _load_head(self, row: tuple[Any, ...]) -> None:
@@ -307,6 +314,8 @@ class SnapshotLoader:
             self._keep_versions(row, times)
         else:
             self._counter.take(row.records, self._head.compacted_revision)
+            if self._excerpt is not None:
+                self._excerpt.take_versions(row.records)
         revision = (self._counter or self._versions).revision
         if revision > self._head.revision:
             raise StateError(f"snapshot has an out-of-order version at revision {revision}")

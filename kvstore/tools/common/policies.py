@@ -25,9 +25,16 @@ if TYPE_CHECKING:
 
 
 class Policies:
-    """The policies that apply to some keys."""
+    """The policies that apply to some keys.
 
-    def __init__(self, policies: Iterable[Policy] = ()) -> None:
+    Args:
+        also_masking: The policies of the values' source, such as a backup. Its secrets stay masked.
+    """
+
+    def __init__(
+        self, policies: Iterable[Policy] = (), *, also_masking: Policies | None = None
+    ) -> None:
+        self._source = also_masking
         self._by_prefix = {policy.prefix: policy for policy in policies}
         self._lengths = sorted(set(map(len, self._by_prefix)), reverse=True)
 
@@ -52,6 +59,8 @@ class Policies:
     @property
     def has_secrets(self) -> bool:
         """Whether any of the policies masks values."""
+        if self._source is not None and self._source.has_secrets:
+            return True
         return any(policy.secret for policy in self._by_prefix.values())
 
     def match(self, key: bytes) -> Policy:
@@ -64,6 +73,8 @@ class Policies:
 
     def is_secret(self, key: bytes) -> bool:
         """Check whether the value of a key, or of a rollout candidate, must be masked."""
+        if self._source is not None and self._source.is_secret(key):
+            return True
         return self.match(real_key(key)).secret
 
     def rollout_policy(self, key: bytes) -> Policy | None:

@@ -63,7 +63,7 @@ def plan_for(
     listing = past or read_listing(store, prefix)
     policies = Policies.read(store.transport, prefix)
     first_hints = FirstHints.ALWAYS if force else FirstHints.WITH_CHANGES
-    state_format = FORMAT_WITH_HINTS if listing.hints else _state_format(store)
+    state_format = FORMAT_WITH_HINTS if listing.hints else state_format_of(store)
     options = PlanOptions(prune, first_hints, types, state_format)
     result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
@@ -89,7 +89,7 @@ def default_message(store: Store, source: SourceKeys) -> str:
     return subject
 
 
-def _state_format(store: Store) -> int:
+def state_format_of(store: Store) -> int:
     """Return the cluster's state format, or 0 for etcd and versions before 0.3.0."""
     request = UpgradeRequest(current_only=True)
     try:

@@ -28,6 +28,7 @@ from kvstore.member.node.backup.streams import ForwardFile, Read
 from kvstore.member.node.storage.data_dir import check_not_foreign, how_to_import
 from kvstore.member.node.storage.state_factory import StateFactory
 from kvstore.store.apply import SnapshotLoader, StateMachine
+from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.store.auth.tokens import NoTokens
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
@@ -172,6 +173,14 @@ def summarize(
         tuple(machine.roster.listed()),
         machine.store.time,
     )
+
+
+def read_excerpt(read: Read, path: str, excerpt: Excerpt, keys: Keyring) -> StateMachine:
+    """Verify a stream while filling an excerpt, and return its state without keys and leases."""
+    loader = new_loader()
+    loader.count_only(excerpt)
+    machine, _, _ = _parse(read, path, loader, lambda _: None, keys, check_hash=True)
+    return machine
 
 
 def _parse(

@@ -1,0 +1,95 @@
+"""``--from-backup``: a backup as the source of ``revert`` and ``export``."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+import click
+
+from kvstore.cli.backup.keys import decryption_option, identity_option, reading_keys
+from kvstore.cli.common.output import size_text
+from kvstore.cli.common.param_types import with_options
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.retry import print_status
+from kvstore.util.quoting import escape_bytes
+
+if TYPE_CHECKING:
+    from kvstore.documents.planning.listing import Listing
+    from kvstore.member.node.backup.streams import Read
+
+T = TypeVar("T")
+
+PROGRESS_BYTES: Final = 50_000_000
+"""Progress is reported after each such part of a backup."""
+
+
+class BackupSource(NamedTuple):
+    """The path or URL of a backup, and the keys that decrypt it."""
+
+    path: str
+    identities: Sequence[Any]
+    key_files: Sequence[str]
+
+    def read(self, prefix: bytes) -> tuple[Listing, Policies]:
+        """Verify the whole backup, and return its keys under a prefix and its policies.
+
+        Raises:
+            click.ClickException: The backup is unreadable or corrupt, or lacks the prefix.
+        """
+        # Imported lazily: without a backup, the commands do not need the server's modules.
+        from kvstore.cli.backup.restore import disk_errors, no_loop
+        from kvstore.member.node.backup.destinations import open_path_or_url
+        from kvstore.member.node.backup.encryption import decrypting
+        from kvstore.member.node.backup.prefix import read_prefix
+        from wal.disk import OsDisk
+
+        path = self.path
+        with disk_errors(path), open_path_or_url(OsDisk(no_loop), path) as read:
+            keys = reading_keys(self.key_files)
+            parse = functools.partial(read_prefix, path=path, prefix=prefix, keys=keys)
+            listing, policies = decrypting(_with_progress(read), path, self.identities, parse)
+        if not listing.items:
+            raise click.ClickException(
+                f"no key begins with '{escape_bytes(prefix)}' in {path} (revision "
+                f"{listing.revision}); check the prefix, or use another backup"
+            )
+        return listing, Policies(policies)
+
+
+def backup_options(function: Callable[..., T]) -> Callable[..., T]:
+    """Add ``--from-backup`` and its keys. The command gets them as ``backup``, or else None."""
+
+    @functools.wraps(function)
+    def command(
+        from_backup: str | None, identities: list[Any], key_files: Sequence[str], **options: Any
+    ) -> T:
+        if from_backup is not None:
+            return function(backup=BackupSource(from_backup, identities, key_files), **options)
+        if identities or key_files:
+            raise click.UsageError("--identity and --decryption-key-file require --from-backup")
+        return function(backup=None, **options)
+
+    source = click.option(
+        "--from-backup",
+        metavar="FILE",
+        type=click.Path(),
+        help="Take the keys from this backup: a file, or a URL such as s3://bucket/path/name.",
+    )
+    return with_options(command, [source, identity_option, decryption_option])
+
+
+def _with_progress(read: Read) -> Read:
+    total = 0
+
+    def counting(length: int) -> bytes:
+        nonlocal total
+        chunk = read(length)
+        reported_parts = total // PROGRESS_BYTES
+        total += len(chunk)
+        if total // PROGRESS_BYTES > reported_parts:
+            print_status(f"verifying the backup: {size_text(total)} read")
+        return chunk
+
+    return counting

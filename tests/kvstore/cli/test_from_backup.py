@@ -1,0 +1,193 @@
+"""``revert --from-backup`` and ``export --from-backup``."""
+
+from __future__ import annotations
+
+import io
+import tracemalloc
+from pathlib import Path
+
+import pytest
+import yaml
+
+from kvstore.cli.backup import source
+from kvstore.cli.backup.source import BackupSource
+from kvstore.client import Client
+from kvstore.documents.hints import Hint
+from kvstore.testing import MemoryServer
+from kvstore.tools.gitops.past import read_listing
+from kvstore.tools.gitops.plan_writer import PlanWriter
+from kvstore.types import PutRequest
+from tests.kvstore.cli.conftest import ask_in_memory
+from tests.kvstore.cli.support import set_policy
+from tests.kvstore.store.apply.support import Rig, captured
+from tests.support.backups import snapshot_file
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+SOURCE = "--from-backup=backup"
+REVERT = ("revert", "--prefix=app/", SOURCE)
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def back_up(db):
+    with Path("backup").open("wb") as file:
+        Client.of(db.transport).save_snapshot(file.write)
+
+
+def back_up_values(values):
+    """Write the backup of another cluster."""
+    rig = Rig()
+    for key, value in values.items():
+        rig.run(PutRequest(key, value))
+    Path("backup").write_bytes(snapshot_file(captured(rig.machine)))
+
+
+def state(db, prefix=b"app/"):
+    listing = read_listing(db, prefix)
+    return {key: (item.value, listing.hints.get(key, "")) for key, item in listing.items.items()}
+
+
+def apply(run, text):
+    Path("app.yaml").write_text(text)
+    code, _, err = run("apply", "app.yaml", "--prefix=app/", "--prune", "--yes")
+    assert code == 0, err
+
+
+def test_revert_restores_values_types_and_order_in_one_revertible_revision(db, run):
+    apply(run, "z: '1'\nold: 1\nrecreated: 2\n")
+    apply(run, "z: 1\ndebug: false\nregions: [eu]\na: x\n")
+    db.put("app/recreated", "2")
+    db.put("app/z", "3")
+    back_up(db)
+    saved = state(db)
+    apply(run, "a: x\nz: '3'\nnew: 1\nrecreated: 2\n")
+    revision = db.put("apple", "another team's")
+    changed = state(db)
+
+    assert b"dry run: 2 added" in run(*REVERT, "--dry-run")[1]
+    assert state(db) == changed
+    assert f"revision {revision + 1}" in run(*REVERT, "-m", "Friday")[1].decode()
+    assert state(db) == saved
+    assert db.get("apple").revision == revision
+    assert b"Friday" in run("history", "app/debug")[1]
+    assert run(*REVERT)[1] == b"nothing to change\n"
+    assert run("revert", str(revision + 1))[0] == 0
+    assert state(db) == changed
+
+
+def test_type_markers_of_an_old_backup_become_hints(db, run):
+    back_up_values({b"app/port": b"80", b"app/.types/port=number/": b""})
+    assert run(*REVERT)[0] == 0
+    assert state(db) == {b"app/port": (b"80", Hint("number").encode())}
+    assert run(*REVERT)[1] == b"nothing to change\n"
+
+
+def test_all_keys_need_a_confirmation_and_leases_stay(db, run, monkeypatch):
+    db.put("a", "1")
+    db.put("leased/then", "1", ttl=600)
+    back_up(db)
+    db.delete("leased/then")
+    db.put("leased/now", "1", ttl=600)
+    db.put("b", "2")
+    command = ("revert", "--prefix=", SOURCE)
+    assert "confirm it with --yes" in run(*command)[2]
+    terminal = io.StringIO("n\ny\n")
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr("sys.stdin", terminal)
+    assert run(*command)[0] == 1
+    assert db.get("b")
+    code, _, err = run(*command)
+    assert (code, list(state(db, b""))) == (0, [b"a", b"leased/now"])
+    assert "users, tokens and policies stay as they are" in err
+    assert "leased/now, leased/then" in err
+    assert "only leased keys" in run("revert", "--prefix=leased/", SOURCE)[2]
+
+
+def test_missing_prefix_or_corruption_writes_nothing(db, run):
+    back_up_values({b"app/a": b"old", b"other": bytes(200_000)})
+    db.put("app/a", "new")
+    db.put("typo/a", "new")
+    before = state(db, b"")
+    assert "no key begins with 'typo/'" in run("revert", "--prefix=typo/", SOURCE)[2]
+    Path("backup").write_bytes(Path("backup").read_bytes()[:-1])
+    assert "a corrupt backup cannot be used" in run(*REVERT)[2]
+    assert run("export", "app/", "out", SOURCE)[0] == 1
+    assert (state(db, b""), Path("out").exists()) == (before, False)
+
+
+@pytest.mark.parametrize(
+    ("rule", "error"),
+    [
+        ({"require_message": True}, "-m"),
+        ({"require_rollout": True}, "add --rollout"),
+        ({"schema": '{"properties": {"port": {"type": "integer"}}}'}, "integer"),
+    ],
+)
+def test_policies_apply(db, run, rule, error):
+    back_up_values({b"app/port": b"many"})
+    db.put("app/port", "80")
+    set_policy(db, **rule)
+    code, _, err = run(*REVERT)
+    assert (code, db.get("app/port").value) == (1, b"80")
+    assert error in err
+
+
+def test_secrets_of_the_backup_stay_masked_in_another_cluster(db, run, monkeypatch):
+    db.put("app/password", "hunter2")
+    set_policy(db, secret=True)
+    back_up(db)
+    with MemoryServer() as server, server.connect() as other:
+        ask_in_memory(other, monkeypatch)
+        assert b"hunter2" in run(*REVERT, "--dry-run", "--reveal")[1]
+        for flags in (["--dry-run", "-w", "json"], []):
+            _, out, err = run(*REVERT, *flags)
+            assert "hunter2" not in out.decode() + err
+            assert "secret in the backup, but not in this cluster" in err
+        assert other.get("app/password").value == b"hunter2"
+        for flags in ([], ["--reveal"]):
+            assert run("export", "app/", "out.yaml", SOURCE, *flags)[0] == 0
+            assert ("hunter2" in Path("out.yaml").read_text()) == bool(flags)
+
+
+def test_large_plan_is_announced_and_can_be_finished_later(db, run, monkeypatch):
+    values = {b"app/%d" % number: bytes(700_000) for number in range(3)}
+    back_up_values(values)
+    write = PlanWriter.write
+
+    def interrupted(self, batches):
+        yield next(write(self, batches))
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(PlanWriter, "write", interrupted)
+        assert "using 3 transactions" in run(*REVERT)[2]
+    assert len(state(db)) == 1
+    assert run(*REVERT, "--keys-only")[0] == 0
+    assert state(db) == {key: (value, "") for key, value in values.items()}
+
+
+def test_export_needs_no_cluster(fake, run):
+    back_up_values({b"app/a": b"x", b"other": b"y"})
+    assert run("export", "app/", "out.yaml", SOURCE)[0] == 0
+    assert yaml.safe_load(Path("out.yaml").read_text())["keys"] == {"a": "x"}
+    assert [call[0] for call in fake.calls] == ["connect"]
+
+
+def test_memory_follows_the_prefix_and_progress_is_shown(monkeypatch, capsys):
+    value = bytes(20_000)
+    back_up_values({b"app/a": b"x"} | {b"other/%d" % number: value for number in range(1000)})
+    backup = BackupSource("backup", (), ())
+    monkeypatch.setattr(source, "PROGRESS_BYTES", 8_000_000)
+    backup.read(b"app/")
+    assert capsys.readouterr().err.count("verifying the backup") == 2
+    tracemalloc.start()
+    try:
+        backup.read(b"app/")
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < Path("backup").stat().st_size / 5
