@@ -47,6 +47,10 @@ MOVED = {
 }
 """The new path of each module or package. Submodules move with their package."""
 
+CLIENT_GUESSES = ("Client", "AsyncClient", "KVStore", "KvStore", "Store", "AsyncStore")
+"""Classes that new users expect ``kvstore`` to export."""
+USE_CONNECT = "create a client with kvstore.connect(), or kvstore.aconnect() for asyncio"
+
 
 def current_path(name: str) -> str:
     """Return the path at which a module is found today."""
@@ -61,6 +65,10 @@ class MovedModules:
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
         """Claim the old paths, and leave all others to the next finder."""
+        package, _, attribute = name.partition(".")
+        if package == "kvstore" and attribute in CLIENT_GUESSES:
+            # `from kvstore import Client` discards the AttributeError, and looks for a module.
+            raise ImportError(f"cannot import name {attribute!r} from 'kvstore'; {USE_CONNECT}")
         if name.startswith("kvstore.") and current_path(name) != name:
             return ModuleSpec(name, self)  # type: ignore[arg-type]  # importlib.abc loads slowly
         return None

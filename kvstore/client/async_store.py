@@ -93,11 +93,12 @@ class AsyncStore(AsyncScope):
         *,
         if_revision: int | None = None,
         lease: BaseLease | None = None,
+        ttl: int | None = None,
         message: str = "",
     ) -> int:
         """Write a key and return the revision of the write."""
         with attributed(message):
-            return await self._keys.put(key, value, if_revision, lease)
+            return await self._keys.put(key, value, if_revision, lease, ttl)
 
     async def delete(self, key: Data, *, if_revision: int | None = None, message: str = "") -> bool:
         """Delete a key and return whether it existed."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import kvstore.types as t
 from kvstore.client import op
-from kvstore.client.lease import BaseLease
+from kvstore.client.lease import BaseLease, check_ttl
 from kvstore.client.models import (
     ConflictError,
     Item,
@@ -19,6 +20,7 @@ from kvstore.client.models import (
 )
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.errors import KvError
 from kvstore.types import calls
 
 
@@ -35,16 +37,39 @@ class KeyOperations:
         return item_of(response.kvs[0]) if response.kvs else None
 
     async def put(
-        self, key: Data, value: Data, if_revision: int | None, lease: BaseLease | None
+        self,
+        key: Data,
+        value: Data,
+        if_revision: int | None,
+        lease: BaseLease | None,
+        ttl: int | None = None,
     ) -> int:
         """Write a key and return the new revision."""
         name = as_bytes("key", key)
         lease_id = 0 if lease is None else lease.checked_id()
         request = t.PutRequest(key=name, value=as_bytes("value", value), lease=lease_id)
+        if ttl is None:
+            return await self._put(request, if_revision)
+        if lease is not None:
+            raise ValueError("pass either ttl or lease, not both")
+        check_ttl(ttl)
+        # A lease that was granted twice has no keys, and expires.
+        grant = t.LeaseGrantRequest(TTL=ttl)
+        request.lease = (await self._transport.invoke(calls.LEASE_GRANT, grant, idempotent=True)).ID
+        try:
+            return await self._put(request, if_revision)
+        except ConflictError:
+            # Callers retry conflicts, and each attempt would leave a lease until its TTL ends.
+            with suppress(KvError):
+                await self._transport.invoke(
+                    calls.LEASE_REVOKE, t.LeaseRevokeRequest(request.lease)
+                )
+            raise
+
+    async def _put(self, request: t.PutRequest, if_revision: int | None) -> int:
         if if_revision is None:
-            response = await self._transport.invoke(calls.PUT, request)
-            return _revision(response)
-        return await self._write_if(name, if_revision, t.RequestOp(request_put=request))
+            return _revision(await self._transport.invoke(calls.PUT, request))
+        return await self._write_if(request.key, if_revision, t.RequestOp(request_put=request))
 
     async def delete(self, key: Data, if_revision: int | None) -> bool:
         """Delete a key and return whether it existed."""

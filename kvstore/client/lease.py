@@ -34,6 +34,12 @@ class LeaseLostError(KvError):
         super().__init__(Code.ABORTED, f"{what} may be lost: its lease was not renewed in time")
 
 
+def check_ttl(ttl: int) -> None:
+    """Raise ``ValueError`` unless a TTL is a positive number of whole seconds."""
+    if type(ttl) is not int or ttl < 1:
+        raise ValueError(f"ttl must be a positive integer number of seconds, got {ttl!r}")
+
+
 class BaseLease:
     """The base class of leases and of the recipes built on them.
 
@@ -48,8 +54,7 @@ class BaseLease:
     def __init__(
         self, transport: Failover[Any], ttl: int, on_lost: Callable[[], object] | None = None
     ) -> None:
-        if type(ttl) is not int or ttl < 1:
-            raise ValueError(f"ttl must be a positive integer number of seconds, got {ttl!r}")
+        check_ttl(ttl)
         if inspect.iscoroutinefunction(on_lost):
             raise TypeError("on_lost must be a regular function, not a coroutine function")
         self._transport = transport

@@ -99,6 +99,7 @@ class Store(BlockingScope):
         *,
         if_revision: int | None = None,
         lease: BaseLease | None = None,
+        ttl: int | None = None,
         message: str = "",
     ) -> int:
         """Write a key and return the revision of the write.
@@ -109,6 +110,7 @@ class Store(BlockingScope):
             if_revision: Write only if the key was last modified at this revision. Use 0 to write
                 only if the key does not exist.
             lease: Attach the key to this lease, so that it is deleted when the lease ends.
+            ttl: Delete the key after this many seconds, unless it is written again.
             message: The reason for the change.
 
         Raises:
@@ -116,7 +118,7 @@ class Store(BlockingScope):
             LeaseLostError: The lease may have expired.
         """
         with attributed(message):
-            return run(self._keys.put(key, value, if_revision, lease))
+            return run(self._keys.put(key, value, if_revision, lease, ttl))
 
     def delete(self, key: Data, *, if_revision: int | None = None, message: str = "") -> bool:
         """Delete a key and return whether it existed.

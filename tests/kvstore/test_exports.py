@@ -1,0 +1,26 @@
+"""A wrong guess at the client's name leads to ``connect``."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import kvstore
+
+
+def test_errors_name_connect():
+    with pytest.raises(ImportError, match=r"kvstore\.connect\(\)"):
+        from kvstore import Client  # noqa: F401 - the import is the test
+    with pytest.raises(AttributeError, match=r"kvstore\.connect\(\)"):
+        kvstore.Client()
+
+
+@pytest.mark.long
+def test_type_checker_rejects_unknown_names(tmp_path):
+    (tmp_path / "app.py").write_text("from kvstore import Client, connect\n")
+    (tmp_path / "kvstore.py").write_text(Path(kvstore.__file__).read_text())
+    command = [sys.executable, "-m", "mypy", "--no-site-packages", "app.py"]
+    report = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    [error] = [line for line in report.stdout.splitlines() if line.startswith("app.py")]
+    assert 'has no attribute "Client"' in error
