@@ -90,7 +90,7 @@ SECTIONS: Final = {
             "admin.doctor:doctor", "Diagnose problems in the cluster, and suggest fixes."
         ),
         "top": Entry("admin.top:top", "Show the members, and the heaviest clients and prefixes."),
-        "status": Entry("admin.endpoint:status", "Print a one-line status for each endpoint."),
+        "status": Entry("admin.endpoint:status", "Show the status of the members."),
         "endpoint": Entry(
             "admin.endpoint:endpoint", "Check the health, status and hash of each endpoint."
         ),
@@ -132,12 +132,18 @@ SECTIONS: Final = {
         "version": Entry("version:version", "Print the version."),
         "options": Entry("version:options", "List the global options."),
         "completion": Entry("completion.command:completion", "Print a shell completion script."),
-        "help": Entry("version:help_", "Show the help for a command."),
+        "help": Entry("version:help_", "Describe all commands, or show the help for one."),
     },
 }
-"""The commands under each heading in ``--help``."""
+"""The commands under each heading of the help."""
 
 COMMANDS: Final = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+
+EVERYDAY: Final = (
+    "cluster", "put", "get", "del", "tree", "edit", "apply", "history", "revert", "rollout",
+    "service", "status", "doctor",
+)  # fmt: skip
+"""The commands that ``--help`` describes. It lists the others by name."""
 
 HIDDEN: Final = {"__complete": Entry("completion.command:complete", "")}
 """Commands that only the completion scripts call."""

@@ -13,7 +13,7 @@ from typing import Final
 
 import click
 
-from kvstore.cli.command_table import COMMANDS, HIDDEN, SECTIONS
+from kvstore.cli.command_table import COMMANDS, EVERYDAY, HIDDEN, SECTIONS
 from kvstore.cli.common import pflag
 from kvstore.errors import ConfigError, KvError, KvstoreError, UnknownOutcomeError
 from kvstore.shared.runtime.hangup import unblock_hangup
@@ -28,7 +28,7 @@ EXIT_UNKNOWN_OUTCOME: Final = 3
 EXIT_UNREACHABLE: Final = 4
 EXIT_INTERRUPTED: Final = 130
 
-EPILOG: Final = (
+EXIT_CODES_HELP: Final = (
     "Exit codes: 0 success, 1 error, 2 invalid usage, 3 the outcome of a write is unknown, "
     "4 no endpoint is reachable, 5 (serve) the node was removed from its cluster."
 )
@@ -47,6 +47,27 @@ class LazyGroup(pflag.FlagsGroup):
         del ctx
         return SECTIONS
 
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Describe the everyday commands, and list the others by name."""
+        del ctx
+        with formatter.section("Everyday commands"):
+            formatter.write_dl([(name, COMMANDS[name].summary) for name in EVERYDAY])
+        others = [
+            (title, ", ".join(name for name in names if name not in EVERYDAY))
+            for title, names in SECTIONS.items()
+        ]
+        with formatter.section("More commands ('kvstore help' describes them)"):
+            formatter.write_dl(others)
+
+    def describe_commands(self, ctx: click.Context) -> str:
+        """Return the summaries of all commands, and the exit codes."""
+        formatter = ctx.make_formatter()
+        self.format_usage(ctx, formatter)
+        super().format_commands(ctx, formatter)
+        formatter.write_paragraph()
+        formatter.write_text(EXIT_CODES_HELP)
+        return formatter.getvalue()
+
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import a command."""
         del ctx
@@ -64,7 +85,7 @@ class LazyGroup(pflag.FlagsGroup):
         return COMMANDS[name].summary
 
 
-@click.group(cls=LazyGroup, epilog=EPILOG, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(VERSION_TEXT, message="%(version)s", help="Print the version and exit.")
 def cli() -> None:
     """A strongly consistent key-value store, compatible with etcd's v3 API."""

@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from kvstore.cli.common.global_options import FORMS, OPTIONS, ClientCommand
-from kvstore.cli.main import VERSION_TEXT
+from kvstore.cli.main import VERSION_TEXT, cli
 
 VARIABLES_HELP: Final = (
     "Global options can also be set in the environment. For example, --write-out is "
@@ -42,6 +42,9 @@ def options(ctx: click.Context) -> None:
 @click.argument("names", metavar="[COMMAND…]", nargs=-1)
 @click.pass_context
 def help_(ctx: click.Context, names: tuple[str, ...]) -> None:
-    """Show the help for a command."""
+    """Describe all commands, or show the help for one."""
     root = ctx.find_root()
+    if not names:
+        print(cli.describe_commands(root), end="")
+        return
     root.command.main([*names, "--help"], prog_name="kvstore", standalone_mode=False)

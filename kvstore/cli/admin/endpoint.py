@@ -33,11 +33,20 @@ from kvstore.util.quoting import quoted
 @click.command(cls=ClientCommand, forms=("simple", "json", "fields"))
 @client_command
 def status(client: Client) -> int:
-    """Print a one-line status for each endpoint.
+    """Show the status of the members.
 
-    "API" is the etcd version that the member implements; 'kvstore doctor' shows its kvstore
-    version. Exits with 1 if an endpoint does not respond.
+    At a terminal, this lists all members by name, and exits with 1 if one is down. In a script, it
+    prints one line for each endpoint, and exits with 1 if one does not respond. There, "API" is
+    the etcd version that the member implements.
     """
+    if current_options().write_out == "simple" and sys.stdout.isatty():
+        # Imported lazily for the startup time of scripts.
+        from kvstore.cli.admin.member_status import show_members
+        from kvstore.cli.admin.top import FiguresReader
+
+        # etcd has no health report.
+        if (report := FiguresReader(client).health()) is not None:
+            return show_members(report)
     return _query_each(client, "Status", client.status, _summary)
 
 

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
+from kvstore.cli.common import tables
 from kvstore.cli.common.global_options import current_options
 from kvstore.types import SKIPPED_FORBIDDEN, SKIPPED_LIMIT, SKIPPED_SECRET, KeyValue, Record
 from kvstore.util.quoting import counted as counted
@@ -86,15 +87,10 @@ def cell(value: object) -> str:
 
 
 def write_table(headers: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
-    """Write a table, like etcdctl's ``-w table``."""
+    """Write a table, like etcdctl's ``-w table``. At a terminal, it is made to fit."""
     lines = [[head.upper() for head in headers], *([cell(value) for value in row] for row in rows)]
-    widths = [max(len(line[column]) for line in lines) for column in range(len(headers))]
-    rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
-    rendered = [
-        "|" + "|".join(f" {cell:<{width}} " for cell, width in zip(line, widths, strict=True)) + "|"
-        for line in lines
-    ]
-    print("\n".join([rule, rendered[0], rule, *rendered[1:], *([rule] if len(lines) > 1 else [])]))
+    rendered = tables.fit_terminal(lines) if sys.stdout.isatty() else tables.with_borders(lines)
+    print("\n".join(rendered))
 
 
 def size_text(size_bytes: int) -> str:

@@ -220,7 +220,7 @@ def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[st
         ctx.fail(f"No such command {args[0]!r}. Did you mean '{ctx.command_path} {name}'?")
 
 
-def _suggest_option(name: str, options: Mapping[str, click.Option]) -> None:
+def suggest_option(name: str, options: Mapping[str, click.Option]) -> None:
     """Reject another program's option with advice, before ``-detailed`` is read as ``-d``."""
     from kvstore.cli.common import suggestions  # Rarely needed.
 
@@ -254,7 +254,7 @@ def _pairs(
     """Split one argument into options and values, taking missing values from ``args``."""
     name, equals, value = text.partition("=")
     if name not in options:
-        _suggest_option(name, options)
+        suggest_option(name, options)
     if text.startswith("--"):
         option = _lookup(name, options)
         return [(name, value if equals else _value_of(name, option, args))]

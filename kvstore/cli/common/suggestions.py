@@ -15,6 +15,8 @@ _SYNONYMS: Final = (
 )
 """Names that other programs use for the same action, with the most likely command first."""
 
+_DNS: Final = "use 'kvstore gateway --listen-dns 127.0.0.1:8600'"
+
 _COMMANDS: Final = {
     "check": "use 'etcdctl check perf' or 'etcdctl check datascale', which work with kvstore; "
     "'kvstore endpoint health --cluster' checks that all members respond",
@@ -40,8 +42,20 @@ _COMMANDS: Final = {
     "demo": "use 'kvstore cluster', or 'make demo' in a clone of the repository",
     "mkdir": "folders exist implicitly, so use 'kvstore put FOLDER/KEY VALUE'",
     "rmdir": "use 'kvstore del --prefix FOLDER/'",
-    "log": "use 'kvstore history KEY'",
-    "restore": "use 'kvstore recover --from-backup' for a backup, or 'kvstore revert' for keys",
+    **dict.fromkeys(
+        ("log", "blame", "audit", "changes"),
+        "use 'kvstore history KEY', or 'kvstore history --since 1h' for all keys",
+    ),
+    **dict.fromkeys(("du", "df", "usage", "size"), "use 'kvstore top --once'"),
+    **dict.fromkeys(
+        ("route", "routes"),
+        "use 'kvstore gateway apply -f FILE' to add a route, or 'kvstore gateway get' to list them",
+    ),
+    **dict.fromkeys(("schema", "validate"), "use 'kvstore policy set PREFIX --schema FILE'"),
+    **dict.fromkeys(("secret", "secrets"), "use 'kvstore policy set PREFIX --secret'"),
+    "dns": _DNS,
+    "restore": "use 'kvstore revert --prefix PREFIX --from-backup FILE' for keys in a running "
+    "cluster, or 'kvstore recover --from-backup FILE' for a lost cluster",
 }
 """Alternatives to top-level commands, by their first one or two words."""
 
@@ -73,6 +87,7 @@ _OTHER_OPTIONS: Final = {
     **dict.fromkeys(("acquire", "release"), "use 'kvstore lock'"),
     "type": "to watch, use 'kvstore watch [--prefix] KEY' or 'kvstore service watch NAME'",
     "separator": "use 'kvstore tree' to list folders",
+    **dict.fromkeys(("dns", "dns-port", "listen-dns"), _DNS),
     "datacenter": "select the cluster with --endpoints",
     "dev": "use 'kvstore cluster' to run a local cluster",
     "flags": "use Consul's own client with 'kvstore agent'",

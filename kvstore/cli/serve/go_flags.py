@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from kvstore.cli.common.examples import CommandWithExample
+from kvstore.cli.common.pflag import options_of, suggest_option
 
 _SHORT_MAX: Final = 1
 _DASHES: Final = ("\u2013", "\u2014")
@@ -25,7 +26,11 @@ class GoFlagsCommand(CommandWithExample):
             if isinstance(option, click.Option) and not _may_stand_alone(option)
             for name in option.opts
         }
-        return super().parse_args(ctx, _doubled(args, with_value))
+        try:
+            return super().parse_args(ctx, _doubled(args, with_value))
+        except click.NoSuchOption as error:
+            suggest_option(error.option_name, options_of(self, ctx))
+            raise
 
 
 def _may_stand_alone(option: click.Option) -> bool:

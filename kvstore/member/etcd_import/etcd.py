@@ -173,7 +173,8 @@ def _check_format(file: File, path: str) -> None:
         raise ForeignError(f"{path} is a kvstore backup: use 'kvstore snapshot restore'")
     if head and not is_etcd_database(head):
         raise ForeignError(
-            f"{path} is not an etcd database: pass a file written by 'etcdctl snapshot save'"
+            f"{path} is not an etcd database: pass a file written by 'etcdctl snapshot save'. "
+            "To store a configuration file, use 'kvstore apply FILE --prefix PREFIX'"
         )
 
 

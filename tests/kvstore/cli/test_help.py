@@ -18,7 +18,7 @@ def groups(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[str
 
 
 def test_every_command_is_listed_once_under_its_heading(run):
-    blocks = [block.splitlines() for block in run("--help")[1].decode().split("\n\n")]
+    blocks = [block.splitlines() for block in run("help")[1].decode().split("\n\n")]
     listed = {
         heading.removesuffix(":"): [row.split()[0] for row in rows if not row.startswith("   ")]
         for heading, *rows in blocks
@@ -26,6 +26,14 @@ def test_every_command_is_listed_once_under_its_heading(run):
     }
     assert listed == {heading: list(names) for heading, names in SECTIONS.items()}
     assert sum(map(len, listed.values())) == len(COMMANDS)
+
+
+def test_short_help_fits_a_screen_and_names_every_command(run, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    text = run("--help")[1].decode()
+    assert len(text.splitlines()) <= 44
+    assert set(COMMANDS) <= set(text.replace(",", " ").split())
+    assert text.index("  put ") < text.index("defrag")
 
 
 @pytest.mark.parametrize("columns", ["50", "80"])
@@ -38,7 +46,7 @@ def test_no_summary_is_truncated_at_any_level(run, monkeypatch, columns):
             group = commands_of(group)[name]
         assert isinstance(group, click.Group)
         # Lines may wrap at hyphens as well as spaces.
-        text = "".join(run(*path, "--help")[1].decode().split())
+        text = "".join(run("help", *path)[1].decode().split())
         for name, command in commands_of(group).items():
             paragraph = " ".join((command.help or "").split("\n\n")[0].split())
             sentence = paragraph.partition(". ")[0].removesuffix(".")

@@ -157,7 +157,8 @@ class RestRouter:
         if methods is None:
             others = ", ".join(start for start in self._routes if start[-1] != "/")
             message = f"Not Found: keys are at {PATH}, all at {PATH}?prefix"
-            raise KvError(Code.NOT_FOUND, message, hint=f"Other endpoints: {others}.")
+            options = f"Add ?watch or ?history to follow or review a key, as in {PATH}KEY?watch."
+            raise KvError(Code.NOT_FOUND, message, hint=f"{options} Other endpoints: {others}.")
         routes = methods.get(method)
         if routes is None:
             raise _method_not_allowed("a key" if start == PATH else path, methods)

@@ -188,7 +188,7 @@ def test_impossible_content_is_rejected(buckets: dict[bytes, Pairs], message: st
 
 
 def test_other_file_types_are_identified_with_advice() -> None:
-    with pytest.raises(ForeignError, match="not an etcd database"):
+    with pytest.raises(ForeignError, match=r"not an etcd database.*kvstore apply FILE"):
         read(b"hello" * 100)
     with pytest.raises(ForeignError, match="kvstore snapshot restore"):
         read(b"KSNP" * 100)

@@ -1,0 +1,53 @@
+"""Table layouts. Each takes rows of text, of which the first holds the headers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeAlias
+
+Rows: TypeAlias = Sequence[Sequence[str]]
+
+
+def with_borders(rows: Rows) -> list[str]:
+    """Return the lines of a table in etcdctl's layout, on which scripts rely."""
+    padded = _padded(rows)
+    rule = "+" + "+".join("-" * (len(cell) + 2) for cell in padded[0]) + "+"
+    header, *body = (f"| {' | '.join(row)} |" for row in padded)
+    return [rule, header, rule, *body, rule] if body else [rule, header, rule]
+
+
+def fit_terminal(rows: Rows) -> list[str]:
+    """Return the first layout that fits: borders, plain columns, or one block per row.
+
+    No value is truncated or split, so each can be copied.
+    """
+    import shutil  # Imported lazily for startup time.
+
+    width = shutil.get_terminal_size().columns
+    for lines in (with_borders(rows), _in_columns(rows)):
+        if max(map(len, lines)) <= width:
+            return lines
+    return _in_blocks(rows)
+
+
+def _in_columns(rows: Rows) -> list[str]:
+    """Omit the borders, and the columns without any value."""
+    columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
+    if not columns:
+        return ["(none)"]
+    return ["  ".join(row).rstrip() for row in _padded(list(zip(*columns, strict=True)))]
+
+
+def _in_blocks(rows: Rows) -> list[str]:
+    headers, *body = rows
+    width = max(map(len, headers))
+    lines = []
+    for row in body:
+        pairs = zip(headers, row, strict=True)
+        lines += ["", *(f"{header:<{width}}  {cell}" for header, cell in pairs if cell)]
+    return lines[1:]
+
+
+def _padded(rows: Rows) -> list[list[str]]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)] for row in rows]
