@@ -10,6 +10,8 @@ _SYNONYMS: Final = (
     ("get", "read", "cat", "show", "info", "inspect", "describe", "status", "timetolive"),
     ("del", "delete", "remove", "revoke", "leave", "rm", "deregister"),
     ("revert", "abort", "undo", "rollback", "cancel"),
+    ("cp", "copy"),
+    ("mv", "rename"),
     ("keep-alive", "renew"),
     ("serve", "server", "start"),
 )

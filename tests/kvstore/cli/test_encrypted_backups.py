@@ -69,7 +69,7 @@ def test_each_recipient_can_verify_and_restore(run, encrypted: Path, tmp_path: P
     assert code == 0, err
     assert b"revision 3 with 2 keys" in out
     assert run("export", "", str(tmp_path / "out"), f"--from-backup={encrypted}", identity)[0] == 0
-    assert (tmp_path / "out" / "l").read_text() == "v\n"
+    assert (tmp_path / "out" / "l").read_text() == "v"
 
 
 @pytest.mark.skipif(not shutil.which("age"), reason="age is not installed")

@@ -11,7 +11,6 @@ import yaml
 
 from kvstore.cli.backup import source
 from kvstore.cli.backup.source import BackupSource
-from kvstore.client import Client
 from kvstore.documents.hints import Hint
 from kvstore.testing import MemoryServer
 from kvstore.tools.gitops.past import read_listing
@@ -33,9 +32,14 @@ def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def back_up(db):
-    with Path("backup").open("wb") as file:
-        Client.of(db.transport).save_snapshot(file.write)
+@pytest.fixture
+def back_up(kvstore_server):
+    """Return a function that writes the server's backup."""
+
+    async def capture():
+        return snapshot_file(captured(kvstore_server.node.driver.applier.machine))
+
+    return lambda: Path("backup").write_bytes(kvstore_server.run(capture()))
 
 
 def back_up_values(values):
@@ -57,12 +61,12 @@ def apply(run, text):
     assert code == 0, err
 
 
-def test_revert_restores_values_types_and_order_in_one_revertible_revision(db, run):
+def test_revert_restores_values_types_and_order_in_one_revertible_revision(db, run, back_up):
     apply(run, "z: '1'\nold: 1\nrecreated: 2\n")
     apply(run, "z: 1\ndebug: false\nregions: [eu]\na: x\n")
     db.put("app/recreated", "2")
     db.put("app/z", "3")
-    back_up(db)
+    back_up()
     saved = state(db)
     apply(run, "a: x\nz: '3'\nnew: 1\nrecreated: 2\n")
     revision = db.put("apple", "another team's")
@@ -86,10 +90,10 @@ def test_type_markers_of_an_old_backup_become_hints(db, run):
     assert run(*REVERT)[1] == b"nothing to change\n"
 
 
-def test_all_keys_need_a_confirmation_and_leases_stay(db, run, monkeypatch):
+def test_all_keys_need_a_confirmation_and_leases_stay(db, run, back_up, monkeypatch):
     db.put("a", "1")
     db.put("leased/then", "1", ttl=600)
-    back_up(db)
+    back_up()
     db.delete("leased/then")
     db.put("leased/now", "1", ttl=600)
     db.put("b", "2")
@@ -136,10 +140,10 @@ def test_policies_apply(db, run, rule, error):
     assert error in err
 
 
-def test_secrets_of_the_backup_stay_masked_in_another_cluster(db, run, monkeypatch):
+def test_secrets_of_the_backup_stay_masked_in_another_cluster(db, run, back_up, monkeypatch):
     db.put("app/password", "hunter2")
     set_policy(db, secret=True)
-    back_up(db)
+    back_up()
     with MemoryServer() as server, server.connect() as other:
         ask_in_memory(other, monkeypatch)
         assert b"hunter2" in run(*REVERT, "--dry-run", "--reveal")[1]
