@@ -157,3 +157,11 @@ def test_every_alert_has_an_end_to_end_test() -> None:
     names = {rule["alert"] for path in ALERTS for rule in _alerts(path)}
     members = {name for name in names if not name.startswith("KvstoreGateway")}
     assert {name for name in members if f'"{name}"' not in provoked} == {"KvstoreProcessorBusy"}
+
+
+def test_single_value_panels_query_only_the_present() -> None:
+    """A range query also returns series that have ended, such as a former leader's."""
+    for path in DASHBOARDS:
+        for panel in json.loads(path.read_text())["panels"]:
+            if panel["type"] in ("stat", "gauge", "bargauge"):
+                assert all(each.get("instant") for each in panel["targets"]), panel["title"]
