@@ -12,7 +12,7 @@ from kvstore.agent.config_url.members import Members, Request, UnavailableError
 AUTH_STATUS: Final = Request("POST", "/v3/auth/status", {}, b"{}")
 """A linearizable read that needs no credential, but fails if it has an invalid one."""
 RESTORE_BUMP: Final = 1_000_000_000
-"""The amount that ``kvstore recover`` and the documented restore add to the revision."""
+"""The least that a cluster's first recovery or documented restore adds to the revision."""
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -40,6 +40,9 @@ class Position(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def is_restored_since(self, earlier: Position) -> bool:
         """Return whether the revision has been bumped since another position."""
+        if earlier.cluster_id not in (0, self.cluster_id) and earlier.revision >= RESTORE_BUMP:
+            # A restore soon after another one adds less.
+            return self.revision > earlier.revision
         return self.revision // RESTORE_BUMP > earlier.revision // RESTORE_BUMP
 
     def __str__(self) -> str:
