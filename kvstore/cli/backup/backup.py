@@ -15,6 +15,7 @@ import click
 
 from kvstore.cli.backup.keys import unencrypted_backup_warning
 from kvstore.cli.backup.metrics_server import MetricsServer
+from kvstore.cli.backup.no_quorum import survivor_advice
 from kvstore.cli.backup.restore import disk_errors, no_loop
 from kvstore.cli.common import logs
 from kvstore.cli.common.dry_run import dry_run_option
@@ -208,6 +209,7 @@ class Job(NamedTuple):
                 self._write_metrics()
             _pause(wait)
 
+    @survivor_advice()
     def _take(self, every: timedelta | None) -> float:
         """Take a backup, unless the newest is more recent than ``every``.
 

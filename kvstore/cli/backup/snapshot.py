@@ -20,6 +20,7 @@ from kvstore.cli.backup.keys import (
     reading_keys,
     unencrypted_backup_warning,
 )
+from kvstore.cli.backup.no_quorum import survivor_advice
 from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, restore_member
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
@@ -49,7 +50,7 @@ def save(client: Client, file: str) -> None:
         print(f"warning: {warning}", file=sys.stderr)
     part = Path(f"{file}.part")
     try:
-        with open(part, "wb", opener=_open_private) as sink:
+        with survivor_advice(), open(part, "wb", opener=_open_private) as sink:
             saved = client.save_snapshot(sink.write, progress=_DownloadProgress())
             sink.flush()
             sync_file(sink.fileno())

@@ -48,6 +48,7 @@ def test_single_backup_is_taken_and_reported(run, tmp_path: Path):
     ("error", "exit_code", "message"),
     [
         (UNREACHABLE, 4, "error: no endpoint could be reached"),
+        (ErrorKind.NO_LEADER.error(), 1, "stop it, and copy its data directory"),
         (ErrorKind.AUTH_FAILED.error(), 1, "check --user, KVSTORE_USER and KVSTORE_PASSWORD"),
     ],
 )
