@@ -409,6 +409,11 @@ def renew(
     for path in revocation.publish(ledger, members):
         print(f"Wrote {path}")
     print("If a member or client runs from a copy of its folder, copy its files there.")
+    if days is None and ledger.days() < CA_DAYS:
+        print(
+            f"This cluster's certificates last {counted(ledger.days(), 'day')}. To make them last "
+            f"as long as the CA, renew them with --days={CA_DAYS}."
+        )
 
 
 @init.command()

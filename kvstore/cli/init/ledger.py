@@ -6,6 +6,7 @@ A renewal overwrites a certificate that stays valid, so a revocation cannot rely
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -16,7 +17,8 @@ from cryptography import x509
 from kvstore.cli.init import files
 from kvstore.cli.init.member_folders import REPLACED
 from kvstore.errors import ConfigError
-from kvstore.tools.authority import CA_DAYS, CA_FILE, certificates_in, lifetime_days
+from kvstore.shared.http.tls.expiry import revocation_lists_in
+from kvstore.tools.authority import CA_DAYS, CA_FILE, CRL_FILE, certificates_in, lifetime_days
 
 LEDGER_FILE: Final = "issued.json"
 _FORMER_DEFAULT_DAYS: Final = 365
@@ -135,7 +137,7 @@ class Ledger:
             self.record(holder, certificate)
 
     def scan(self) -> None:
-        """Add the certificates in the directory. Those of replaced members count as revoked."""
+        """Add the certificates in the directory. Replaced and listed ones count as revoked."""
         for folder in (
             *files.member_folders(self.directory),
             *files.client_folders(self.directory),
@@ -145,6 +147,12 @@ class Ledger:
             for certificate in _certificates_of(folder):
                 entry = self.record(folder.parent.name, certificate)
                 entry.revoked_at = entry.revoked_at or datetime.now(UTC)
+        # A merged list has revocations from another directory. `publish` reports a corrupt one.
+        with suppress(OSError, ValueError):
+            for crl in revocation_lists_in((self.directory / CRL_FILE).read_bytes()):
+                for listed in crl:
+                    if known := self._entries.get(f"{listed.serial_number:x}"):
+                        known.revoked_at = known.revoked_at or listed.revocation_date_utc
 
     def revoke(self, holder: str) -> int:
         """Revoke every certificate that a holder has had, and return how many were still valid."""

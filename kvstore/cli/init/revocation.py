@@ -86,7 +86,11 @@ def _current_lists(
     for authority in Authority.all_in(ledger.directory):
         old = lists.get(authority.name)
         listed = {each.serial_number: each.revocation_date_utc for each in old or ()}
-        revoked = ledger.revoked_by(authority.name) | listed
+        revoked = ledger.revoked_by(authority.name)
+        # The operator may have appended the list from another copy of the directory.
+        for crl in existing:
+            if crl.issuer.rfc4514_string() == authority.name:
+                revoked |= {each.serial_number: each.revocation_date_utc for each in crl}
         if old is None or revoked != listed:
             lists[authority.name] = authority.revocation_list(revoked)
     return {name: lists[name] for name in trusted if name in lists}

@@ -6,6 +6,7 @@ from kvstore.member.config.tls_ports import Ports
 from kvstore.member.metrics.definition import Metric, Samples, gauge
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.server import wall_clock
+from kvstore.tools.doctor.certificate_checks import describe_revocations
 from kvstore.tools.doctor.models import Certificate, ClientCertificate, RevocationList
 from kvstore.util.prometheus import labels
 
@@ -36,8 +37,12 @@ def of_clients(ports: Ports) -> list[ClientCertificate]:
 
 
 def _lists(port: Port) -> tuple[RevocationList, ...]:
-    numbers = port.revocation_numbers.items()
-    return tuple([RevocationList(issuer=issuer, number=number) for issuer, number in numbers])
+    return tuple(
+        [
+            describe_revocations(issuer, each, len(port.dropped_serials.get(issuer, ())))
+            for issuer, each in port.revocations.items()
+        ]
+    )
 
 
 def _seconds_left(ports: Ports) -> Samples:

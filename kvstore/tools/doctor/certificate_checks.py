@@ -1,16 +1,39 @@
 """Checks for client certificates that expire soon, and for outdated revocation lists."""
 
+import hashlib
 from collections.abc import Iterator
 from typing import Final
 
+from kvstore.shared.http.tls.expiry import GENERATED_CA, Revocations
 from kvstore.tools.doctor.formatting import HOUR, format_duration
 from kvstore.tools.doctor.member_checks import CERTIFICATE_WARNING_SECONDS
-from kvstore.tools.doctor.models import Certificate, ClientView, ClusterHealth, Problem, warning
+from kvstore.tools.doctor.models import (
+    Certificate,
+    ClientView,
+    ClusterHealth,
+    Problem,
+    RevocationList,
+    warning,
+)
 
 CLIENT_CERTIFICATES_REPORTED_MAX: Final = 20
 """The number of client certificates in a member's report."""
-GENERATED_CA: Final = "CN=kvstore CA "
-"""The start of the name of each CA from ``kvstore init``."""
+SERIALS_REPORTED_MAX: Final = 100
+"""The number of serial numbers per revocation list in a member's report."""
+
+
+def describe_revocations(issuer: str, revocations: Revocations, dropped: int = 0) -> RevocationList:
+    """Return a revocation list as it appears in a report."""
+    if not issuer.startswith(GENERATED_CA):
+        return RevocationList(issuer=issuer, number=revocations.number)
+    serials = [f"{serial:x}" for serial in sorted(revocations.serials)]
+    return RevocationList(
+        issuer=issuer,
+        number=revocations.number,
+        serials=tuple(serials[:SERIALS_REPORTED_MAX]),
+        digest=hashlib.sha256(",".join(serials).encode()).hexdigest()[:16],
+        dropped=dropped,
+    )
 
 
 def check_client_certificates(
@@ -39,7 +62,7 @@ def check_client_certificates(
 
 
 def check_revocation_lists(cluster: ClusterHealth, client: ClientView | None) -> Iterator[Problem]:
-    """Report the members whose list is older than another member's, or than the client's copy."""
+    """Report the members that lack a revocation of another member's list, or of the client's."""
     local = client.revocation_lists if client else ()
     ca_files = [
         (member.display_name, each)
@@ -54,9 +77,42 @@ def check_revocation_lists(cluster: ClusterHealth, client: ClientView | None) ->
         for _, other in ca_files:
             if other.port == ca_file.port:
                 known += other.revocation_lists or ()
-        if name not in reported and any(_lacks(ca_file, it.issuer, it.number) for it in known):
+        if name in reported:
+            continue
+        own_lists = ca_file.revocation_lists or ()
+        if any(own.dropped or any(_have_forked(own, it) for it in known) for own in own_lists):
+            reported.add(name)
+            yield _forked(name, ca_file)
+        elif any(_lacks(ca_file, it.issuer, it.number) for it in known):
             reported.add(name)
             yield _outdated(name, ca_file)
+
+
+def _have_forked(one: RevocationList, other: RevocationList) -> bool:
+    """Return whether each of two lists of a CA has a serial number that the other lacks."""
+    if one.issuer != other.issuer or not (one.digest and other.digest):
+        return False
+    if one.number == other.number:
+        return one.digest != other.digest
+    shorter, longer = sorted((one, other), key=lambda each: each.number)
+    missing = {int(serial, 16) for serial in shorter.serials if serial not in longer.serials}
+    if len(longer.serials) < SERIALS_REPORTED_MAX:
+        return bool(missing)
+    # The report omits higher serial numbers.
+    return any(serial < int(longer.serials[-1], 16) for serial in missing)
+
+
+def _forked(name: str, ca_file: Certificate) -> Problem:
+    return warning(
+        id="revocation-list-old",
+        member=name,
+        title=f"{name} accepts a revoked certificate on its {ca_file.port} port",
+        advice="Its list comes from a copy of the cluster's directory that lacks a revocation. "
+        "Append each other copy's crl.pem to DIR/crl.pem, repeat the last revocation, which merges "
+        "them, and copy the result to every member.",
+        command="kvstore init revoke DIR NAME",
+        runbook="docs/operations/tls.md#revoke-a-certificate",
+    )
 
 
 def _lacks(ca_file: Certificate, issuer: str, number: int) -> bool:

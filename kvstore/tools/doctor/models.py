@@ -12,10 +12,20 @@ import msgspec
 
 
 class RevocationList(msgspec.Struct, frozen=True, kw_only=True):
-    """The issuer of a revocation list, and its CRL number, which is higher for a newer list."""
+    """A CA's revocation list.
+
+    Attributes:
+        number: The CRL number, which is higher for a newer list.
+        serials: The lowest serial numbers in hexadecimal, if ``kvstore init`` created the CA.
+        digest: A hash of all those serial numbers; empty before version 0.8.0.
+        dropped: How many revocations the member's earlier lists had that this one lacks.
+    """
 
     issuer: str = ""
     number: int = 0
+    serials: tuple[str, ...] = ()
+    digest: str = ""
+    dropped: int = 0
 
 
 class ClientCertificate(msgspec.Struct, frozen=True, kw_only=True):

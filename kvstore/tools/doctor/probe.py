@@ -254,10 +254,11 @@ def revocation_lists_beside(ca_file: str) -> tuple[RevocationList, ...]:
     path = Path(ca_file).parent / "crl.pem"
     if not ca_file or not path.is_file():
         return ()
-    from kvstore.shared.http.tls.expiry import revocation_numbers
+    from kvstore.shared.http.tls.expiry import revocations_by_issuer
+    from kvstore.tools.doctor.certificate_checks import describe_revocations
 
-    numbers = revocation_numbers(str(path)).items()
-    return tuple(RevocationList(issuer=issuer, number=number) for issuer, number in numbers)
+    lists = revocations_by_issuer(str(path)).items()
+    return tuple(describe_revocations(issuer, each) for issuer, each in lists)
 
 
 def _seconds_left(connected: ssl.SSLSocket) -> float | None:

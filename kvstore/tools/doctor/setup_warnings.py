@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.tools.doctor.certificate_checks import GENERATED_CA
+from kvstore.shared.http.tls.expiry import GENERATED_CA
 from kvstore.tools.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown_backups
 from kvstore.tools.doctor.encryption import encryption_warnings
 from kvstore.tools.doctor.exposure import exposure_warnings

@@ -14,13 +14,17 @@ from kvstore.cli.init import commands, files
 from kvstore.member.config.tls_ports import Ports, client_port, peer_port
 from kvstore.member.metrics.certificates import of_ports
 from kvstore.shared.http.tls.contexts import dial_context, server_context
-from kvstore.shared.http.tls.expiry import revocation_lists_in
+from kvstore.shared.http.tls.expiry import GENERATED_CA, Revocations, revocation_lists_in
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.tools.authority import certificates_in, lifetime_days
-from kvstore.tools.doctor.certificate_checks import check_revocation_lists
+from kvstore.tools.doctor.certificate_checks import (
+    SERIALS_REPORTED_MAX,
+    check_revocation_lists,
+    describe_revocations,
+)
 from kvstore.tools.doctor.member_checks import check_certificate_expiry
-from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth
+from kvstore.tools.doctor.models import Certificate, ClientView, ClusterHealth, MemberHealth
 from kvstore.tools.doctor.probe import revocation_lists_beside
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.types import (
@@ -302,6 +306,7 @@ def test_existing_cluster_gets_the_list_and_keeps_its_lifetimes(run, prod, days)
     code, output, _ = run("init", "renew", str(prod))
     assert (code, b"Added peer-crl-file and client-crl-file" in output) == (0, True)
     assert days_of(prod) == {"n1": days, "n2": days, "api": 365}
+    assert (b"--days=3650" in output) == (days < 3650)
     assert "not on record" in run("init", "revoke", str(prod), "n2", "--force")[2]
     assert not accepts(prod, before)
 
@@ -346,6 +351,44 @@ def test_doctor_compares_the_lists_with_the_directory(run, prod):
     run("init", "revoke", str(prod), "api")
     members = with_old_list, without_list, report(prod / "n1")
     assert list(map(outdated, members)) == [True, True, False]
+
+
+@pytest.mark.parametrize("name", ["other", "n2"], ids=["same length", "longer"])
+def test_revocation_from_an_older_copy_is_reported_and_merged(run, prod, tmp_path, name):
+    def titles(member: MemberHealth, directory: Path) -> list[str]:
+        view = ClientView(revocation_lists=revocation_lists_beside(str(directory / "ca.pem")))
+        return [it.title for it in check_revocation_lists(ClusterHealth(members=(member,)), view)]
+
+    run("init", "client", str(prod), "other", "--cert")
+    older = shutil.copytree(prod, tmp_path / "older")
+    run("init", "revoke", str(prod), "api")
+    config = config_of(prod / "n1")
+    running = Ports(client_port(config), peer_port(config))
+
+    def revoke_and_copy() -> MemberHealth:
+        assert run("init", "revoke", str(older), name, "--force")[0] == 0
+        Path(shutil.copy(older / "crl.pem", tmp_path)).replace(prod / "n1/crl.pem")
+        return MemberHealth(name="n1", certificates=of_ports(running))
+
+    expected = ["n1 accepts a revoked certificate on its client port"]
+    assert titles(revoke_and_copy(), older) == expected
+    assert titles(report(prod / "n1"), prod) == expected
+    with (older / "crl.pem").open("ab") as file:
+        file.write((prod / "crl.pem").read_bytes())
+    merged = revoke_and_copy()
+    assert titles(merged, older) == titles(merged, prod) == []
+    assert "is revoked" in run("init", "renew", str(older))[2]
+
+
+@pytest.mark.parametrize("serial", [1, 2, 2 * SERIALS_REPORTED_MAX])
+def test_list_beyond_the_reported_size_raises_no_false_alarm(serial):
+    def listing(*serials: int):
+        return (describe_revocations(GENERATED_CA, Revocations(len(serials), frozenset(serials))),)
+
+    even = listing(*range(0, 2 * SERIALS_REPORTED_MAX + 1, 2))
+    member = MemberHealth(certificates=(Certificate(revocation_lists=even),))
+    view = ClientView(revocation_lists=listing(serial))
+    assert any(check_revocation_lists(ClusterHealth(members=(member,)), view)) == bool(serial % 2)
 
 
 def test_expiry_of_a_ca_is_reported_earlier_and_names_the_command():

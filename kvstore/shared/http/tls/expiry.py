@@ -1,4 +1,4 @@
-"""Expiry times and issuers of a port's certificates, and the numbers of its revocation lists."""
+"""Expiry times and issuers of a port's certificates, and the contents of its revocation lists."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.shared.http.tls.settings import TlsSettings
 
@@ -18,6 +18,15 @@ log = logging.getLogger("kvstore.http.tls")
 
 AUTHORITIES_MAX: Final = 8
 """A system CA bundle has hundreds."""
+GENERATED_CA: Final = "CN=kvstore CA "
+"""The start of the name of each CA from ``kvstore init``. Unlike others, its list only grows."""
+
+
+class Revocations(NamedTuple):
+    """A revocation list's CRL number, or 0 if it has none, and the serial numbers in it."""
+
+    number: int
+    serials: frozenset[int]
 
 
 def expiries_by_flag(settings: TlsSettings) -> dict[str, float]:
@@ -48,18 +57,18 @@ def authorities_by_flag(settings: TlsSettings) -> dict[str, tuple[str, ...]]:
     return authorities
 
 
-def revocation_numbers(path: str) -> dict[str, int]:
-    """Return the CRL number of each issuer's list in a file. A list without one has number 0."""
+def revocations_by_issuer(path: str) -> dict[str, Revocations]:
+    """Return each issuer's list in a file, or nothing if the file is unreadable."""
     from cryptography import x509
 
-    numbers = {}
+    lists = {}
     with suppress(OSError, ValueError, TypeError), warnings.catch_warnings(action="ignore"):
         for each in revocation_lists_in(Path(path).read_bytes())[-AUTHORITIES_MAX:]:
             values = [extension.value for extension in each.extensions]
-            numbers[each.issuer.rfc4514_string()] = max(
-                (it.crl_number for it in values if isinstance(it, x509.CRLNumber)), default=0
-            )
-    return numbers
+            numbers = [it.crl_number for it in values if isinstance(it, x509.CRLNumber)]
+            serials = frozenset(entry.serial_number for entry in each)
+            lists[each.issuer.rfc4514_string()] = Revocations(max(numbers, default=0), serials)
+    return lists
 
 
 def revocation_lists_in(data: bytes) -> list[x509.CertificateRevocationList]:

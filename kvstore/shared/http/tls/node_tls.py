@@ -19,11 +19,13 @@ from kvstore.shared.http.tls.contexts import (
     server_context,
 )
 from kvstore.shared.http.tls.expiry import (
+    GENERATED_CA,
+    Revocations,
     authorities_by_flag,
     expiries_by_file,
     expiries_by_flag,
     revocation_lists_in,
-    revocation_numbers,
+    revocations_by_issuer,
 )
 from kvstore.shared.http.tls.last_valid import LastValidFiles
 from kvstore.shared.http.tls.self_check import check_handshake
@@ -61,8 +63,10 @@ class Port:
         self._ends_by_file: dict[str, float] = {}
         self.authorities: dict[str, tuple[str, ...]] = {}
         """The CAs in, or the issuer of, each flag's file, as of ``certificate_expiries``."""
-        self.revocation_numbers: dict[str, int] = {}
-        """The number of each CA's revocation list, as of ``certificate_expiries``."""
+        self.revocations: dict[str, Revocations] = {}
+        """Each CA's revocation list, as of ``certificate_expiries``."""
+        self.dropped_serials: dict[str, frozenset[int]] = {}
+        """The serial numbers that only an earlier list of each generated CA had."""
         self.client_certificates = clients
         if any(is_https(url) for url in urls):
             self._listen = Watched(self._build, settings.files)
@@ -72,10 +76,27 @@ class Port:
             context = server_context(usable, allows_unused=self._listen is not None)
             self._ends = expiries_by_flag(usable)
             self.authorities = authorities_by_flag(usable)
-            self.revocation_numbers = revocation_numbers(usable.crl_file) if usable.crl_file else {}
+            if usable.crl_file:
+                self._update_revocations(revocations_by_issuer(usable.crl_file))
             self._ends_by_file = expiries_by_file(self._settings, usable)
         _log_certificates(self._settings)
         return context
+
+    def _update_revocations(self, lists: dict[str, Revocations]) -> None:
+        dropped = {}
+        for issuer, old in self.revocations.items():
+            if issuer not in lists or not issuer.startswith(GENERATED_CA):
+                continue
+            known = old.serials.union(self.dropped_serials.get(issuer, ()))
+            if serials := known - lists[issuer].serials:
+                dropped[issuer] = serials
+                log.warning(
+                    "%s lacks %d of the earlier revocations, so those certificates work again; "
+                    "run 'kvstore doctor'",
+                    self._settings.crl_file,
+                    len(serials),
+                )
+        self.revocations, self.dropped_serials = lists, dropped
 
     def certificate_expiries(self) -> dict[str, float]:
         """Return the Unix expiry time of the active certificates, by flag."""
