@@ -39,7 +39,7 @@ class Machine:
         (self.root / "var").mkdir(parents=True)
         subprocess.run(["mount", "-ttmpfs", "-osize=128m", "var", self.root / "var"], check=True)
         subprocess.run(["ip", "address", "add", f"{self.host}/32", "dev", "lo"], check=True)
-        for path in ("etc/default", "etc/kvstore", "opt/kvstore/bin", "var/lib", "var/tmp"):
+        for path in ("etc/default", "etc/kvstore", "opt/kvstore/bin", "root", "var/lib", "var/tmp"):
             (self.root / path).mkdir(parents=True)
         guide = (ROOT / "docs/operations/deployment.md").read_text("utf-8")
         [variables] = re.findall(r"\$ cat > /etc/default/kvstore\n([^$]+)", guide)
@@ -63,7 +63,8 @@ class Machine:
 
     def systemctl(self, *arguments: str) -> None:
         """Start, stop or restart the unit. A start waits for readiness, as with ``Type=notify``."""
-        verb = " ".join(each for each in arguments if each not in ("kvstore", "--no-block"))
+        ignored = ("kvstore", "'kvstore-backup*'", "--no-block")
+        verb = " ".join(each for each in arguments if each not in ignored)
         stops, starts = ("stop", "disable --now", "restart"), ("start", "enable --now", "restart")
         assert verb in stops + starts, f"unsupported: systemctl {verb}"
         if verb in stops:
@@ -71,6 +72,9 @@ class Machine:
             if self._program.is_running:
                 self._program.process.terminate()
                 self._program.wait_end()
+        if self._supervisor.is_alive() and self._program.process.poll() == 0:
+            # 'kvstore recover' has just stopped the member.
+            self._end_supervision()
         if verb in starts and not self._supervisor.is_alive():
             self._stopping.clear()
             self._launch()

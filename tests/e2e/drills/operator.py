@@ -1,7 +1,8 @@
 """An operator who types the commands of the documentation.
 
 A command marked ``# on n2`` runs on that machine, and any other on the operator's. All machines
-have one user, so the options that change the user or the owner are dropped.
+have one user, so the options that change the user or the owner are dropped. They have no
+network for pip, so ``install.sh`` selects this source tree; ``test_install_script.py`` tests it.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _WAITING: Final = re.compile(r"waiting for member \w+ to start")
 def blocks(page: str, heading: str) -> list[list[str]]:
     """Return the commands of each console block in a section of a page."""
     text = (ROOT / "docs" / page).read_text("utf-8").replace("\\\n", "")
-    section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = text.split(f"## {heading}\n")[1].split("\n## ")[0]
     return [_COMMAND.findall(it) for it in re.findall("```console(.*?)```", section, re.DOTALL)]
 
 
@@ -96,6 +97,10 @@ class Operator:
                 assert machines, f"the docs do not say where to run: {line}"
                 for machine in machines:
                     machine.systemctl(*command.split()[1:])
+                continue
+            if command.startswith("deploy/systemd/install.sh "):
+                for machine in machines:
+                    machine.install(ROOT)
                 continue
             for each in [it.localize(command) for it in machines] or [self._local(command)]:
                 self._terminals += 1

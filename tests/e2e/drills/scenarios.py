@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import ssl
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from kvstore import connect
+from kvstore.client import Client
 from kvstore.errors import KvError
 from kvstore.tools.authority import (
     PEER_NAME,
@@ -22,14 +24,18 @@ from kvstore.tools.authority import (
     certificates_in,
     lifetime_days,
 )
+from kvstore.types import ResponseHeader
+from tests.e2e.drills import killed
 from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.drills.operator import blocks
-from tests.e2e.drills.site import KNOWN_KEY, Site
+from tests.e2e.drills.site import KNOWN_KEY, PREFIX, Site
 from tests.e2e.processes import READY_SECONDS, wait_for
 
 MEMBERSHIP: Final = "operations/membership.md"
 REPLACING: Final = "Replacing a member that lost its disk or machine"
 RECOVERY: Final = "operations/recovery.md"
+SURVIVOR: Final = "Recovering from a surviving member"
+STEPS_MAX: Final = 30
 TLS: Final = "operations/tls.md"
 UPGRADES: Final = "operations/upgrades.md"
 
@@ -134,7 +140,7 @@ def dead_machine(site: Site) -> None:
 
 
 def _recover(site: Site) -> None:
-    stop, recover, replace = blocks(RECOVERY, "Recovering from a surviving member")
+    stop, recover, replace = blocks(RECOVERY, SURVIVOR)
     assert "'systemctl start kvstore'" in site.operator.run(stop + recover)
     assert "init member DIR NAME=HOST --replace NAME" in site.first_advice("single-voter")
     site.operator.run(replace)
@@ -179,17 +185,87 @@ def lost_majority_with_the_survivor_down(site: Site) -> None:
 
 
 def restore(site: Site) -> None:
-    """The first attempt skips the first step, and omits ``--data-dir``."""
+    """All disks are lost, and the first attempt omits ``--data-dir``."""
     with site.in_production():
         site.operator.run(["kvstore snapshot save backup.db"])
         for machine in site.founders:
             machine.lose_disk()
-        assert "'kvstore snapshot restore'" in site.first_advice("no-endpoint")
-        _, copy, [command], _ = blocks(RECOVERY, "Restoring")
-        site.operator.run([*copy, re.sub(r"--data-dir=\S+|, n2 and n3", "", command)])
+        assert "'kvstore recover --from-backup'" in site.first_advice("no-endpoint")
+        [[copy, command, *_]] = blocks(RECOVERY, "Restoring")
+        site.operator.run([copy, re.sub(r"--data-dir=\S+", "", command)])
         site.founders[0].boot()
         wait_failure(site.founders[0], "would create an empty cluster")
         site.operator.follow(RECOVERY, "Restoring")
+
+
+def _kill_at_each_step(machine: Machine, line: str) -> int:
+    """Repeat a command until it completes, boot after each kill, and return the number of kills."""
+    program = [sys.executable, "-m", killed.__name__, str(machine.root / "steps")]
+    arguments = machine.localize(line.partition("#")[0]).split()[1:]
+    for kills in range(STEPS_MAX):
+        code = subprocess.run([*program, *arguments, "--yes"], check=False).returncode
+        if code == 0:
+            return kills
+        assert code == -signal.SIGKILL
+        machine.cut_power()
+        machine.boot()
+        wait_for(
+            "a start", lambda: re.search("log at index|error: ", machine.output()), READY_SECONDS
+        )
+        assert "log at index 0" not in machine.output()
+        machine.cut_power()
+    raise AssertionError(f"{line} has more than {STEPS_MAX} steps")
+
+
+def _header(site: Site) -> ResponseHeader:
+    site.wait_healthy()
+    with connect(config=site.admin_file, timeout=READY_SECONDS) as admin:
+        header = Client.of(admin.transport).get(KNOWN_KEY.encode()).header
+    assert header is not None
+    return header
+
+
+def interrupted_restore(site: Site) -> None:
+    """One backup is restored twice over a running cluster, the second time with kills."""
+    with site.in_production():
+        n1, n2, _ = site.founders
+        [[copy, seed, join, *finish]] = blocks(RECOVERY, "Restoring")
+        site.operator.run(["kvstore snapshot save backup.db", copy])
+        site.put(f"{PREFIX}after-the-backup")
+        site.operator.run(["truncate -s-1 /root/backup.db # on n1", f"! {seed}"])
+        assert len(site.wait_healthy().members) == 3
+        assert site.operator.follow(RECOVERY, "Restoring").count("stop the running member") == 3
+        first = _header(site)
+        site.operator.run([copy])
+        assert _kill_at_each_step(n1, seed) > 5
+        assert _kill_at_each_step(n2, join) > 3
+        site.operator.run([join.replace("n2 and n3", "n3"), *finish])
+        second = _header(site)
+        assert second.revision > first.revision
+        assert second.cluster_id != first.cluster_id
+        for machine in site.founders:
+            assert len(list(machine.data_dir.glob("before-restore-*/member"))) == 2
+
+
+def credentials_and_recoveries(site: Site) -> None:
+    """A new token and long-lived certificates, then a restore and a lost majority."""
+    with site.in_production():
+        prod = site.directory / "prod"
+        site.operator.follow("operations/users.md", "Rotate a token")
+        assert "token-file: token" in (prod / "clients/shop/client.yaml").read_text()
+        [[renew, copy]] = blocks(TLS, "Renew certificates")
+        site.operator.run([f"{renew} --days=3650", copy, "kvstore snapshot save backup.db"])
+        assert lifetime_days(*certificates_in(prod / "n1/peer.pem")) > 3600
+        site.operator.follow(RECOVERY, "Restoring")
+        site.wait_healthy()
+        for machine in site.founders[1:]:
+            machine.lose_disk()
+        assert "copy its data directory" in site.operator.run(["! kvstore snapshot save late.db"])
+        stop, (stop_survivor, recover, _), _ = blocks(RECOVERY, SURVIVOR)
+        recover = recover.replace(" recover ", " recover --keep-members ")
+        site.operator.run([*stop, stop_survivor, recover])
+        for machine in site.founders:
+            machine.boot()
 
 
 def restore_at_new_addresses(site: Site) -> None:
@@ -261,14 +337,13 @@ def upgrade(site: Site) -> None:
         site.operator.run(prepare)
 
         def next_step() -> str:
-            step = site.operator.run(restart[-1:]).partition("Next: ")[2]
+            step = site.operator.run(prepare[-1:]).partition("Next: ")[2]
             return "" if step.startswith("wait") else step
 
         for _ in site.founders:
             step = wait_for("the next step", next_step, READY_SECONDS, interval=1.0)
             [name] = re.findall(r"^install \S+ on (\w+)", step)
-            site.machines[name].install(ROOT)
-            site.operator.run(for_member(name, restart[:-1]))
+            site.operator.run(for_member(name, restart))
         assert "upgrade finalize" in wait_for("the end", next_step, READY_SECONDS, interval=1.0)
         assert site.first_advice("upgrade-not-finalized").endswith("$ kvstore upgrade finalize")
         assert "Raised the state format" in site.operator.follow(UPGRADES, "Finalizing")
@@ -283,6 +358,8 @@ DRILLS: Final = {
         lost_majority,
         lost_majority_with_the_survivor_down,
         restore,
+        interrupted_restore,
+        credentials_and_recoveries,
         restore_at_new_addresses,
         expired_certificates,
         full_disk,
@@ -291,11 +368,11 @@ DRILLS: Final = {
 }
 
 
-def main(name: str, directory: str) -> None:
+def main(name: str, directory: str, origin: str) -> None:
     """Run a drill. Its processes and volumes end with the namespaces."""
     assert os.getpid() == 1, "a drill needs namespaces of its own: run test_drills.py"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    site = Site(Path(directory), spares=3)
+    site = Site(Path(directory), spares=3, is_upgraded=origin == "upgraded")
     try:
         DRILLS[name](site)
     except BaseException:

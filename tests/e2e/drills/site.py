@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+import yaml
 
 from kvstore import connect
 from kvstore.tools.doctor.models import MemberHealth, Problem
@@ -36,9 +37,13 @@ class Report(msgspec.Struct):
 
 
 class Site:
-    """The machines n1 to n3 of the deployment guide, and spare ones from n4."""
+    """The machines n1 to n3 of the deployment guide, and spare ones from n4.
 
-    def __init__(self, directory: Path, spares: int = 2) -> None:
+    With ``is_upgraded``, the release in ``former`` creates the cluster, which is then upgraded.
+    """
+
+    def __init__(self, directory: Path, spares: int = 2, *, is_upgraded: bool = False) -> None:
+        self._is_upgraded = is_upgraded
         self.directory = directory
         self.admin_file = directory / "prod/admin.yaml"
         numbers = range(1, 4 + spares)
@@ -55,7 +60,10 @@ class Site:
         """Start the cluster and a service, and check both during and after the block."""
         self.deploy(source, is_previous_release=source != ROOT)
         client_file = self.directory / "prod/clients/shop/client.yaml"
-        self._token = client_file.with_name("token").read_text().strip()
+        self._token = (
+            yaml.safe_load(client_file.read_text()).get("token")
+            or client_file.with_name("token").read_text().strip()
+        )
         with (
             connect(config=client_file) as service,
             service.mirror(PREFIX) as watched,
@@ -114,6 +122,9 @@ class Site:
     def deploy(self, source: Path, *, is_previous_release: bool = False) -> None:
         """Follow the deployment guide, with the version in a source tree."""
         [init, *_], client, *_ = blocks(_DEPLOYMENT, "Create a cluster")
+        if self._is_upgraded:
+            source = self.directory / "former"
+            init, *client = [f"PYTHONPATH=former {line}" for line in (init, *client)]
         self.operator.run([init])
         if is_previous_release:
             # The previous release's `init` did not write this setting, and its members reject it.
@@ -127,6 +138,18 @@ class Site:
             machine.systemctl("start")
         self.put(KNOWN_KEY)
         self.operator.run(client)
+        if self._is_upgraded:
+            self._upgrade()
+
+    def _upgrade(self) -> None:
+        """Upgrade all members together, with the required steps of the changelog."""
+        assert "Added peer-crl-file" in self.operator.run(["kvstore init renew ./prod"])
+        for machine in self.machines.values():
+            machine.install(ROOT)
+        for machine in self.founders:
+            self.operator.run([f"rsync -r prod/{machine.name}/ root@{machine.host}:/etc/kvstore/"])
+            machine.systemctl("restart", "--no-block")
+        self.operator.run(["until kvstore upgrade finalize --yes; do sleep 1; done"])
 
     def _check_not_empty(self) -> None:
         """Check every machine. An empty cluster is ready, but does not know the token."""

@@ -55,7 +55,7 @@ class Maintenance:
             self._restore_at_new_addresses()
 
     def _upgrade(self) -> None:
-        prepare, (is_safe, restart, _) = blocks(UPGRADES, "Rolling upgrade")
+        prepare, (_, is_safe, restart) = blocks(UPGRADES, "Rolling upgrade")
         # The operator's machine has the new version already, which is only informational.
         assert self.site.run_doctor(prepare[0]) == [("client-version-differs", "info")]
         self.site.operator.run(prepare[1:])
