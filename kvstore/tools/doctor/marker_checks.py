@@ -36,5 +36,5 @@ def check_markers(store: Store, state_format: int) -> Iterator[Problem]:
         title=f"Some files have type markers, such as {escape_bytes(example)}",
         advice=advice,
         command="kvstore apply --force --prefix PREFIX FILE",
-        runbook="docs/operations/upgrades.md#from-040-to-050",
+        runbook="docs/reference/versions.md#from-040-to-050",
     )
