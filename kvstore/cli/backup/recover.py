@@ -49,6 +49,7 @@ from kvstore.member.node.backup.quorum_recovery import (
 )
 from kvstore.member.node.backup.restore import check_unused, restore_state
 from kvstore.member.node.backup.seed import BUMP_REVISION, clock_revision, with_former_voters
+from kvstore.member.node.storage.bootstrap import layout
 from kvstore.shared.http.addresses import is_https
 from kvstore.store.apply import StateMachine
 from wal.disk import OsDisk
@@ -279,6 +280,11 @@ def _try_examine(disk: OsDisk, data_dir: str, keys: Keyring) -> Survivor | None:
     except (KvstoreError, WalError, OSError) as error:
         print(f"skipping {data_dir}: {error}", file=sys.stderr)
         return None
+    if survivor.where != layout(data_dir):
+        print(
+            f"warning: {data_dir} has no current log; using {survivor.where.member}",
+            file=sys.stderr,
+        )
     recovered = survivor.recovered
     damaged = "" if recovered.complete else " and has earlier corruption"
     print(

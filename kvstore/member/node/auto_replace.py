@@ -32,6 +32,7 @@ from kvstore.member.node.startup.join import ClusterView, MemberQuery
 from kvstore.member.node.startup.known_cluster import KnownCluster
 from kvstore.member.node.startup.replacement_listener import ReplacementListener
 from kvstore.member.node.storage import archive
+from kvstore.member.node.storage.bootstrap import check_no_partial_restore
 from kvstore.member.node.storage.data_dir import has_log
 from kvstore.types import Member
 from wal.errors import REPLACE_HINT, CorruptError, LockedError
@@ -149,6 +150,7 @@ class NodeOpener:
                 return self._new_node(identity)
         if has_log(disk, config.data_dir):
             return self._new_node(None)
+        check_no_partial_restore(disk, config.data_dir)
         self._known.load()
         if config.replace_damaged_member and archive.kept(disk, config.data_dir):
             # Even if no peer responds, a former member must not create a new cluster.

@@ -38,6 +38,7 @@ SURVIVOR: Final = "Recovering from a surviving member"
 STEPS_MAX: Final = 30
 TLS: Final = "operations/tls.md"
 UPGRADES: Final = "operations/upgrades.md"
+_START_OR_REFUSAL: Final = re.compile("log at index|incomplete restore|left over from a missing")
 
 
 def wait_output(machine: Machine, text: str) -> None:
@@ -209,16 +210,13 @@ def _kill_at_each_step(machine: Machine, line: str) -> int:
         assert code == -signal.SIGKILL
         machine.cut_power()
         machine.boot()
-        wait_for(
-            "a start", lambda: re.search("log at index|error: ", machine.output()), READY_SECONDS
-        )
+        wait_for("a start", lambda: _START_OR_REFUSAL.search(machine.output()), READY_SECONDS)
         assert "log at index 0" not in machine.output()
         machine.cut_power()
     raise AssertionError(f"{line} has more than {STEPS_MAX} steps")
 
 
 def _header(site: Site) -> ResponseHeader:
-    site.wait_healthy()
     with connect(config=site.admin_file, timeout=READY_SECONDS) as admin:
         header = Client.of(admin.transport).get(KNOWN_KEY.encode()).header
     assert header is not None
@@ -235,11 +233,13 @@ def interrupted_restore(site: Site) -> None:
         site.operator.run(["truncate -s-1 /root/backup.db # on n1", f"! {seed}"])
         assert len(site.wait_healthy().members) == 3
         assert site.operator.follow(RECOVERY, "Restoring").count("stop the running member") == 3
+        site.wait_healthy()
         first = _header(site)
         site.operator.run([copy])
         assert _kill_at_each_step(n1, seed) > 5
         assert _kill_at_each_step(n2, join) > 3
         site.operator.run([join.replace("n2 and n3", "n3"), *finish])
+        site.wait_healthy()
         second = _header(site)
         assert second.revision > first.revision
         assert second.cluster_id != first.cluster_id
@@ -248,7 +248,7 @@ def interrupted_restore(site: Site) -> None:
 
 
 def credentials_and_recoveries(site: Site) -> None:
-    """A new token and long-lived certificates, then a restore and a lost majority."""
+    """A new token and long-lived certificates, a point-in-time restore and a lost majority."""
     with site.in_production():
         prod = site.directory / "prod"
         site.operator.follow("operations/users.md", "Rotate a token")
@@ -256,8 +256,13 @@ def credentials_and_recoveries(site: Site) -> None:
         [[renew, copy]] = blocks(TLS, "Renew certificates")
         site.operator.run([f"{renew} --days=3650", copy, "kvstore snapshot save backup.db"])
         assert lifetime_days(*certificates_in(prod / "n1/peer.pem")) > 3600
-        site.operator.follow(RECOVERY, "Restoring")
+        site.put("late/kept")
+        target = f"--log=/var/lib/kvstore --revision={_header(site).revision}"
+        site.put("late/dropped")
+        [commands] = blocks(RECOVERY, "Restoring")
+        site.operator.run(it.replace("--from-backup", f"{target} --from-backup") for it in commands)
         site.wait_healthy()
+        assert site.operator.run(["kvstore get --prefix late/"]).split() == ["late/kept", "value"]
         for machine in site.founders[1:]:
             machine.lose_disk()
         assert "copy its data directory" in site.operator.run(["! kvstore snapshot save late.db"])

@@ -50,7 +50,7 @@ class Site:
         self.machines = {f"n{number}": Machine(directory, number) for number in numbers}
         self.founders = list(self.machines.values())[:3]
         self.operator = Operator(directory, self.machines)
-        self._token = ""
+        self._client_file = directory / "prod/clients/shop/client.yaml"
         # The check for empty stores must also work while the certificates are expired.
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
@@ -59,13 +59,8 @@ class Site:
     def in_production(self, source: Path = ROOT) -> Iterator[None]:
         """Start the cluster and a service, and check both during and after the block."""
         self.deploy(source, is_previous_release=source != ROOT)
-        client_file = self.directory / "prod/clients/shop/client.yaml"
-        self._token = (
-            yaml.safe_load(client_file.read_text()).get("token")
-            or client_file.with_name("token").read_text().strip()
-        )
         with (
-            connect(config=client_file) as service,
+            connect(config=self._client_file) as service,
             service.mirror(PREFIX) as watched,
             repeating(self._check_not_empty, PAUSE_SECONDS),
         ):
@@ -160,12 +155,19 @@ class Site:
             if status == 401 and self._get(machine, "/readyz") == 200:
                 assert self._get(machine, path) != 401, f"{machine.name} serves an empty store"
 
+    def _token(self) -> str:
+        """Return the service's current token, which an old folder has in its configuration."""
+        inline = yaml.safe_load(self._client_file.read_text()).get("token")
+        return inline or self._client_file.with_name("token").read_text().strip()
+
     def _get(self, machine: Machine, path: str) -> int:
         """Return the status of a request with the service's token, or 0 without a response."""
         connection = HTTPSConnection(machine.host, 2379, timeout=10, context=self._tls)
         with closing(connection):
             try:
-                connection.request("GET", path, headers={"Authorization": f"Bearer {self._token}"})
+                connection.request(
+                    "GET", path, headers={"Authorization": f"Bearer {self._token()}"}
+                )
                 return connection.getresponse().status
             except (OSError, HTTPException):
                 return 0

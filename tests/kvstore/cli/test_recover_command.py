@@ -194,3 +194,10 @@ def test_snapshot_restore_warns_only_without_a_bump(run, tmp_path: Path):
     assert "warning: the revision was not bumped" in run(*command, f"--data-dir={tmp_path}/a")[2]
     bump = ("--bump-revision=5", "--mark-compacted")
     assert "warning" not in run(*command, f"--data-dir={tmp_path}/b", *bump)[2]
+
+
+def test_archive_is_recovered_only_with_a_warning(run, survivor_dir: SurvivorFactory):
+    directory = survivor_dir("n1")
+    run("recover", "--join=http://b:2380", f"--data-dir={directory}", "--yes")
+    err = run("recover", str(directory), "--dry-run")[2]
+    assert f"has no current log; using {directory}/before-restore-1/member" in err

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.errors import ConfigError
+from kvstore.errors import ConfigError, KvError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.backup import seed
 from kvstore.member.node.backup.file import read_backup
@@ -96,6 +96,8 @@ async def test_joined_members_elect_no_leader_until_they_have_the_data(cluster: 
     first.crash()
     await asyncio.sleep(ELECTIONS_SECONDS)
     assert cluster.leader() is None
+    with pytest.raises(KvError):
+        await others[0].get(b"k", serializable=True)
     await cluster.start()
     await first.put(b"later", b"v")
     crash(cluster)
