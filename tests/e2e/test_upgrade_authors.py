@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client, Store, op
-from kvstore.types import Policy
+from kvstore.types import HashRequest, Policy, calls
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import Member, wait_for
 from tests.e2e.versions import START_SECONDS, Versions, run
@@ -46,7 +46,9 @@ def check_members(cluster: Cluster, key: str, expected: list[str]) -> None:
             versions = Store(client.transport).history(key)
             assert ["expiry" if each.expired else each.user for each in versions] == expected
         wait_for(
-            "equal hashes", lambda: len({it.hash().hash for it in clients}) == 1, START_SECONDS
+            "equal hashes",
+            lambda: len({it.call(calls.HASH, HashRequest()).hash for it in clients}) == 1,
+            START_SECONDS,
         )
         assert first.alarm_list().alarms == []
 

@@ -6,13 +6,16 @@ key under a policy.
 """
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from kvstore.store.apply.hints import attach_hints
-from kvstore.store.apply.rolling_hash import extend_by_attribution, extend_by_author
+from kvstore.store.apply.rolling_hash import author_effect, extend_by_attribution, extend_by_effect
 from kvstore.store.auth.identity import name_of
 from kvstore.store.commands import Command, Kind
-from kvstore.store.mvcc.revision_log import EXPIRY, Attribution
+from kvstore.store.mvcc.revision_log import EXPIRY, SHARED_MAX, Attribution
 from kvstore.types import SYSTEM_PREFIX, KeyValue
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -26,13 +29,31 @@ _STEP: Final = 128
 """Versions counted between budget checks."""
 
 
-def author_of(state: "ReplicatedState", command: Command) -> str:
-    """Return the user or ``EXPIRY`` to record with all of a command's revisions, if any."""
+class Author(msgspec.Struct, frozen=True, gc=False):
+    """A user or an expiry, prepared for the revisions that have one version and no message.
+
+    Attributes:
+        attribution: The object that those revisions share.
+        effect: The bytes that extend the rolling hash.
+    """
+
+    attribution: Attribution
+    effect: bytes
+
+
+@lru_cache(maxsize=SHARED_MAX)
+def _author(principal: str) -> Author:
+    name = EXPIRY if principal == EXPIRY else name_of(principal)
+    return Author(Attribution(name, "", "", 1), author_effect(name))
+
+
+def author_of(state: "ReplicatedState", command: Command) -> Author | None:
+    """Return the author to record with all of a command's revisions, if any."""
     if state.state_format < FORMAT_WITH_AUTHORS or not state.auth.enabled:
-        return ""
+        return None
     if command.user:
-        return name_of(command.user)
-    return EXPIRY if command.kind == Kind.LEASE_EXPIRE else ""
+        return _author(command.user)
+    return _author(EXPIRY) if command.kind == Kind.LEASE_EXPIRE else None
 
 
 def attribute_each(state: "ReplicatedState", command: Command, records: Sequence[KeyValue]) -> None:
@@ -43,8 +64,8 @@ def attribute_each(state: "ReplicatedState", command: Command, records: Sequence
     has_policy = state.policies.revision and state.policies.charge(records)
     if not has_text and (author := author_of(state, command)):
         # Nearly every put takes this branch, so a whole run is attributed in one step.
-        state.store.attribute_latest(len(records), author)
-        state.effects_hash = extend_by_author(state.effects_hash, author)
+        state.store.attribute_latest([author.attribution] * len(records))
+        state.effects_hash = extend_by_effect(state.effects_hash, author.effect)
     elif has_text or has_policy:
         for ordinal, record in enumerate(records, state.store.log_end - len(records)):
             if has_text or state.policies.match(record.key) is not None:
@@ -80,7 +101,8 @@ def _count_unreserved(records: Sequence[KeyValue]) -> int:
 def _attribute(
     state: "ReplicatedState", command: Command, ordinal: int, count: int, unreserved: int
 ) -> None:
-    user = author_of(state, command) or name_of(command.user)
+    author = author_of(state, command)
+    user = name_of(command.user) if author is None else author.attribution.user
     attribution = Attribution(user, command.message, command.commit, unreserved)
     state.store.attribute(ordinal, count, attribution)
     state.effects_hash = extend_by_attribution(state.effects_hash, attribution)

@@ -28,6 +28,8 @@ from kvstore.util.time_slicing import Budget, Sliced
 _version_head = struct.Struct("<qqqqI").pack
 _other_head = struct.Struct("<qqq").pack
 _extend: Final[Callable[[int, bytes], int]] = google_crc32c.extend
+extend_by_effect: Final = _extend
+"""Extends the hash with an effect that is already encoded."""
 _STEP: Final = 64
 """Versions hashed between budget checks."""
 _ERROR: Final = -1
@@ -35,7 +37,7 @@ _COMMAND: Final = -2
 _ATTRIBUTION: Final = -3
 _RETAINED: Final = -4
 _HINT: Final = -5
-_AUTHOR_HEAD: Final = _other_head(0, -6, 0)
+_AUTHOR: Final = -6
 _JOINED_BYTES_MAX: Final = 4096
 """Values up to this size are concatenated with the key, which is cheaper than a second call."""
 
@@ -107,9 +109,9 @@ def extend_by_attribution(crc: int, attribution: Attribution) -> int:
     return _extend(crc, _other_head(0, _ATTRIBUTION, attribution.versions) + text.encode())
 
 
-def extend_by_author(crc: int, author: str) -> int:
-    """Extend the hash with the author of the preceding revisions, which have one version each."""
-    return _extend(crc, _AUTHOR_HEAD + author.encode())
+def author_effect(author: str) -> bytes:
+    """Encode the author of the preceding revisions, which have one version each."""
+    return _other_head(0, _AUTHOR, 0) + author.encode()
 
 
 def extend_by_retained(crc: int, count: int) -> int:

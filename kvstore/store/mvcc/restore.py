@@ -107,15 +107,16 @@ class Restoration:
     def _attribute(
         self, first: int, revisions: list[int], attributions: Sequence[tuple[int, Attribution]]
     ) -> None:
-        by_revision = dict(attributions)
-        if not by_revision:
+        if not attributions:
             return
-        distinct = dict.fromkeys(by_revision.values())
-        if by_revision.keys() <= set(revisions) and not any(each.size_bytes for each in distinct):
+        shared = {
+            revision: self.log.shared(each)
+            for revision, each in attributions
+            if not (each.message or each.commit)
+        }
+        if len(shared) == len(attributions) and shared.keys() <= set(revisions):
             # With authentication, most batches have an author for each version, and no message.
-            shared = {each: self.log.shared(each) for each in distinct}
-            by_revision = {revision: shared[each] for revision, each in attributions}
-            self.log.attribute_latest(list(map(by_revision.get, revisions)))
+            self.log.attribute_latest(list(map(shared.get, revisions)))
             return
         stop = 0
         for revision, attribution in attributions:

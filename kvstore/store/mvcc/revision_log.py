@@ -40,7 +40,7 @@ in the log, history and index.
 EXPIRY: Final = "\0"
 """The user of a revision that a lease expiry wrote. No recorded name contains this character."""
 
-_SHARED_MAX: Final = 16_384
+SHARED_MAX: Final = 16_384
 """The number of distinct attributions without a message that are shared between revisions."""
 
 
@@ -244,12 +244,12 @@ class RevisionLog:
 
     def shared(self, attribution: Attribution) -> Attribution:
         """Return the object that revisions share for an attribution without text."""
-        if len(self._shared) >= _SHARED_MAX:
+        if len(self._shared) >= SHARED_MAX:
             self._shared.clear()
         return self._shared.setdefault(attribution, attribution)
 
     def attribute_latest(self, attributions: Sequence[Attribution | None]) -> None:
-        """Give each of the last appended versions a ``shared`` attribution, or none."""
+        """Give each of the last appended versions an attribution without text, or none."""
         tail = self._tail
         if len(tail.attributions) + len(attributions) == len(tail.records):
             tail.attributions += attributions

@@ -479,10 +479,9 @@ class Store:
         """Attribute a new revision, which has ``count`` versions from the ordinal ``start``."""
         self._log.attribute(start, start + count, attribution)
 
-    def attribute_latest(self, count: int, author: str) -> None:
-        """Record the author of the last ``count`` revisions, which have one version each."""
-        log = self._log
-        log.attribute_latest([log.shared(Attribution(author, "", "", 1))] * count)
+    def attribute_latest(self, attributions: Sequence[Attribution]) -> None:
+        """Give each of the last written versions an attribution without text."""
+        self._log.attribute_latest(attributions)
 
     def publish(self) -> None:
         """Publish all pending writes as one new revision."""

@@ -69,15 +69,15 @@ def compaction_drops_inherited_hints(
 
 
 @mutant("author", attribution.author_of, "auth")
-def deletion_has_no_author(original: Original, state: Any, command: Command) -> str:
+def deletion_has_no_author(original: Original, state: Any, command: Command) -> Any:
     """Puts record their user, but deletions do not."""
-    return "" if command.kind == Kind.DELETE_RANGE else original(state, command)
+    return None if command.kind == Kind.DELETE_RANGE else original(state, command)
 
 
 @mutant("author", attribution.author_of, "auth")
-def authors_do_not_wait_for_the_format(original: Original, state: Any, command: Command) -> str:
+def authors_do_not_wait_for_the_format(original: Original, state: Any, command: Command) -> Any:
     """Users are recorded before the upgrade is finalized, unlike on the previous release."""
-    return original(state, command) or (command.user if state.auth.enabled else "")
+    return original(state, command) or (attribution._author(command.user) if command.user else None)
 
 
 @mutant("author", Restoration._attribute, "auth")

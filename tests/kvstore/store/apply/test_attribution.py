@@ -114,7 +114,7 @@ def test_current_versions_keep_shared_authors_through_compaction_and_snapshots()
 
 
 def test_number_of_shared_attributions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(revision_log, "_SHARED_MAX", 2)
+    monkeypatch.setattr(revision_log, "SHARED_MAX", 2)
     log = RevisionLog()
     first, again, _, last = (log.shared(Attribution(name, "", "", 1)) for name in "aaba")
     assert first is again
