@@ -56,15 +56,22 @@ class _Owner(NamedTuple):
 
 
 class Subject(NamedTuple):
-    """The request that a copy belongs to. Its prefixes are bytes, decoded as Latin-1."""
+    """The request that a copy belongs to. Its prefixes are bytes, decoded as Latin-1.
+
+    Attributes:
+        is_second: Whether this is the extra copy for the URL without ``required``, which exists
+            only if a token reads both. That copy may lose a layer, but the first one must not.
+    """
 
     token: str
     prefixes: Sequence[str]
     format: str
+    is_second: bool = False
 
     def file_name(self) -> str:
         """Return the name of the copy's file, which reveals none of the fields."""
-        parts = [_name_part(self.token, part) for part in ("token", self.prefixes, self.format)]
+        kind = [self.format, "second"] if self.is_second else self.format
+        parts = [_name_part(self.token, part) for part in ("token", self.prefixes, kind)]
         return "-".join((*parts, str(expiry_of(self.token))))
 
     def __str__(self) -> str:
@@ -85,8 +92,9 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
     Attributes:
         position: The cluster that last returned the document. Its revision is not kept current.
         prefixes: None in a copy from 0.6.0, until a caller reads it.
-        is_required: Whether the last caller's URL had ``required``.
+        is_required: Whether its URL has ``required``.
         disputed_at: The Unix time since which the cluster has lacked the keys or the token, or 0.
+        is_second: As in ``Subject``.
     """
 
     position: Position
@@ -94,6 +102,7 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
     format: str = ""
     is_required: bool = False
     disputed_at: int = 0
+    is_second: bool = False
 
 
 class _Payload(Document, frozen=True, gc=False):
@@ -201,9 +210,16 @@ class Copies:
         for name in self._names(owner):
             summary = None if self._is_expired(name) else self._summary(owner, name)
             if summary is not None and (notes := summary.notes).prefixes is not None:
-                subject = Subject(token, notes.prefixes, notes.format)
+                subject = Subject(token, notes.prefixes, notes.format, notes.is_second)
                 sources.append(Source(subject, summary.etag, notes.is_required))
         return sources
+
+    def without_required(self, subject: Subject) -> Subject:
+        """Return the subject under which a read without ``required`` is saved."""
+        first = self._summary(_Owner.of(subject.token), subject.file_name())
+        second = subject._replace(is_second=True)
+        is_taken = first is not None and first.notes.is_required
+        return second if is_taken or self.has(second.file_name()) else subject
 
     def save(
         self,
@@ -336,7 +352,7 @@ class Copies:
             summary, content = self._summary(old, name), self._read(old, name)
             if summary is None or content is None or (notes := summary.notes).prefixes is None:
                 continue
-            new_name = Subject(token, notes.prefixes, notes.format).file_name()
+            new_name = Subject(token, notes.prefixes, notes.format, notes.is_second).file_name()
             if new_name not in self._entries:
                 self._write(new, new_name, content[0], notes, self._entries[name].confirmed_at)
             self._delete([name])
@@ -462,7 +478,9 @@ def _confirmed(
         and not position.is_restored_since(old)
     ):
         position = old
-    return _Notes(position, list(subject.prefixes), subject.format, is_required)
+    return _Notes(
+        position, list(subject.prefixes), subject.format, is_required, is_second=subject.is_second
+    )
 
 
 def _derive(token: str, purpose: bytes) -> bytes:

@@ -140,9 +140,10 @@ class CopyKeeper:
         sent_at = time.monotonic()
         reply = await self.send(read, request, wait)
         if read.subject is not None and read.is_kept:
-            source = Source(read.subject, is_required=read.is_required)
+            subject = read.subject if read.is_required else await self._optional(read.subject)
+            source = Source(subject, is_required=read.is_required)
             await self._keep(source, reply, sent_at, is_refresh=False)
-            self._note_read(read.subject)
+            self._note_read(subject)
         return reply
 
     async def load(self, read: Read) -> Copy | None:
@@ -150,7 +151,10 @@ class CopyKeeper:
         subject = read.subject
         if subject is None or read.is_conditional or not read.is_kept:
             return None
-        copy = await self._with_copies(lambda copies: copies.load(subject))
+        second = subject._replace(is_second=True)
+        if not read.is_required and self._copies and self._copies.has(second.file_name()):
+            subject = second
+        copy = await self._with_copies(partial(Copies.load, subject=subject))
         if copy is None or (read.is_required and copy.document.empty_layers()):
             return None
         self._note_read(subject)
@@ -339,6 +343,9 @@ class CopyKeeper:
             denied = subject if reply.status == 403 else None
             await asyncio.wait([self._check_rejection(subject.token, denied)])
         await self._keep(source, reply, sent_at, is_refresh=True)
+
+    async def _optional(self, subject: Subject) -> Subject:
+        return await self._with_copies(lambda copies: copies.without_required(subject)) or subject
 
     async def _sources(self, token: str) -> list[Source]:
         return await self._with_copies(lambda copies: copies.sources(token)) or []

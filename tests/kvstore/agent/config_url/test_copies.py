@@ -286,7 +286,14 @@ def test_0_6_can_read_a_copy(tmp_path: Path) -> None:
     key = hmac.digest(SHOP.token.encode(), b"kvstore copy key", "sha256")
     plain = Keyring(key).decrypt(content, GOLDEN_NAME.encode(), GOLDEN_NAME)
     assert msgspec.msgpack.decode(plain, type=Document) == document()
-    assert msgspec.msgpack.decode(plain)[2] == [[7, 5, 3], ["config/shop/"], "json", False, 0]
+    assert msgspec.msgpack.decode(plain)[2] == [
+        [7, 5, 3],
+        ["config/shop/"],
+        "json",
+        False,
+        0,
+        False,
+    ]
 
 
 def test_copies_follow_the_default_token_across_a_restart(tmp_path: Path) -> None:

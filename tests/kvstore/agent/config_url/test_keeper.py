@@ -225,3 +225,25 @@ async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
     assert kinds == ({"json": "true", "yaml": "idle"} if is_default else {"json": "true"})
     assert status.unreadable == 1
     assert sorted(is_refreshed for _, is_refreshed in status.ages) == [False, True]
+
+
+async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Path) -> None:
+    cluster = ClusterModel(knows_required=True)
+    cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
+    members, default = cast("Members", cluster), DefaultToken()
+    agent = keeper.CopyKeeper(members, Copies(tmp_path), default)
+
+    async def read(url: str) -> Any:
+        request = make_mocked_request("GET", url, {"Authorization": "Bearer early"})
+        response = await endpoints.ConfigEndpoints(members, agent, default).handle(request)
+        return cast("web.Response", response).body
+
+    complete, optional = await read(URL), URL.replace("&required", "")
+    del cluster.data.layers["prod/"]
+    await read(optional)
+    cluster.data.layers["base/"] = "second"
+    await agent.refresh()
+    cluster.health = "down"
+    bodies = await read(URL), await read(optional)
+    await agent.close()
+    assert bodies == (complete, b'{"base/": "second"}')
