@@ -26,7 +26,9 @@ SECTIONS: Final = {
         "watch": Entry("keys.watch:watch", "Watch KEY, or the keys from KEY up to RANGE_END."),
         "tree": Entry("keys.tree:tree", "Print the keys under PREFIX as a tree."),
         "search": Entry("keys.search:search", "Search keys and values for TEXT."),
-        "edit": Entry("rollout.edit:edit", "Edit the value of KEY in an editor."),
+        "edit": Entry(
+            "rollout.edit:edit", "Edit the value of KEY, or a whole prefix, in an editor."
+        ),
         "history": Entry(
             "keys.history:history", "Show the earlier versions of KEY, and who changed it and why."
         ),

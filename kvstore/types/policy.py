@@ -221,7 +221,7 @@ class PolicyValidateRequest(Record):
 
     Attributes:
         whole: Also check the rules that span keys, on the state that the writes would produce.
-        hints: The hints that the puts set, which say where a name contains a slash.
+        hints: The hints that the puts set, with their types and the slashes in their names.
         types_only: Instead of validating the puts, warn if they do not have their keys' types,
             make a stored file unreadable, or break a known reader of ``/v1/config``. A put with
             ``ignore_value`` names a folder, and asks whether it holds such a file.

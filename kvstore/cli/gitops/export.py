@@ -21,17 +21,23 @@ from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client, Store
 from kvstore.documents.file_names import printable
-from kvstore.documents.parsing.key_file import Document
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.parsing.key_file import Document, write_document
+from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.baseline import baseline_of, write_baseline
-from kvstore.tools.gitops.export import export_files, export_yaml
+from kvstore.tools.gitops.document_file import document_file
+from kvstore.tools.gitops.export import ExportResult, export_document, export_files, export_yaml
+from kvstore.tools.gitops.export_plan import with_masks
 from kvstore.tools.gitops.past import read_listing
 from kvstore.util.quoting import some_of
 
 FILES: Final = "files"
 YAML: Final = "yaml"
+DOCUMENT: Final = "document"
+STANDARD_OUTPUT: Final = Path("-")
 YAML_SUFFIXES: Final = (".yaml", ".yml")
 
 
@@ -41,11 +47,12 @@ YAML_SUFFIXES: Final = (".yaml", ".yml")
 @click.option(
     "--format",
     "form",
-    type=click.Choice([FILES, YAML]),
-    help="One file per key, or one YAML file.  [default: yaml if DIR ends in .yaml or .yml]",
+    type=click.Choice([FILES, YAML, DOCUMENT]),
+    help="One file per key, one YAML file of strings, or an ordinary YAML document with types.  "
+    "[default: yaml if DIR is - or ends in .yaml or .yml]",
 )
 @click.option("--prune", is_flag=True, help="Remove files whose keys are no longer in the store.")
-@click.option("--yes", "-y", is_flag=True, help="Remove files without a confirmation prompt.")
+@click.option("--yes", "-y", is_flag=True, help="Remove or replace files without confirmation.")
 @click.option(
     "--exact",
     is_flag=True,
@@ -76,9 +83,10 @@ def export(
     All keys are read at one revision. Use 'kvstore diff DIR' and 'kvstore apply DIR' to bring your
     edits back. Values that a policy marks as secret are masked, unless DIR already has them.
     --time and --revision also work after compaction if a policy keeps the history.
-    --from-backup needs no cluster.
+    --from-backup needs no cluster. If DIR is -, the file is written to standard output.
     """
-    start = encoded(prefix)
+    form = _chosen_format(form, location, exact=exact)
+    start = completed_prefix(encoded(prefix)) if form == DOCUMENT else encoded(prefix)
     at = point_of(revision, moment)
     store = Store(client.transport)
     is_current = backup is None and not at
@@ -104,8 +112,18 @@ def export(
             f"no key begins with {escape_bytes(start)!r}, so --prune would remove every file: "
             f"delete {location} yourself if that is intended"
         )
+    if location == STANDARD_OUTPUT:
+        if form == DOCUMENT:
+            sys.stdout.buffer.write(_document_text(start, listing, policies))
+        else:
+            sys.stdout.buffer.write(write_document(with_masks(document, secrets, {})))
+        _report_omissions(start, values, secrets)
+        return
     try:
-        if (form or _detect_format(location)) == YAML:
+        if form == DOCUMENT:
+            text = _document_text(start, listing, policies)
+            result = export_document(location, start, text, replace=yes, dry_run=dry_run)
+        elif form == YAML:
             result = export_yaml(location, document, prune=prune, dry_run=dry_run, secrets=secrets)
         else:
             confirm = _confirm_removal if prune and not yes else None
@@ -118,32 +136,48 @@ def export(
     except OSError as error:
         name = printable(os.fsdecode(error.filename2 or error.filename or location))
         raise click.ClickException(f"{name}: {error.strerror}") from error
+    _report_result(result, len(names), listing.revision, dry_run=dry_run)
+    _report_omissions(start, values, secrets)
+
+
+def _document_text(start: bytes, listing: Listing, policies: Policies) -> bytes:
+    text, warnings = document_file(start, listing, policies)
+    print_warnings(warnings)
+    return text
+
+
+def _report_result(result: ExportResult, count: int, revision: int, *, dry_run: bool) -> None:
     for path in result.ignored:
         print_status(f"warning: Git ignores {path}, so apply skips it: add it with 'git add -f'")
     note = "dry run: " if dry_run else ""
-    print(f"{counted(len(names), 'key')} at revision {listing.revision}: {note}{result.summary}")
+    print(f"{counted(count, 'key')} at revision {revision}: {note}{result.summary}")
     if dry_run:
         write_lines(*(f"would remove {name}" for name in result.removed))
     if result.kept:
         print_status(f"kept: {some_of(result.kept)} ({result.hint})")
+
+
+def _report_omissions(start: bytes, values: Collection[bytes], secrets: Collection[bytes]) -> None:
+    """Report masked secrets, and a prefix that matches nothing or lacks its trailing slash."""
     if secrets:
         print_status(f"{counted(len(secrets), 'secret value')} not exported; --reveal exports them")
-    _report_prefix(start, values)
-
-
-def _report_prefix(start: bytes, values: Collection[bytes]) -> None:
-    """Report a prefix that matches nothing, or that lacks its trailing slash."""
     prefix = escape_bytes(start)
     if not values:
         print_status(f"no key begins with {escape_bytes(start)!r}")
-    elif start and all(not key or key.startswith(b"/") for key in values):
+    elif start[-1:] not in (b"", b"/") and all(not key or key.startswith(b"/") for key in values):
         print_status(
             f"file names begin with %2F because {prefix!r} has no trailing slash: try '{prefix}/'"
         )
 
 
-def _detect_format(location: Path) -> str:
-    return YAML if location.suffix in YAML_SUFFIXES and not location.is_dir() else FILES
+def _chosen_format(form: str | None, location: Path, *, exact: bool) -> str:
+    is_printed = location == STANDARD_OUTPUT
+    if is_printed and form == FILES:
+        raise click.UsageError("standard output holds one file: use --format yaml or document")
+    if exact and (is_printed or form == DOCUMENT):
+        raise click.UsageError("--exact applies only to a folder")
+    is_file = is_printed or (location.suffix in YAML_SUFFIXES and not location.is_dir())
+    return form or (YAML if is_file else FILES)
 
 
 def _confirm_removal(removed: Sequence[str]) -> None:

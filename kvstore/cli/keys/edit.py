@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import shlex
-import sys
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import click
@@ -15,35 +14,45 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.compare_and_swap import Saved, save
-from kvstore.cli.keys.diff import difference, is_text, shortened
+from kvstore.cli.keys.diff import is_text
+from kvstore.cli.keys.edit_session import (
+    EditSession,
+    confirm_retry,
+    edit_until,
+    report,
+    report_unchanged,
+)
 from kvstore.cli.keys.editor import Draft
-from kvstore.cli.keys.merge import YOURS, is_marked, merge
-from kvstore.client import Client, Item, Store, attributed
+from kvstore.client import Client, Item, Store
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.policies import Policies
 
-QUICK_SECONDS: Final = 1.0
-"""An editor that exits this quickly may have left a window open."""
-DIFFERENCE_LINES_MAX: Final = 40
 _HEX_LINE_BYTES: Final = 16
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("key")
+@click.option("--prefix", is_flag=True, help="Edit all keys under KEY as one YAML file.")
 @message_option
 @reveal_option
 @client_command
-def edit(client: Client, key: str, *, reveal: bool) -> None:
-    """Edit the value of KEY in an editor.
+def edit(client: Client, key: str, *, prefix: bool, reveal: bool) -> None:
+    """Edit the value of KEY, or a whole prefix, in an editor.
 
     Uses VISUAL, EDITOR or vi. If KEY changes while you edit, nothing is overwritten: you see both
     changes and can edit a merged version. The key keeps its lease, and is created if it does not
     exist. An unchanged value is not written. If a policy requires a message and -m is missing, you
     are asked for one.
 
-    With --hex, edit the bytes in hexadecimal.
+    With --prefix, values have their YAML types, secrets are masked, and all changes are saved in
+    one revision. With --hex, edit a key's bytes in hexadecimal.
     """
+    if prefix:
+        from kvstore.cli.keys.edit_prefix import PrefixEditing  # Imported lazily for startup time.
+
+        PrefixEditing(client, encoded(key), reveal=reveal).run()
+        return
     store = Store(client.transport)
     Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal).run()
 
@@ -69,9 +78,8 @@ class Editing:
         self._name = escape_bytes(key)
         self._as_hex = as_hex
         self._item = store.get(key)
-        self._has_marks = False
         self._reveal = reveal
-        self._prompted_message = ""
+        self._session = EditSession(self._name)
 
     def run(self) -> None:
         """Edit until the value is stored or left unchanged.
@@ -81,17 +89,9 @@ class Editing:
             KvError: The store rejected the write.
         """
         if self._item is None:
-            _report(f"{self._name} is a new key")
+            report(f"{self._name} is a new key")
         text = self._text_of(_value(self._item))
-        with Draft(self._key.decode(errors="replace").rpartition("/")[2], text) as draft:
-            try:
-                while not self._is_done(draft):
-                    pass
-            except BaseException:
-                if draft.path.exists() and draft.read() != text:
-                    draft.kept = True
-                    _report(f"your text is kept in {shlex.quote(str(draft.path))}")
-                raise
+        edit_until(self._is_done, self._key.decode(errors="replace").rpartition("/")[2], text)
 
     def _is_done(self, draft: Draft) -> bool:
         """Run the editor once and store the result. Return False to edit again."""
@@ -99,30 +99,25 @@ class Editing:
         try:
             value = self._value_of(draft.read())
         except ValueError as error:
-            _confirm_retry(str(error))
+            confirm_retry(str(error))
             return False
         if value == _value(self._item):
-            _report("no changes; nothing was written")
-            if seconds < QUICK_SECONDS:
-                _report(
-                    "if the editor is still open, it needs an option to wait until the file is "
-                    "closed, such as EDITOR='code --wait'"
-                )
+            report_unchanged(seconds)
             return True
         if self._roll_out is not None:
             self._roll_out(self._item, value)
             return True
         warn_about(self._store.transport, KeyChanges.of([(self._key, value)]))
         try:
-            revision, newer = self._save_with_message(value)
+            revision, newer = self._session.with_message(partial(self._save, value))
         except KvError as error:
             if not ErrorKind.POLICY_VIOLATION.matches(error):
                 raise
-            _confirm_retry(escape_text(error.message))
+            confirm_retry(escape_text(error.message))
             return False
         if newer is not None and newer.value == value:
-            _report(f"{self._name} was already set to this value at revision {newer.revision}")
-            _report("nothing to do")
+            report(f"{self._name} was already set to this value at revision {newer.revision}")
+            report("nothing to do")
             return True
         if revision:
             what = "changed" if self._item is not None else "created"
@@ -130,23 +125,10 @@ class Editing:
             warn_about_types(self._store.transport, [(self._key, value)])
             return True
         self._show_both(value, newer)
-        _confirm_retry("the newer value was kept")
+        confirm_retry("the newer value was kept")
         draft.write(self._merged(value, newer))
         self._item = newer
         return False
-
-    def _save_with_message(self, value: bytes) -> Saved:
-        """Store a value, and prompt for a message if a policy requires one."""
-        while True:
-            try:
-                with attributed(self._prompted_message):
-                    return self._save(value)
-            except KvError as error:
-                is_missing = ErrorKind.MESSAGE_REQUIRED.matches(error)
-                if not is_missing or self._prompted_message or not sys.stdin.isatty():
-                    raise
-            _report(f"the policy for {self._name} requires a message")
-            self._prompted_message = click.prompt("Reason for the change", err=True).strip()
 
     def _save(self, value: bytes) -> Saved:
         """Store a value, unless the key's value changed during the edit."""
@@ -164,26 +146,15 @@ class Editing:
         masked = not self._reveal and Policies.read(self._store.transport, self._key).is_secret(
             self._key
         )
-        theirs = difference(old, newer.value if newer is not None else None, masked=masked)
-        _report(
-            f"{self._name} was {what} while you edited it, so nothing was written",
-            "their changes:",
-            *shortened(theirs, DIFFERENCE_LINES_MAX),
-            "your changes:",
-            *shortened(difference(old, value, masked=masked), DIFFERENCE_LINES_MAX),
-        )
+        theirs = newer.value if newer is not None else None
+        self._session.show_conflict(what, old, value, theirs, masked=masked)
 
     def _merged(self, value: bytes, newer: Item | None) -> bytes:
         yours = self._text_of(value)
         if newer is None:
             return yours
-        text, conflicts = merge(
-            self._text_of(_value(self._item)), yours, self._text_of(newer.value)
-        )
-        self._has_marks = conflicts > 0
-        if conflicts:
-            _report(f"the changes conflict: look for {YOURS.decode()}")
-        return text
+        old = self._text_of(_value(self._item))
+        return self._session.merged(old, yours, self._text_of(newer.value))
 
     def _text_of(self, value: bytes) -> bytes:
         """Convert a value to its editable form.
@@ -210,8 +181,7 @@ class Editing:
         Raises:
             ValueError: The text is invalid or has conflict markers.
         """
-        if self._has_marks and is_marked(text):
-            raise ValueError(f"the text still has conflict markers such as {YOURS.decode()}")
+        self._session.check_resolved(text)
         if self._as_hex:
             return _bytes_of(text)
         if not is_text(text):
@@ -234,20 +204,3 @@ def _bytes_of(text: bytes) -> bytes:
         except ValueError:
             raise ValueError(f"line {number} is not valid hexadecimal") from None
     return data
-
-
-def _confirm_retry(reason: str) -> None:
-    """Ask whether to edit again.
-
-    Raises:
-        click.ClickException: The user declined, or there is no terminal.
-    """
-    if sys.stdin.isatty():
-        _report(reason)
-        if click.confirm("Edit it again?", default=True, err=True):
-            return
-    raise click.ClickException(f"nothing was written: {reason}")
-
-
-def _report(*lines: str) -> None:
-    write_lines(*lines, stream=sys.stderr)

@@ -15,6 +15,14 @@ from kvstore.client import Client, Store
 @client_command
 def _edit(client: Client, **options: Any) -> None:
     store, key = Store(client.transport), encoded(options["key"])
+    if options["prefix"]:
+        # Imported lazily for startup time.
+        from kvstore.cli.keys.edit_prefix import PrefixEditing
+        from kvstore.cli.rollout.command import roll_out as roll_out_plan
+
+        start = partial(roll_out_plan, client, options=options)
+        PrefixEditing(client, key, reveal=options["reveal"], roll_out=start).run()
+        return
     display = {"as_hex": current_options().hex, "reveal": options["reveal"]}
     roll_out = partial(roll_out_key, client, options, key)
     editing.Editing(store, key, **display, roll_out=roll_out).run()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from kvstore import types as t
 from kvstore.documents.editing.body import Body, parse_body
@@ -10,10 +11,15 @@ from kvstore.documents.editing.edits import edited, edited_properties, patched
 from kvstore.documents.editing.stored import stored_text, stored_tree
 from kvstore.documents.editing.whole_file import whole_file_leaves
 from kvstore.documents.hints import NO_HINT
+from kvstore.documents.parsing.key_file import FIELDS, HEADING
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_hints
 from kvstore.util.quoting import escape_bytes
+
+_EXPORT_ADVICE: Final = (
+    "use 'kvstore apply', or send a file from 'kvstore export --format document'"
+)
 
 
 def requested_document(
@@ -25,11 +31,30 @@ def requested_document(
         FormatError: The document cannot be stored.
         ShapeError: The stored keys cannot be edited as a document.
     """
+    body = body._replace(warnings=[*body.warnings, *_export_warnings(request, body, listing)])
     if request.whole:
         return body._replace(leaves=whole_file_leaves(request, body, listing, policies))
     warnings = list(body.warnings)
     leaves = _leaves(request, body, listing, policies, warnings.append)
     return Body(_unmasked(request, leaves, listing, policies), warnings)
+
+
+def _export_warnings(request: t.ConfigApplyRequest, body: Body, listing: Listing) -> list[str]:
+    """Warn if a body has the fields of an export, which a configuration file may have too.
+
+    Raises:
+        FormatError: It is certainly an export, because it also has the heading of one.
+    """
+    names = {leaf.path[0].decode(errors="replace") for leaf in body.leaves}
+    is_key_file = {"prefix", "keys"} <= names <= FIELDS
+    if "prefix" in names and names <= FIELDS and HEADING.strip().encode() in request.document:
+        raise FormatError(f"this is an export, not a configuration file; {_EXPORT_ADVICE}", 1)
+    is_known = any(request.prefix + name in listing.items for name in (b"prefix", b"kvs"))
+    if (is_key_file or {"header", "kvs"} <= names) and not is_known:
+        return [
+            f"this looks like an export, but its fields become keys; if it is one, {_EXPORT_ADVICE}"
+        ]
+    return []
 
 
 def _leaves(

@@ -77,7 +77,12 @@ def write_document(document: Document) -> bytes:
 
 
 def read_document(data: bytes, source: str) -> Document:
-    """Parse an exported or handwritten document.
+    """Like ``read_key_file``, but return only the document."""
+    return read_key_file(data, source)[0]
+
+
+def read_key_file(data: bytes, source: str) -> tuple[Document, frozenset[bytes]]:
+    """Parse an exported or handwritten document, and return the keys of its quoted values too.
 
     Args:
         data: The file's content.
@@ -92,7 +97,7 @@ def read_document(data: bytes, source: str) -> Document:
     except YamlError as error:
         raise ConfigError(f"{source}, line {error.line}: invalid YAML: {error}") from None
     try:
-        return _document(root)._replace(hints=dict(_hints(text)))
+        return _document(root)._replace(hints=dict(_hints(text))), frozenset(_quoted_keys(root))
     except YamlError as error:
         problem = space_hint(text, error.line) or error
         raise ConfigError(f"{source}, line {error.line}: {problem}") from None
@@ -117,6 +122,14 @@ def _hints(text: str) -> abc.Iterator[tuple[bytes, str]]:
         except ValueError:
             line = text.count("\n", 0, match.start()) + 1
             raise YamlError("the key of a hint must be a JSON string", line) from None
+
+
+def _quoted_keys(root: Node | None) -> abc.Iterator[bytes]:
+    for field, _, keys in _entries(root) if root is not None else ():
+        if field == b"keys" and isinstance(keys, Mapping):
+            for name, _, value in _entries(keys):
+                if isinstance(value, Scalar) and (value.tag or not value.is_plain):
+                    yield name
 
 
 def _document(root: Node | None) -> Document:

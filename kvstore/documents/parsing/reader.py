@@ -12,7 +12,7 @@ import yaml
 from kvstore.documents.hints import Hint, slashes_of
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.parsing.json_tree import read_json, standard_json
-from kvstore.documents.parsing.key_file import FIELDS, Document, read_document
+from kvstore.documents.parsing.key_file import FIELDS, Document, read_key_file
 from kvstore.documents.parsing.nested import DEPTH_MAX, FormatError, Node, Table, flatten, leaves
 from kvstore.documents.parsing.placeholders import placeholder_problem
 from kvstore.documents.parsing.profiles import FileDocument, ProfileError, select_profile
@@ -70,12 +70,14 @@ class ConvertedFile(NamedTuple):
         is_prefix_inferred: Whether the prefix is only what the keys have in common, so that the
             file does not describe other keys under it.
         has_types: Whether it is a configuration file, which decides the types of all its keys.
+        quoted: The keys of an export whose values are in quotes.
     """
 
     document: Document
     warnings: Sequence[str] = ()
     is_prefix_inferred: bool = False
     has_types: bool = False
+    quoted: Collection[bytes] = ()
 
 
 def read_file(
@@ -113,8 +115,9 @@ def read_file(
             text = standard_json(text)
         is_detected = not file_format and not profile
         if is_detected and _is_key_file(text, has_target=prefix is not None):
-            document = read_document(data, source)
-            return ConvertedFile(document if prefix is None else document._replace(prefix=prefix))
+            document, quoted = read_key_file(data, source)
+            document = document if prefix is None else document._replace(prefix=prefix)
+            return ConvertedFile(document, quoted=quoted)
         root = select_profile(_parse(text, chosen, warnings.append), profile, warnings.append)
         export = read_export(root, warnings.append)
         if export is not None:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.layers import Layer
+from kvstore.documents.lookalikes import lookalike_warnings
 from kvstore.documents.output import COMMON_FORMATS
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import KeyPolicies, Listing
@@ -36,6 +37,7 @@ def check_outcome(
     policies: KeyPolicies,
     *,
     is_file: bool,
+    quoted: Collection[bytes] = (),
 ) -> list[str]:
     """Return the warnings about what readers get after some changes.
 
@@ -46,12 +48,13 @@ def check_outcome(
         policies: Supply the schemas.
         is_file: Whether the changes come from a configuration file. A folder or an export may
             hold any keys, so it is never rejected, and is checked only if it changes a stored file.
+        quoted: The relative keys whose values were written in quotes.
 
     Raises:
         ConfigError: A file repeats a property, so that a readable format would fail.
     """
     before, after = _layer(prefix, listing, ()), _layer(prefix, listing, changes)
-    if not changes or not (is_file or before.hints):
+    if not changes or not (is_file or before.hints or after.hints):
         return []
     steps = iter(range(STEPS_MAX))
 
@@ -64,6 +67,9 @@ def check_outcome(
     written = {name: after.values[name] for name in names if name in after.values}
     converted: defaultdict[str, list[str]] = defaultdict(list)
     try:
+        lookalikes = lookalike_warnings(before, after, shape, tick, quoted)
+        if not (is_file or before.hints):
+            return lookalikes
         broken = breakages(before, after, shape, tick)
         repeat = new_repeat(before, after, shape, tick) if broken and is_file else ""
         similar = new_similar_names(before, after, shape, tick) if is_file else []
@@ -88,7 +94,7 @@ def check_outcome(
             f"{some_of(keys)}: separate names, which Spring reads as one property; "
             "if you meant only one, remove the other"
         )
-    return warnings
+    return warnings + lookalikes
 
 
 def _warning(breakage: Breakage) -> str:

@@ -101,7 +101,9 @@ def plan_changes(
         changes, warnings = plan_markers(hints, listing, changes, policies, options)
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes)
-    warnings += check_outcome(source.prefix, listing, changes, policies, is_file=source.has_types)
+    warnings += check_outcome(
+        source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
+    )
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
     notices += [f"warning: {each}" for each in (*syntax_warnings(files), *warnings)]
     return ChangeSet(

@@ -22,6 +22,7 @@ class SourceKeys(NamedTuple):
         has_masks: Whether the export replaced secret values with the mask.
         has_types: Whether it decides the types of its keys, even of those without a hint.
         hints: The encoded hints, by key without the prefix.
+        quoted: The keys, without the prefix, whose values are in quotes and so meant as strings.
         commit: The Git commit that the keys come from, if any.
         subject: Reads the subject of that commit; empty if the files differ from it.
         baseline: The versions that the files were exported from, if they were.
@@ -39,3 +40,4 @@ class SourceKeys(NamedTuple):
     commit: str = ""
     subject: Callable[[], str] = str
     baseline: Baseline | None = None
+    quoted: Collection[bytes] = ()

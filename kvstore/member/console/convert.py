@@ -44,6 +44,7 @@ class _ParsedKeys(_Keys, omit_defaults=True, kw_only=True):
     warnings: list[str] = []
     prefix_inferred: bool = False
     has_types: bool = False
+    quoted: list[bytes] = []
 
 
 class Converter:
@@ -106,6 +107,7 @@ class Converter:
 
 def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     # Imported on first use: most nodes never convert a file.
+    from kvstore.documents.lookalikes import apparent_type
     from kvstore.documents.parsing.reader import (
         FORMATS,
         FileSyntaxError,
@@ -141,6 +143,7 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         warnings=list(file.warnings),
         prefix_inferred=file.is_prefix_inferred,
         has_types=file.has_types,
+        quoted=sorted(key for key in file.quoted if apparent_type(document.values[key])),
     )
     return msgspec.json.encode(keys)
 

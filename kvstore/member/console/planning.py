@@ -39,6 +39,7 @@ class _Import(msgspec.Struct):
     prune: bool = False
     masked: bool = False
     has_types: bool = False
+    quoted: frozenset[bytes] = frozenset()
     prefix_inferred: bool = False
 
 
@@ -104,6 +105,7 @@ def _source(request: _Import, listing: Listing) -> SourceKeys:
         has_masks=request.masked,
         has_types=request.has_types,
         hints=dict(request.hints),
+        quoted=request.quoted,
     )
 
 

@@ -237,12 +237,14 @@ class PolicyHandlers:
         readers = await self._readers.under(request.common_prefix)
         access, warnings = self._access(identity), []
         if request.types_only:
-            warnings += await self.types.warnings(request.puts, caller)
+            hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
+            warnings += await self.types.warnings(request.puts, caller, hints)
             warnings += await self._puts.warnings(
                 request.puts,
                 caller.address,
                 lambda key: access is None or access.read.covers_key(key),
                 readers,
+                hints,
             )
         if readers:
             check = self._readers.warnings

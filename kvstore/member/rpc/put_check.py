@@ -1,7 +1,7 @@
-"""Warnings about plain puts that make a stored file unreadable. Such puts succeed.
+"""Warnings about plain puts that make a stored file unreadable, or add ``"false"`` to it.
 
-Only the CLI, the console and ``doctor`` ask for them, so a put itself costs nothing more. For a
-put, the check builds a small document from its key and the stored keys that can collide with it.
+Such puts succeed. Only the CLI, the console and ``doctor`` ask, so a put itself costs nothing more.
+For a put, the check builds a small document from its key and the keys that can collide with it.
 ``doctor`` asks about folders instead, whose whole documents are built.
 """
 
@@ -13,13 +13,19 @@ from typing import Final, NamedTuple
 from kvstore import types as t
 from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.documents.layers import Layer
+from kvstore.documents.lookalikes import apparent_type, lookalike_warnings
 from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.stored_files import Records, StoredFiles
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.history import version_at
+from kvstore.store.mvcc.value_types import current_type
 
+_READERS_MAX: Final = 64
+"""How many of the most recent readers are searched for the key that a put overrides."""
+_SAMPLED_KEYS_MAX: Final = 256
+"""How many of a file's keys are read to learn whether it has types."""
 _REQUIRED_FORMATS: Final = ("properties",)
 """A failure of these counts even if the file itself is the cause."""
 
@@ -54,11 +60,12 @@ class PutCheck:
         client: str,
         may_read: Callable[[bytes], bool],
         readers: Sequence[t.ConfigReader],
+        hints: Mapping[bytes, str],
     ) -> list[str]:
         """Check the first ``CHECKED_PUTS_MAX`` puts. One with ``ignore_value`` names a folder.
 
         A folder is also checked in the formats of its ``readers``. For a put, ``ReaderCheck`` does
-        that.
+        that. ``hints`` are those that the puts set.
         """
         store = self._applier.machine.store
         files, warnings = StoredFiles(store, may_read), []
@@ -68,11 +75,18 @@ class PutCheck:
             compare = self._of_folder if put.ignore_value else self._of_put
             if (comparison := compare(files, put)) is None:
                 continue
+            if put.key in hints:
+                comparison = comparison._replace(
+                    hints={**comparison.hints, put.key: hints[put.key]}
+                )
+            is_typed = not apparent_type(put.value) or self._inherits_type(
+                put.key, readers, may_read
+            )
             policies = dict.fromkeys(filter(None, map(store.policies.match, comparison.after)))
             read = {
                 each.format for each in readers if put.ignore_value and put.key in each.prefixes
             }
-            check = partial(self._check, comparison, list(policies), read)
+            check = partial(self._check, comparison, list(policies), read, is_typed=is_typed)
             try:
                 warnings += await self._checker.run(client, check, PREFIX_SECONDS)
             except TimeLimitExceeded:
@@ -81,6 +95,20 @@ class PutCheck:
         if warnings and len(puts) > CHECKED_PUTS_MAX:
             warnings.append(f"only the first {CHECKED_PUTS_MAX} of {len(puts)} puts were checked")
         return warnings
+
+    def _inherits_type(
+        self, key: bytes, readers: Sequence[t.ConfigReader], may_read: Callable[[bytes], bool]
+    ) -> bool:
+        """Check whether a key has a type, or overrides a typed key for a known reader."""
+        overridden = {
+            earlier + key.removeprefix(layer)
+            for layers in {tuple(each.prefixes) for each in readers[:_READERS_MAX]}
+            for position, layer in enumerate(layers)
+            if key.startswith(layer)
+            for earlier in layers[:position]
+        }
+        store = self._applier.machine.store
+        return any(current_type(store, each) for each in filter(may_read, {key, *overridden}))
 
     def _of_put(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:
         key, records = put.key, files.around(put.key)
@@ -93,6 +121,8 @@ class PutCheck:
                 return None
             common = os.path.commonprefix([key, *hinted]) or b""  # noqa: RUF071 # keys
             prefix = common[: common.rfind(b"/") + 1]
+        if apparent_type(put.value):
+            records |= files.under(prefix, _SAMPLED_KEYS_MAX)
         records = {each: record for each, record in records.items() if each.startswith(prefix)}
         before = {each: record.value for each, record in records.items()}
         after = before | {key: put.value}
@@ -133,6 +163,8 @@ class PutCheck:
         policies: Sequence[t.Policy],
         read_formats: Collection[str],
         limit: TimeLimit,
+        *,
+        is_typed: bool,
     ) -> list[str]:
         # Imported lazily for startup time.
         from kvstore.documents.output import COMMON_FORMATS, FORMATS
@@ -160,6 +192,8 @@ class PutCheck:
             formats = [name for name in FORMATS if name in COMMON_FORMATS or name in read_formats]
             broken = breakages(layer(before), document, shape, limit.tick, formats)
         if not broken:
-            return []
+            return (
+                [] if is_typed else lookalike_warnings(layer(before), document, shape, limit.tick)
+            )
         problem = broken[0].describe(key_text(prefix) or "the document")
         return [f"{key_text(key)}: with this key, {problem}" if key else problem]

@@ -64,9 +64,9 @@ class StoredFiles:
         children = self._children_of(folder)
         return bool(children) and _are_consecutive(children)
 
-    def under(self, prefix: bytes) -> Records:
-        """Return as many keys under a prefix as a document can have."""
-        return self._records(self._keys_under(prefix, t.BATCH_CHANGES_MAX))
+    def under(self, prefix: bytes, count: int = t.BATCH_CHANGES_MAX) -> Records:
+        """Return the first keys under a prefix; by default, as many as a document can have."""
+        return self._records(self._keys_under(prefix, count))
 
     def around(self, key: bytes) -> Records:
         """Return a key, and keys above or below it, beside it, or with another spelling of it."""

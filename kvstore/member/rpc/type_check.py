@@ -3,11 +3,12 @@
 A key that ends with a slash is a file that is stored whole, so its type is a JSON or YAML object.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from kvstore import types as t
+from kvstore.documents.hints import Hint
 from kvstore.documents.layers import type_warning
 from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
@@ -48,7 +49,7 @@ class TypeCheck:
         self, puts: Sequence[t.PutRequest], caller: CallContext, reply: Reply[list[str]]
     ) -> None:
         """Reply with the warnings, never with an error, since the puts may have been applied."""
-        suspects = self._suspects(puts)
+        suspects = self._suspects(puts, {})
         if not suspects:
             reply([])
             return
@@ -58,15 +59,19 @@ class TypeCheck:
 
         self._tasks.start(self._check_on_thread(suspects, caller.address), done)
 
-    async def warnings(self, puts: Sequence[t.PutRequest], caller: CallContext) -> list[str]:
-        """Return the warnings. Unlike ``check``, this needs a task."""
-        suspects = self._suspects(puts)
+    async def warnings(
+        self, puts: Sequence[t.PutRequest], caller: CallContext, hints: Mapping[bytes, str] = {}
+    ) -> list[str]:
+        """Return the warnings, given the puts' own hints. Unlike ``check``, this needs a task."""
+        suspects = self._suspects(puts, hints)
         return await self._check_on_thread(suspects, caller.address) if suspects else []
 
-    def _suspects(self, puts: Sequence[t.PutRequest]) -> list[_Suspect]:
+    def _suspects(self, puts: Sequence[t.PutRequest], hints: Mapping[bytes, str]) -> list[_Suspect]:
         store, suspects = self._applier.machine.store, []
         for put in puts:
             kind = "" if put.ignore_value else current_type(store, put.key)
+            if put.key in hints:
+                kind = Hint.decode(hints[put.key]).kind
             # Lists and objects are slow to parse, so they are left to the validation threads.
             if is_whole_file(put.key, put.value) or kind == "json" or type_warning(kind, put.value):
                 suspects.append(_Suspect(put, kind, store.policies.match(put.key)))

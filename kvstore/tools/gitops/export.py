@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 
 from kvstore.documents.file_names import VALUE, printable
 from kvstore.documents.parsing.key_file import Document, read_document, write_document
+from kvstore.errors import ConfigError
+from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.directory import KeyFolder
 from kvstore.tools.gitops.export_plan import only_in, plan_export, replacing, with_masks
 from kvstore.tools.gitops.tree import keys_of
@@ -104,6 +106,25 @@ def export_yaml(
     names = [escape_bytes(key) for key in sorted(others)]
     summary = f"written to {printable(str(location))}"
     return ExportResult(summary, names if prune else [], [] if prune else names)
+
+
+def export_document(
+    location: Path, prefix: bytes, text: bytes, *, replace: bool, dry_run: bool
+) -> ExportResult:
+    """Write an ordinary YAML file.
+
+    Raises:
+        ConfigError: That would overwrite a file that is not an export of this prefix.
+    """
+    target, name = location.resolve(), printable(str(location))
+    if not replace and target.exists() and target.read_bytes() not in (b"", text):
+        baseline = read_baseline(location)
+        if baseline is None or baseline.prefix != prefix:
+            raise ConfigError(f"{name} has other content: pass --yes to replace it")
+    if not dry_run:
+        target.parent.mkdir(parents=True, exist_ok=True)
+        KeyFolder(target.parent).write(target.name, text)
+    return ExportResult(f"written to {name}", [], [])
 
 
 def _excluded(location: Path, paths: Iterable[str]) -> list[str]:

@@ -93,6 +93,7 @@ class _Snapshot(NamedTuple):
                 has_masks=file.document.has_masks,
                 has_types=file.has_types,
                 hints=file.document.hints,
+                quoted=file.quoted,
             )
         if file_format or profile:
             option = "--format" if file_format else "--profile"

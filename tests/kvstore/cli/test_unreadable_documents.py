@@ -205,3 +205,11 @@ def test_doctor_skips_the_folders_that_its_user_may_not_read(db, monkeypatch):
     monkeypatch.setattr(Client, "call", restricted)
     (finding,) = check_documents(Client.of(db.transport), [])
     assert finding.advice.startswith("/v1/config cannot serve config/shop/ in any format")
+
+
+def test_override_of_a_typed_value_is_not_taken_for_a_string(add_reader, db, run):
+    db.apply("base/", "debug: true")
+    db.apply("prod/", "port: 1")
+    add_reader("json", "base/", "prod/")
+    assert run("put", "prod/debug", "false")[2] == ""
+    assert "looks like a Boolean" in run("put", "prod/new", "false")[2]

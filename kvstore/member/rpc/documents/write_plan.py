@@ -70,7 +70,9 @@ def plan_write(
         )
     first_hints = FirstHints.NEVER if request.patch else FirstHints.IF_DIFFERENT
     options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
-    result = plan_changes(source_of(prefix, leaves, notes), managed, policies, options)
+    quoted = {leaf.name for leaf in body.leaves if leaf.hint.kind == "string"}
+    source = source_of(prefix, leaves, notes)._replace(quoted=quoted)
+    result = plan_changes(source, managed, policies, options)
     if result.is_emptying:
         result = result._replace(changes=_with_folder(prefix, listing, result.changes))
     elif (

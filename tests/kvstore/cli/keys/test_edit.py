@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.cli.keys import edit as editing
+from kvstore.cli.keys import edit_session
 from kvstore.cli.keys.editor import Draft, command_of
+from tests.kvstore.cli.support import set_policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -28,7 +29,7 @@ def drafts(monkeypatch, tmp_path):
 def editor(monkeypatch, tmp_path, drafts):
     """Return a function that installs a shell script as the editor."""
     monkeypatch.delenv("VISUAL", raising=False)
-    monkeypatch.setattr(editing, "QUICK_SECONDS", 0)
+    monkeypatch.setattr(edit_session, "QUICK_SECONDS", 0)
 
     def install(script):
         path = tmp_path / "an editor"
@@ -208,3 +209,62 @@ def test_editor_that_cannot_start_is_reported(run, db, monkeypatch, editor):
     monkeypatch.setenv("VISUAL", editor)
     code, _, err = run("edit", "a")
     assert (code, "cannot start the editor; set VISUAL or EDITOR" in err) == (1, True)
+
+
+def test_prefix_is_saved_with_its_types_in_one_revision(run, db, editor, tmp_path):
+    db.apply("app/", "db: {port: 1, pin: hunter2}\nold: x\n")
+    set_policy(db, prefix=b"app/db/pin", secret=True)
+    new = r"s/old: x/maintenance: false\nzip: '1'/"
+    editor(f'cp "$2" {tmp_path}/seen; sed -i -e s/1/2/ -e "{new}" "$2"; sed -i "s/$/\\r/" "$2"')
+    code, out, errors = run("edit", "--prefix", "app", "-m", "why")
+    assert (code, errors, b"2 added, 1 changed, 1 deleted" in out) == (0, "", True)
+    assert (tmp_path / "seen").read_text() == 'db:\n  port: 1\n  pin: "********"\nold: x\n'
+    assert db.get("app/db/port").revision == db.get("app/zip").revision
+    assert db.history("app/zip")[0].message == "why"
+    saved = run("export", "--format=document", "--reveal", "app/", "-")[1]
+    assert saved == b'db:\n  port: 2\n  pin: hunter2\nmaintenance: false\nzip: "1"\n'
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"), [("port: [", "line "), ("port: x", "app/port"), ("", "empty")]
+)
+def test_rejected_prefix_edit_is_kept(run, db, editor, text, problem):
+    db.apply("app/", "port: 1")
+    set_policy(db, schema='{"properties": {"port": {"type": "integer"}}}')
+    editor(f'echo "{text}" >"$2"')
+    code, _, errors = run("edit", "--prefix", "app/")
+    assert (code, problem in errors, db.get("app/port").text) == (1, True, "1")
+    assert kept_draft(errors).read_text() == f"{text}\n"
+
+
+def test_prefix_can_be_created_left_unchanged_rolled_out_and_emptied(run, db, editor):
+    editor('echo "port: 1" >>"$2"')
+    assert run("edit", "--prefix", "app/")[0] == 0
+    editor("true")
+    assert run("edit", "--prefix", "app/") == (0, b"", "no changes; nothing was written\n")
+    editor('echo "debug: false" >>"$2"')
+    assert run("edit", "--prefix", "app/", "--steps=none")[0] == 0
+    assert b"debug = false (boolean)" in run("explain", "app/")[1]
+    editor('echo "{}" >"$2"')
+    assert run("edit", "--prefix", "app/")[0] == 0
+    assert [item.key for item in db.items("app/")] == ["app/"]
+
+
+@pytest.mark.usefixtures("drafts")
+@pytest.mark.parametrize(("key", "runs"), [("app/c", 2), ("app/pin", 1)])
+def test_concurrent_change_to_a_prefix_survives(run, db, monkeypatch, key, runs):
+    db.apply("app/", "a: 1\npin: x\nc: x")
+    set_policy(db, prefix=b"app/pin", secret=True)
+    seen = []
+
+    def edit(draft):
+        seen.append(draft.read())
+        draft.write(draft.read().replace(b"a: 1", b"a: 2"))
+        db.put(key, "theirs")
+        return 10
+
+    monkeypatch.setattr(Draft, "edit", edit)
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+    assert run("edit", "--prefix", "app/")[0] == 0
+    assert (db.get("app/a").text, db.get(key).text, len(seen)) == ("2", "theirs", runs)

@@ -127,6 +127,7 @@ export async function readDocument(data, source, { format = "", profile = "", ne
       hasMasks: Boolean(parsed.masked),
       isPrefixInferred: Boolean(parsed.prefix_inferred),
       hasTypes: Boolean(parsed.has_types),
+      quoted: parsed.quoted,
       warnings: parsed.warnings ?? [],
     };
   } catch (error) {

@@ -29,6 +29,7 @@ export async function planImport(read, target, { prunes, signal }) {
     prune: prunes,
     masked: read.hasMasks,
     has_types: read.hasTypes,
+    quoted: read.quoted,
     prefix_inferred: read.isPrefixInferred,
   };
   const plan = await convert("import", request, signal);
