@@ -93,7 +93,7 @@ class _Ranking:
 
 
 class SpaceScan:
-    """One pass over a store. It holds no pin, so it counts each key as of when it reaches it.
+    """One scan of a store. It holds no pin, so it counts each key as of when it reaches it.
 
     Attributes:
         rows: The result, which is empty until the scan has ended.

@@ -152,30 +152,32 @@ def _urls_with_leader(results: Sequence[EndpointHealth]) -> list[str]:
 
 def _instance_statuses(client: Client, urls: list[str], skipped: list[str]) -> dict[bytes, str]:
     """Return the statuses of all service instances, if possible."""
+    statuses: dict[bytes, str] = {}
     with client.clone(urls) as connected, _skipping("services", skipped):
         lookup = Lookup(connected.transport, *range_of(SERVICES))
         run(lookup.with_kept())
-        return lookup.statuses
-    return {}
+        statuses = lookup.statuses
+    return statuses
 
 
 def _readers(client: Client, urls: list[str], skipped: list[str]) -> list[ConfigReader]:
     """List the readers of all documents, if possible."""
+    readers: list[ConfigReader] = []
     with client.clone(urls) as connected, _skipping("readers", skipped):
-        return connected.call(calls.CONFIG_READERS, ConfigReadersRequest()).readers
-    return []
+        readers = connected.call(calls.CONFIG_READERS, ConfigReadersRequest()).readers
+    return readers
 
 
 def _rollout_status(
     client: Client, urls: list[str], skipped: list[str]
 ) -> RolloutStatusResponse | None:
     """List all rollouts and their instances, if possible."""
+    status = None
     with client.clone(urls) as connected, _skipping("rollouts and stored files", skipped):
         status = connected.call(calls.ROLLOUT_STATUS, RolloutStatusRequest())
         if status.skipped:
             skipped.append("keys that this user may not read")
-        return status
-    return None
+    return status
 
 
 @contextmanager

@@ -33,7 +33,7 @@ def test_lists_say_that_they_cover_only_permitted_keys(run, db, kvstore_server, 
             assert "only the keys that" not in run(*line.split(), "app/")[2], line
 
 
-def test_search_with_matches_says_that_it_skipped_secrets(run, db):
+def test_search_with_matches_reports_that_it_skipped_secrets(run, db):
     set_policy(db, secret=True)
     db.put("app/url", "db1")
     db.put("other/url", "db1")

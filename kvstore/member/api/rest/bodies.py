@@ -1,4 +1,4 @@
-"""Request bodies. An invalid one gets all its problems at once, and a valid example.
+"""Request bodies. An invalid one gets all its problems in one error, and a valid example.
 
 msgspec stops at the first problem, so a rejected body is examined again, one field at a time.
 """

@@ -11,7 +11,7 @@ from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.keys import KeyQuery
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import conditions_of
-from kvstore.member.api.rest.prefixes import LINES, Deleted, delete_below, lines
+from kvstore.member.api.rest.prefixes import LINES, MORE, Deleted, delete_below, lines
 from kvstore.member.api.rest.query import Flag, LeaseId, Query, Seconds
 from kvstore.member.api.rest.request import (
     PATH,
@@ -95,7 +95,7 @@ class RestKeys(Handlers):
         Rest("GET", _KEY),
         Returns(
             keys.Listing | keys.History | Children | _StoredJson,
-            _RECORD,
+            (*_RECORD, MORE),
             description="The value, a list, a level of keys, events, or lines of a list or search.",
             media=("application/octet-stream", "text/plain", EVENTS, LINES),
         ),

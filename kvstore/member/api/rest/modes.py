@@ -21,7 +21,7 @@ class Mode:
     Args:
         selectors: The parameters that together select the mode, separated by spaces.
         options: The other parameters that it accepts. ``a|b`` accepts either, but not both.
-        summary: What the request does, starting with a verb. OpenAPI and errors show it.
+        summary: The request's effect, starting with a verb. OpenAPI and errors show it.
         streams: Whether the response is ``Streaming``, which a HEAD request cannot get.
     """
 

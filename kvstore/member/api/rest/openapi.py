@@ -47,6 +47,7 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "X-Kvstore-Create-Revision": (int, "The revision that created the key."),
     "X-Kvstore-Version": (int, "The number of writes since the key was created."),
     "X-Kvstore-Lease": (str, "The decimal ID of the key's lease."),
+    "X-Kvstore-More": (str, "`true` if 'limit' ends a list of lines before its last key."),
     "X-Kvstore-Warning": (str, "A written value does not have its key's type; one for each."),
     "X-Kvstore-Empty-Prefix": (str, "A prefix that has no keys, percent-encoded; one for each."),
     "X-Kvstore-Rollout": (str, "The rollouts whose candidates a document includes, if any."),

@@ -32,6 +32,8 @@ from kvstore.types import (
 
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + CORS
+MORE: Final = "X-Kvstore-More"
+_MORE_HEAD: Final = b"X-Kvstore-More: true\r\nAccess-Control-Expose-Headers: x-kvstore-more\r\n"
 
 
 class Deleted(msgspec.Struct):
@@ -119,6 +121,8 @@ async def lines(service: Service, query: RangeRequest, caller: CallContext) -> S
     revision = query.revision or revision_of(response)
     whole = msgspec.structs.replace(query, revision=revision, serializable=True)
     head = LINES_HEAD + as_of(revision)
+    if 0 < query.limit < response.count:
+        head += _MORE_HEAD
     return Streaming(head, _lines(service, whole, caller), last_line)
 
 

@@ -90,7 +90,7 @@ def registration_problems(body: bytes) -> list[str]:
 
 
 def _value_problems(fields: dict[str, Any]) -> Iterator[str]:
-    """Add one field at a time to a valid registration, and leave out those that fail."""
+    """Add one field at a time to a valid registration, and omit those that fail."""
     valid = Registration.example
     for name in Registration.__struct_fields__:
         if name not in fields:

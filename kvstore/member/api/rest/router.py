@@ -52,6 +52,10 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestCredentials,
 )
 
+_HOW_TO_REGISTER: Final = (
+    "To register, PUT an address such as 10.0.0.7:8080 to /v1/services/SERVICE/INSTANCE?ttl=30s."
+)
+
 _OUTDATED: Final = (
     ErrorKind.INVALID_AUTH_TOKEN.error(),
     ErrorKind.AUTH_OLD_REVISION.error(),
@@ -240,4 +244,7 @@ def _method_not_allowed(what: str, methods: Iterable[str]) -> HttpStatusError:
     """Create a 405 error (RFC 9110 §15.5.6)."""
     allow = ", ".join((*methods, "OPTIONS"))
     head = f"Allow: {allow}\r\n".encode()
-    return HttpStatusError(405, Code.UNIMPLEMENTED, f"{what} supports only {allow}", head)
+    hint = _HOW_TO_REGISTER if what.startswith("/v1/services") else ""
+    return HttpStatusError(
+        405, Code.UNIMPLEMENTED, f"{what} supports only {allow}", head, hint=hint
+    )

@@ -271,7 +271,7 @@ class RestServices(Handlers):
         if "draining" in query.given:
             change = mark_draining if query.draining else clear_draining
             return await self._change(_instance_key(request.path), change, caller)
-        problems = []
+        value, problems = b"", []
         if not all(_names(request.path)):
             problems.append(f"the path must be {PATH}/SERVICE/INSTANCE")
         if not query.ttl:

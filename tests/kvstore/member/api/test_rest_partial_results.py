@@ -1,4 +1,4 @@
-"""A partial result says so, without revealing what it omits."""
+"""A partial result is marked, without revealing what it omits."""
 
 import json
 
@@ -46,3 +46,13 @@ async def test_search_reports_secrets_whether_or_not_they_match(cluster: Cluster
         assert await skipped(client, f"kv/{target}") == ["secret"]
     for target in ("?search=right&reveal", "?search=right&in=keys", "app/?search=right"):
         assert await skipped(client, f"kv/{target}") == []
+
+
+@scenario(1, size=1)
+async def test_lines_report_that_a_limit_ended_them(cluster: Cluster) -> None:
+    client = RestClient(cluster[0])
+    for key in (b"a", b"b"):
+        await cluster[0].put(key, b"")
+    for limit in range(3):
+        lines = await client("GET", f"/v1/kv/?prefix&limit={limit}", Accept="application/x-ndjson")
+        assert ("X-Kvstore-More" in lines.headers) == (limit == 1)

@@ -1,4 +1,4 @@
-"""A rejected body gets all its problems at once, and a valid example."""
+"""A rejected body gets all its problems in one error, and a valid example."""
 
 import codecs
 import json
@@ -57,7 +57,7 @@ def parse(data, kind):
         ("POST tokens", {"role": "a", "ttl": "1d"}, ["`name`", "`roles`", "ttl: ", "`role`"]),
     ],
 )
-async def test_all_problems_are_reported_at_once(target, body, expected):
+async def test_all_problems_are_reported_together(target, body, expected):
     method, path = target.split()
     error = await rejection(method, f"/v1/{path}", body)
     for text, problem in zip(expected, error["problems"], strict=True):
@@ -89,7 +89,7 @@ def test_openapi_lists_rest_first_with_valid_examples():
 def test_any_object_is_accepted_or_has_a_problem(route, data):
     kind = route.body[JSON]
     names = st.sampled_from([*kind.__struct_encode_fields__, "key", "put", "base64"])
-    leaves = st.sampled_from([None, True, -1, 2**70, "", "a", [], {}])
+    leaves: st.SearchStrategy[object] = st.sampled_from([None, True, -1, 2**70, "", "a", [], {}])
     objects = st.dictionaries(names, leaves, max_size=2)
     body = data.draw(st.dictionaries(names, leaves | objects | st.lists(objects, max_size=2)))
     with suppress(RejectedBodyError):

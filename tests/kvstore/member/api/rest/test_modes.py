@@ -6,7 +6,7 @@ from itertools import combinations
 import pytest
 
 from kvstore.errors import KvError
-from kvstore.member.api.rest.modes import select_mode
+from kvstore.member.api.rest.modes import Mode, select_mode
 from kvstore.member.api.rest.router import GROUPS
 from tests.kvstore.member.api.rest.watch_client import Client
 from tests.kvstore.member.api.rest_conformance import DOCUMENT
@@ -21,6 +21,7 @@ each_route = pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.ha
         ("config?prefix=a/&revision=3", "'revision' requires 'wait'.*/v1/state/"),
         ("config?prefix=a/&format=json&revision=3", "'revision' requires 'wait'.*/v1/state/"),
         ("config?prefix=a/&stored", "'stored' requires 'format'"),
+        ("config?prefix=a/&prefix", "'prefix' is missing"),
         ("config?prefix=a/&format=json&watch&wait=1", "'wait' cannot be combined with 'watch'\\."),
         ("kv/a?prefix&history", "'prefix' cannot be combined with 'history'.*/v1/history/"),
         ("kv/a?prefix&raw", "'raw' cannot be combined with 'prefix'"),
@@ -34,7 +35,7 @@ async def test_parameter_without_an_effect_is_rejected(target, message, accept):
     path, _, query = target.partition("?")
     with pytest.raises(KvError) as raised:
         await Client().ask("GET", f"/v1/{path}", query, Accept=accept)
-    assert re.search(message, raised.value.hint)
+    assert re.search(message, raised.value.hint or raised.value.message)
 
 
 @pytest.mark.parametrize(
@@ -64,6 +65,7 @@ def test_each_mode_is_reachable_with_its_options_and_documented(route):
 def test_any_combination_is_used_in_full_or_explained(route):
     for size in (1, 2, 3):
         for names in combinations(route.query.parameters, size):
+            outcome: Mode | KvError
             try:
                 outcome = select_mode(route.query.modes, names)
             except KvError as error:
