@@ -27,6 +27,7 @@ def test_demo_shows_both_endings_and_leaves_no_files(tmp_path: Path) -> None:
     assert result.returncode == 0, result.stdout + result.stderr
     assert "was committed as revision" in result.stdout
     assert "was rolled back: " in result.stderr
+    assert "0 of 0 requests" not in result.stdout + result.stderr
     (failures,) = re.findall(r"(\d+) with status 500", result.stdout)
     # The canary fails a few requests, and then one per second. A slow machine adds seconds.
     assert int(failures) <= 25 + max(seconds - QUIET_RUN_SECONDS, 0)

@@ -64,6 +64,10 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
     Doubt.OLD_GATEWAYS: "gateways or members need an upgrade",
 }
 """A canary with several doubts is listed under the first."""
+LINK_ADVICE: Final = (
+    "to link an instance to its registration, start it with 'kvstore run --service NAME', or name "
+    "the registration in its reports"
+)
 
 
 def rollback_reason(rollback: RollBack) -> str:
@@ -109,7 +113,9 @@ def warnings(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[str]:
     if (more := len(sole) - SERVICES_SHOWN_MAX) > 0:
         lines.append(f"the same applies to {counted(more, 'more service')}")
     if doubts := forecast.unjudged(rollout, status):
-        lines.append(f"will not be judged by traffic: {_doubts(doubts)}")
+        is_unlinked = any(each.cause is Doubt.NO_REGISTRATION for each in doubts)
+        advice = f"; {LINK_ADVICE}" if is_unlinked else ""
+        lines.append(f"will not be judged by traffic: {_doubts(doubts)}{advice}")
     if forecast.misses_health_checks(rollout, status):
         lines.append(
             "health checks will not be judged: this member is too old to report them without a "
@@ -169,7 +175,11 @@ def progress(rollout: t.Rollout, event: Progress) -> str:
 def _tally(tally: Tally) -> str:
     canaries, stable, warm_up = tally.canaries, tally.stable, tally.warm_up
     parts = [f"{canaries.failures} of {canaries.requests} requests failed on canaries"]
-    if warm_up.failures:
+    if warm_up.requests and not canaries.requests:
+        # The bake was shorter than the warm-up.
+        failed = f"{warm_up.failures} of {warm_up.requests} requests failed"
+        parts = [f"{failed} on canaries during their warm-up"]
+    elif warm_up.failures:
         parts.append(f"{warm_up.failures} of {warm_up.requests} during their warm-up")
     if stable.requests:
         parts.append(f"{stable.failures} of {stable.requests} on stable instances")

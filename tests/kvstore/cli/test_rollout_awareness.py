@@ -15,6 +15,7 @@ from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller
 from kvstore.tools.rollout import wait
 from kvstore.tools.rollout.api import RolloutApi
+from kvstore.tools.rollout.messages import LINK_ADVICE
 from kvstore.types import calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -187,7 +188,10 @@ def test_python_client_starts_a_revert_that_the_leader_drives(db, caplog):
     assert db.start_revert("shop/", then) is None
     report(db, "a", db.put("shop/rps", "2"))
     started = db.start_revert("shop/", then, steps=["1"], message="back")
-    assert "will not be judged by traffic: a (no registration is known)" in caplog.messages
+    assert (
+        f"will not be judged by traffic: a (no registration is known); {LINK_ADVICE}"
+        in caplog.messages
+    )
     (rollout,) = finish(RolloutApi(db.transport).review(b"shop/", reveal=True))
     assert (rollout.id, rollout.by_leader, rollout.message) == (started, True, "back")
     assert (rollout.changes[0].value, db.get("shop/rps").text) == (b"1", "2")

@@ -13,6 +13,7 @@ from kvstore.errors import KvError
 from kvstore.tools.rollout import driver, follower, wait
 from kvstore.tools.rollout.api import RolloutApi
 from kvstore.tools.rollout.check import ShellCheck
+from kvstore.tools.rollout.messages import LINK_ADVICE
 from kvstore.tools.rollout.wait import NotConfirmedError, wait_for_instances
 from kvstore.types import calls
 
@@ -90,7 +91,9 @@ def test_rollout_commits_or_reports_the_reason(db, run, instance, source):
 
 def test_start_warns_about_canaries_that_will_not_be_judged(db, run, instance, source):
     instance("a")
-    warning = "warning: will not be judged by traffic: a (no registration is known)\n"
+    warning = (
+        f"warning: will not be judged by traffic: a (no registration is known); {LINK_ADVICE}\n"
+    )
     assert run("rollout", "--dry-run", source(2))[::2] == (0, warning)
     assert run("rollout", "--dry-run", "--no-health", source(2))[::2] == (0, "")
     for options in ([], ["--dry-run"], ["--detach"]):
