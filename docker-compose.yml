@@ -1,7 +1,7 @@
-# A three-node cluster on one machine: `RETENTION=24h COMPACT_NEAR_QUOTA=true docker compose up --build`, then
+# A three-node cluster on one machine: `docker compose up --build`, then
 #   curl http://127.0.0.1:2379/health
 # The nodes serve clients on ports 2379, 22379 and 32379. The variables have the same names as in etcd.
-# Without the two variables, all history is kept. Put them in `.env` to apply them to every command below.
+# All history is kept. To compact it, put RETENTION=24h and COMPACT_NEAR_QUOTA=true in `.env`.
 #
 # With two gateways and two services that call each other by name: `docker compose --profile gateway up
 # --build`, then

@@ -6,7 +6,12 @@ use_directory_urls: false
 theme:
   name: material
   font: false
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default, primary: custom, accent: custom}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom}
   features: [content.code.copy, navigation.sections]
+extra_css: [docs/site.css]
+hooks: [release/search_ranking.py]
 markdown_extensions:
   - pymdownx.superfences
   - toc: {permalink: true}
@@ -30,6 +35,7 @@ nav:
   - Home: README.md
   - Contents: docs/README.md
   - Quickstart: docs/quickstart.md
+  - docs/how-do-i.md
   - Services:
       - docs/guides/languages.md
       - docs/guides/safe-changes.md

@@ -243,6 +243,17 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
 
 
 @pytest.mark.long
+def test_how_do_i_commands_run_in_order(network: Network, tmp_path: Path) -> None:
+    network.run(CLEAR)
+    setup = f"cd {tmp_path}; export VISUAL='sed -i s/5432/6432/'\n"
+    printed = "".join(network.run(setup + block) for block, _ in shell_blocks("docs/how-do-i.md"))
+    network.run("kvstore policy delete shop/base/; kvstore policy delete secrets/")
+    network.run("kvstore token revoke shop; kvstore role list | xargs -rn1 kvstore role delete")
+    for shown in ("SUCCESS", "migrating", "port: 6432", "-typo", "web-1", "nothing to change"):
+        assert shown in printed, f"{shown!r} is missing from the output:\n{printed}"
+
+
+@pytest.mark.long
 def test_operations_commands_run_in_one_terminal(network: Network) -> None:
     text = (ROOT / "docs" / "operations" / "health.md").read_text()
     blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL)
