@@ -341,7 +341,7 @@ class InstanceReport(StoredRecord):
             health.state if health.is_failing else "",
             f"{counts.failures} of {counts.requests} requests failed" if is_counted else "",
             "its workers have exited" if self.recycling else "",
-            _TURN_NOTES.get(turn, "") if self.reload else "not paced",
+            _TURN_NOTES.get(turn, "") if self.reload else "does not take turns",
         ]
         return [note for note in notes if note]
 

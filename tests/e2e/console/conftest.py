@@ -89,8 +89,8 @@ def open_page(browser: Browser) -> Iterator[OpenPage]:
 
 @pytest.fixture
 def page(open_page: OpenPage, shared_cluster: Cluster) -> Page:
-    """Open the console of the shared cluster."""
-    return open_page(shared_cluster.urls[0])
+    """Open the console of the shared cluster, on a screen that shows no keys."""
+    return open_page(shared_cluster.urls[0], "#/cluster/")
 
 
 @pytest.fixture

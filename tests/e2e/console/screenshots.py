@@ -7,6 +7,7 @@ import json
 import sys
 import tempfile
 from contextlib import closing
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 from urllib.request import Request, urlopen
@@ -15,6 +16,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 
 from kvstore import types as t
 from kvstore.client import Client
+from kvstore.types import calls
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import add_users
 from tests.e2e.console.conftest import CHROMIUM, go, launch
@@ -26,6 +28,11 @@ GUIDES: Final = Path(__file__).parents[3] / "docs" / "guides"
 FLAGS: Final = ("--bcrypt-cost=4", "--ui-label=staging")
 SHOP: Final = "config/shop/"
 PAY: Final = "config/pay/"
+SHARED: Final = "config/shared/"
+SERVICES: Final = (
+    *("accounts", "billing", "cart", "catalog", "images", "inventory"),
+    *("mail", "orders", "pay", "reviews", "search", "shop"),
+)
 SETTINGS: Final = {
     "db": {"host": "db1.internal", "port": 5432, "password": "example"},
     "limits": {"rps": 100, "burst": 20},
@@ -49,15 +56,39 @@ def send(cluster: Cluster, method: str, path: str, body: object = None, message:
         return json.load(reply)
 
 
+def register_services(client: Client) -> None:
+    """Register four instances of each service."""
+    lease = client.lease_grant(3600).ID
+    for service, number in product(SERVICES, range(1, 5)):
+        key = f"services/{service}/{service}-{number}"
+        value = {"address": f"127.0.0.{number}:8080", "version": "1.4", "health": "/healthz"}
+        client.put(key, json.dumps(value | {"zone": "ab"[number % 2]}), lease=lease)
+
+
+def report_health(cluster: Cluster) -> None:
+    """Let all instances of mail fail their checks, and one of search."""
+    with Client(cluster.urls, user="root", password="root-secret") as client:
+        for item in client.call(calls.RANGE, t.RangeRequest(b"services/", b"services0")).kvs:
+            is_failing = item.key.startswith((b"services/mail/", b"services/search/search-2"))
+            client.call(
+                calls.HEALTH_REPORT, t.HealthReportRequest(item.key, item.lease, is_failing)
+            )
+
+
 def populate(cluster: Cluster) -> None:
     """Store two services' settings, with policies and a short history."""
     send(cluster, "PUT", f"/v1/config?prefix={PAY}&format=json", {"retries": 3})
     with cluster.client() as client:
+        register_services(client)
         add_users(client, ("deploy", t.PermissionType.READWRITE, b"config/"))
     with Client(cluster.urls, user="root", password="root-secret") as client:
+        client.role_grant_permission("deploy", t.PermissionType.READ, b"services/", b"services0")
+        client.put("gateway/routes/shop", "host: shop.example.com\nservice: shop\n")
         client.policy_set(t.Policy(SHOP.encode(), schema=json.dumps(SCHEMA), keep_versions=20))
         client.policy_set(t.Policy(f"{SHOP}db/password".encode(), secret=True))
         client.policy_set(t.Policy(PAY.encode(), require_rollout=True, require_approval=True))
+    defaults = {"log_level": "info", "limits": {"rps": 50}}
+    send(cluster, "PUT", f"/v1/config?prefix={SHARED}&format=json", defaults, "Add the defaults")
     send(cluster, "PUT", f"/v1/config?prefix={SHOP}&format=json", SETTINGS, "Import shop.yaml")
     for rps, message in ((400, "Prepare for the sale"), (250, "Reduce the database's load")):
         send(cluster, "PATCH", f"/v1/config?prefix={SHOP}", {"limits": {"rps": rps}}, message)
@@ -65,17 +96,18 @@ def populate(cluster: Cluster) -> None:
 
 def report(cluster: Cluster) -> bool:
     """Let four instances confirm their values, and return whether one of them is a canary."""
-    query, has_canary = f"prefix={SHOP}&session=1", False
+    query, has_canary = f"prefix={SHARED}&prefix={SHOP}&session=1", False
     for name in ("shop-1", "shop-2", "shop-3", "shop-4"):
         view = send(cluster, "GET", f"/v1/config?{query}&instance={name}")
         body = {"revision": view["revision"], "rollout": view["rollout"], "reload": "live"}
-        send(cluster, "PUT", f"/v1/instances/{name}?{query}&ttl=5m", body)
+        send(cluster, "PUT", f"/v1/instances/{name}?{query}&ttl=5m", body | {"service": "shop"})
         has_canary |= bool(view["rollout"])
     return has_canary
 
 
 def start_rollouts(cluster: Cluster) -> None:
     """Start one rollout that bakes on a canary, and one that awaits approval."""
+    report_health(cluster)
     report(cluster)
     path = f"/v1/config?prefix={SHOP}&steps=1,50%25,100%25&bake=10m"
     send(cluster, "PATCH", path, {"limits": {"rps": 500}}, "Raise the limit")
@@ -91,12 +123,15 @@ def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     def capture(name: str, *expected: str) -> None:
         for text in expected:
             expect(page.locator("body")).to_contain_text(text, timeout=60_000)
+        expect(page.locator(".loading")).to_have_count(0)
         page.mouse.move(0, 0)
-        page.screenshot(path=folder / f"console-{name}.png", full_page=True, animations="disabled")
+        # The README shows only the first screen of the overview.
+        path = folder / f"console-{name}.png"
+        page.screenshot(path=path, full_page=name != "overview", animations="disabled")
 
     follower = cluster.followers()[-1]
     populate(cluster)
-    page.set_viewport_size({"width": 1200, "height": 800})
+    page.set_viewport_size({"width": 1200, "height": 736})
     page.goto(f"{cluster.urls[0]}/ui/#/key/{SHOP}limits/rps")
     log_in(page, "root")
     page.locator(".versions summary").first.click()
@@ -112,12 +147,15 @@ def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     go(page, "rollouts/")
     page.reload()
     capture("rollout", "1 awaiting approval", "1 of 1 canary confirmed")
-    go(page, f"instances/{SHOP}")
-    capture("instances", "canary, confirmed")
+    go(page, "services/shop")
+    capture("service", "1 of 1 canary confirmed", "overrides 50", "Prepare for the sale")
 
+    with Client(cluster.urls[:1], user="root", password="root-secret") as client:
+        client.save_snapshot(lambda _: None)
+    report_health(cluster)
     follower.kill()
-    go(page, "cluster/")
-    capture("cluster", "unreachable")
+    go(page, "overview/")
+    capture("overview", " seconds; one more failure", "2 services need attention", "min left")
 
 
 def main() -> None:

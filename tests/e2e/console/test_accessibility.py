@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 import pytest
+from playwright.sync_api import expect
 
 from kvstore.client import connect
 from tests.e2e.cluster import Cluster
@@ -28,6 +29,7 @@ PLACES = (
         "services/axe",
     ),
     *("gateway/", "gateway/?url=http%3A%2F%2Faxe%2F", "users/", "users/?user=axe&what=read"),
+    *("overview/", "explain/?prefix=axe/"),
     *("instances/", "policies/", "policies/?do=new", "bulk/axe/?do=import", "document/axe/"),
 )
 
@@ -55,7 +57,8 @@ def stored(shared_cluster_of_module: Cluster) -> Iterator[Cluster]:
 def test_screen_has_no_serious_violations(open_page: OpenPage, stored: Cluster, place: str) -> None:
     page = open_page(stored.urls[0], f"#/{place}")
     page.locator(".screen > *").first.wait_for(state="attached")
-    page.wait_for_timeout(1_000)
+    expect(page.locator(".loading")).to_have_count(0)
+    page.wait_for_timeout(500)
     for scheme in SCHEMES:
         page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
         assert faults(page) == [], scheme

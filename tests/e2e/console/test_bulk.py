@@ -401,11 +401,11 @@ def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> N
     open_action(page, "copy", more="&to=copy%2F")
     page.evaluate(DELAY_WRITES)
     confirm_action(page, "Copy 1,000 keys")
-    page.get_by_role("link", name="Leases").click()
+    page.get_by_role("link", name="Cluster").click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("Completed changes are kept, and the rest are canceled.")
     dialog.get_by_role("button", name="Leave").click()
-    expect(page.get_by_role("heading", name="Leases")).to_be_visible()
+    expect(page.get_by_role("heading", name="Cluster")).to_be_visible()
     assert len(values(db, "copy/")) < 1000
 
 

@@ -53,8 +53,11 @@ def listed(page: Page, name: str) -> Locator:
 
 def test_user_is_directed_to_readable_prefixes(ann: Page) -> None:
     show(ann, "#/changes/?since=oldest")
+    expect(listed(ann, "Changes, newest first")).to_have_count(3)
+    show(ann, "#/past/")
     expect(ann.get_by_text("You can read only some of these keys")).to_be_visible()
     ann.get_by_role("link", name="app/").click()
+    ann.get_by_role("link", name="All changes").click()
     expect(ann.get_by_text("Live", exact=True)).to_be_visible()
     expect(listed(ann, "Changes, newest first")).to_have_count(2)
     show(ann, "#/search/?text=needle")
@@ -93,12 +96,12 @@ def test_copied_commands_match_the_screen(
         page.evaluate("navigator.clipboard.writeText = async (text) => { window.copied = text }")
         show(page, PLACES[place].format(revision=revision))
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        for form in ("curl", "kvstore", "Python"):
+        for form in ("curl", "kvstore") if place == "changes" else ("curl", "kvstore", "Python"):
             page.get_by_text("Copy as").click()
             page.get_by_role("button", name=form, exact=True).click()
             program = [sys.executable, "-uc"] if form == "Python" else ["bash", "-c"]
             done = subprocess.run(
-                ["timeout", "8" if place == "changes" else "60", *program, page.evaluate("copied")],
+                ["timeout", "60", *program, page.evaluate("copied")],
                 capture_output=True,
                 text=True,
                 cwd=tmp_path,

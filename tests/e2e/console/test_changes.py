@@ -1,4 +1,4 @@
-"""Tests for the live feed of changes."""
+"""Tests for the History screen."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from playwright.sync_api import Locator, Page, expect
 
 from kvstore.client import Store, connect, op
 from tests.e2e.cluster import Cluster
-from tests.e2e.console.conftest import OpenPage
+from tests.e2e.console.bulk import confirm_action
+from tests.e2e.console.conftest import OpenPage, document
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -33,10 +34,8 @@ def test_changes_appear_live_with_diffs(page: Page, db: Store) -> None:
     db.delete("feed/a")
     items = changes(page)
     expect(items).to_have_count(3)
-    assert [item.split("\n")[0].split()[0] for item in items.all_inner_texts()] == [
-        "deleted", "changed", "new",
-    ]  # fmt: skip
-    items.nth(1).locator("summary").click()
+    expect(items.locator(".action")).to_have_text(["deleted", "changed", "added"])
+    items.nth(1).get_by_role("button", name="Diff").click()
     expect(items.nth(1).locator(".line.removed")).to_contain_text("two")
     expect(items.nth(1).locator(".line.added")).to_contain_text("three")
     # Expanded rows stay open when new changes arrive.
@@ -53,7 +52,7 @@ def test_pause_freezes_the_feed_without_losing_changes(page: Page, db: Store) ->
     expect(items).to_have_count(1)
     page.keyboard.press("p")
     db.put("feed/during", "x")
-    expect(page.get_by_text("1 while paused")).to_be_visible()
+    expect(page.get_by_text("Paused, 1 new")).to_be_visible()
     expect(items).to_have_count(1)
     page.get_by_role("button", name="Resume").click()
     expect(items).to_have_count(2)
@@ -65,7 +64,7 @@ def test_filter_hides_other_keys(page: Page, db: Store) -> None:
     db.put("feed/apple", "x")
     db.put("feed/pear", "x")
     expect(items).to_have_count(2)
-    page.get_by_label("Filter keys").fill("PEA")
+    page.get_by_label("Filter").fill("PEA")
     expect(items).to_have_count(1)
     db.put("feed/peach", "x")
     db.put("feed/apple", "y")
@@ -79,7 +78,7 @@ def test_feed_starts_at_a_past_revision_with_store_timestamps(page: Page, db: St
     items = changes(page)
     expect(items).to_have_count(2)
     expect(items.nth(1)).to_contain_text(f"revision {first}")
-    expect(items.nth(1).locator("time")).to_contain_text(re.compile(r"\d+:\d\d:\d\d"))
+    expect(items.nth(1).locator("time")).to_have_attribute("title", re.compile(r"\d+:\d\d:\d\d"))
     follow(page, "", "feed/old/")
     expect(items).to_have_count(2)
 
@@ -91,21 +90,42 @@ def test_markup_is_escaped(page: Page, db: Store) -> None:
     items = changes(page)
     expect(items).to_have_count(2)
     for item in (items.nth(0), items.nth(1)):
-        item.locator("summary").click()
+        item.get_by_role("button", name="Diff").click()
         expect(item.locator(".line.added")).to_be_visible()
     expect(items.nth(1).locator(".line.added")).to_contain_text(MARKUP)
-    expect(items.nth(1).get_by_role("link")).to_have_text(f"feed/{MARKUP}")
+    expect(items.nth(1).locator("a.name")).to_have_text(f"feed/{MARKUP}")
     assert page.locator("main img").count() == 0
 
 
 def test_rendered_rows_are_bounded(page: Page, db: Store) -> None:
     follow(page)
-    for start in range(0, 2500, 100):
+    for start in range(0, 500, 100):
         db.txn(then=[op.put(f"feed/{number:04}", "x") for number in range(start, start + 100)])
     items = changes(page)
-    expect(page.get_by_text("2,500 changes")).to_be_visible(timeout=60_000)
-    expect(items.first).to_contain_text("feed/2499")
-    assert items.count() == 200
+    expect(items).to_have_count(5)
+    expect(items.locator(".change")).to_have_count(15)
+    items.first.get_by_text("97 more keys").click()
+    expect(items.first).to_contain_text("feed/0499")
+    for number in range(60):
+        db.put(f"feed/single/{number}", "x")
+    expect(items.first).to_contain_text("feed/single/59")
+    assert items.count() == 50
+    page.get_by_role("button", name="Older changes").click()
+    expect(items).to_have_count(65)
+
+
+def test_undo_restores_types_and_keeps_later_changes(page: Page, db: Store) -> None:
+    url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix=feed/&format=json"
+    page.request.put(url, data={"port": 80, "debug": False, "host": "a"})
+    follow(page)
+    page.request.put(url, data={"port": "http", "host": "b", "added": 1})
+    db.put("feed/host", "c")
+    expect(changes(page)).to_have_count(2)
+    changes(page).last.get_by_role("button", name="Undo…").click()
+    expect(page.get_by_text("feed/host has changed again since")).to_be_visible()
+    confirm_action(page, "Restore 2 keys and delete 1 key")
+    expect(page.get_by_text("Done: 3 keys")).to_be_visible()
+    assert document(page, "feed/") == '{"port": 80, "debug": false, "host": "c"}'
 
 
 def test_feed_resumes_after_leader_and_node_failures(open_page: OpenPage, cluster: Cluster) -> None:
@@ -126,13 +146,13 @@ def test_feed_resumes_after_leader_and_node_failures(open_page: OpenPage, cluste
         leader.start()
         leader.wait_ready()
         served.kill()
-        expect(page.get_by_text(re.compile("Disconnected since .*; retrying"))).to_be_visible()
+        expect(page.get_by_text("Waiting for the member")).to_be_visible()
         db.put("feed/3", "x")
         served.start()
         served.wait_ready()
         expect(items).to_have_count(3, timeout=30_000)
         expect(live).to_be_visible()
-        names = items.get_by_role("link").all_inner_texts()
+        names = items.locator("a.name").all_inner_texts()
         assert names == ["feed/3", "feed/2", "feed/1"]
 
 
@@ -144,6 +164,6 @@ def test_feed_reports_gaps_from_compaction(open_page: OpenPage, cluster: Cluster
         last = db.put("feed/a", "3")
         client.compact(second)
         page = open_page(cluster.urls[0], "#/changes/feed/?revision=1")
-        expect(page.get_by_text("Some changes are missing")).to_be_visible()
+        expect(page.locator(".notes")).to_contain_text("compacted")
         items = changes(page)
         expect(items.first).to_contain_text(f"revision {last}")

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -> None:
     leader = cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
-    page = open_page(follower.client_url)
+    page = open_page(follower.client_url, "#/cluster/")
     state = page.locator(".state")
     expect(state).to_have_text("3 members reachable. No problems.")
     card = page.locator("section.card", has=page.get_by_role("heading", name=leader.name))
@@ -28,11 +28,13 @@ def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -
     leader.kill()
     expect(card.locator(".role")).to_contain_text("unreachable for")
     expect(card).to_contain_text("not reachable")
-    expect(state).to_have_text("2 of 3 members reachable. 2 problems.")
+    expect(state).to_have_text("2 of 3 members reachable. 1 problem.")
     problem = page.locator(".problem", has_text=f"{leader.name} has not responded for")
     expect(problem).to_contain_text("kvstore member replace")
     expect(problem).to_contain_text("kvstore documentation: docs/runbooks/members.md")
     button = problem.get_by_role("button", name="Copy")
+    expect(button).to_be_hidden()
+    problem.get_by_text("one more failure stops the cluster").click()
     button.focus()
     new = cluster.leader([member for member in cluster.members if member is not leader])
     leads = page.locator("section.card", has=page.get_by_role("heading", name=new.name))
@@ -65,6 +67,7 @@ def test_screens_open_and_link_to_other_members_after_node_failure(
     warning = page.get_by_text(f"{own.name} is not responding")
     expect(warning).to_be_visible()
     expect(page.locator(".state")).to_be_hidden()
+    page.get_by_role("link", name="Cluster", exact=True).click()
     page.get_by_role("link", name="Leases").click()
     expect(page.get_by_role("heading", level=1)).to_have_text("Leases")
     link = page.get_by_role("link", name=others[0].name, exact=True)
@@ -104,7 +107,7 @@ def test_node_failure_during_load_backs_off_and_links_to_other_members(
             route.abort()
 
     page.route("**/ui/session", respond_once)
-    page.route(re.compile(r"/screens/(?!cluster)\w+\.js$"), lambda route: route.abort())
+    page.route(re.compile(r"/screens/(?!overview)\w+\.js$"), lambda route: route.abort())
     page.reload()
     expect(page.get_by_text(f"{own.name} is not responding")).to_be_visible()
     expect(page.get_by_role("link", name=other.name, exact=True)).to_be_visible()
@@ -124,7 +127,7 @@ def test_screen_fits_a_phone(open_page: OpenPage, shared_cluster: Cluster) -> No
     expect(button).to_have_attribute("aria-expanded", "true")
     expect(page.get_by_role("button", name="Keyboard shortcuts")).to_be_in_viewport()
     screens = menu.get_by_role("link").all()
-    assert len(screens) == 14
+    assert len(screens) == 8
     for box in [screen.bounding_box() for screen in screens]:
         assert box is not None
         assert 0 <= box["x"] < box["x"] + box["width"] <= 360
@@ -134,8 +137,10 @@ def test_screen_fits_a_phone(open_page: OpenPage, shared_cluster: Cluster) -> No
     assert menu_button is not None
     middle = menu_button["y"] + menu_button["height"] / 2
     assert search["y"] <= middle < search["y"] + search["height"]
-    menu.get_by_role("link", name="Leases").click()
-    expect(page.get_by_role("heading", level=1)).to_have_text("Leases")
+    menu.get_by_role("link", name="Cluster").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Members")
+    expect(page.get_by_text("3 members reachable")).to_be_visible()
+    assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     expect(menu).to_be_hidden()
 
 

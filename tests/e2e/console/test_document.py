@@ -150,7 +150,7 @@ def test_editor_works_by_keyboard_under_the_content_security_policy(shop: Shop) 
     assert shop.values() == {"db/host": "gk?", "db/port": "1"}
     assert page.evaluate("blocked") == []
     page.get_by_role("main").get_by_role("link", name="History").click()
-    expect(page).to_have_url(re.compile(f"#/past/{shop.prefix}"))
+    expect(page).to_have_url(re.compile(f"#/changes/{shop.prefix}"))
 
 
 def test_comments_are_dropped_or_kept_only_by_choice(shop: Shop) -> None:

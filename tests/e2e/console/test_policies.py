@@ -161,7 +161,8 @@ def test_lists_show_values_authors_and_changes(
     expect(page.locator(".row time")).to_contain_text("s ago")
     burst, port = '"burst": 5 → 9 ann: more burst', "80 ann: no port"
     go(page, f"changes/a/?revision={start}")
-    expect(page.locator("[data-screen=changes] .change-summary")).to_have_text([port, burst])
+    expect(page.locator(".revision .short-diff")).to_have_text(["80", '"burst": 5 → 9'])
+    expect(page.locator(".revision .author")).to_have_text(["ann: no port", "ann: more burst"])
     assert faults(page) == []
     go(page, f"past/a/?revision={start}")
     expect(page.locator("[data-screen=past] .change-summary")).to_have_text([burst, port])

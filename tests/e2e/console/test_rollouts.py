@@ -242,10 +242,14 @@ def test_instances_show_workers_turns_and_rejections(shop: Shop) -> None:
     page = shop.open("rob", "keys")
     expect(page.locator(".rollout-notice")).to_contain_text("1 instance rejected the latest values")
     page.get_by_role("link", name="Show the reasons").click()
-    rows = {"legacy": "too small.*not paced", "first": "restarting", "second": "waiting for its"}
+    rows = {
+        "legacy": "too small.*not take turns",
+        "first": "restarting",
+        "second": "waiting for its",
+    }
     for name, text in (rows | {"pool": "3reloads live"}).items():
         expect(page.get_by_role("row", name=name)).to_contain_text(re.compile(text))
-    expect(page.get_by_text("1 restarting, 1 waiting. 1 instance is not paced")).to_be_visible()
+    expect(page.get_by_text("1 restarting, 1 waiting. 1 instance does not wait")).to_be_visible()
 
 
 def test_read_only_console_offers_no_action(new_cluster: ClusterMaker, open_page: OpenPage) -> None:
@@ -323,9 +327,11 @@ def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
 
 
 def test_menu_lists_only_the_screens_that_the_user_may_open(shop: Shop) -> None:
-    groups = shop.open("rob", "keys").get_by_role("navigation", name="Screens").get_by_role("group")
-    expect(groups).to_have_text([re.compile("^Configuration"), re.compile("^Operations")])
-    expect(groups.last.get_by_role("link")).to_have_text(["Cluster", "Leases", "Users"])
+    page = shop.open("rob", "cluster")
+    menu, tabs = (page.get_by_role("navigation", name=name) for name in ("Screens", "Section"))
+    items = ("Overview", "Configuration", "History", "Rollouts", "Access", "Cluster")
+    expect(menu.get_by_role("link")).to_have_text([re.compile(f"^{item}") for item in items])
+    expect(tabs.get_by_role("link")).to_have_text(["Members", "Leases"])
 
 
 def test_reserved_keys_are_listed_and_searched_only_on_request(shop: Shop) -> None:

@@ -116,7 +116,7 @@ def test_changes_follow_a_policy_that_is_set_later(page: Page, db: Store, node: 
         client.policy_set(Policy(b"late/", secret=True))
     db.put("late/token", "hunter9")
     expect_masked(page)
-    page.locator(".rows summary").first.click()
+    page.get_by_role("button", name="Diff").first.click()
     expect(page.get_by_role("button", name="Reveal")).to_be_visible()
     expect_masked(page)
     reveal(page)

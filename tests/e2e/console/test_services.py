@@ -65,7 +65,7 @@ def test_drained_instance_stays_drained_after_registering_again(
     row = page.get_by_role("row", name=re.compile("127.0.0.1:80"))
     row.get_by_role("button", name="Drain i1").click()
     expect(row).to_contain_text("draining")
-    expect(page.get_by_text("2 instances, 1 serving")).to_be_visible()
+    expect(page.get_by_text("1 of 2 serving, 1 draining")).to_be_visible()
     renew(shared_cluster.urls[1], "drained", "i1", "127.0.0.1:80")
     item = stored(db, "services/drained/i1")
     assert (item.json()["draining"], item.lease) == (True, lease)
@@ -83,7 +83,7 @@ def test_draining_the_last_instance_requires_confirmation(page: Page, db: Store)
         assert "draining" not in stored(db, "services/last/only").text
         page.get_by_role("button", name="Drain only").click()
         page.get_by_role("dialog").get_by_role("button", name="Drain").click()
-        expect(page.get_by_text("0 serving")).to_be_visible()
+        expect(page.get_by_text("none serving")).to_be_visible()
 
 
 def test_service_list_shows_problems(page: Page, db: Store) -> None:
@@ -125,11 +125,11 @@ def test_only_healthy_instances_count_as_serving(page: Page, db: Store) -> None:
         with db.lease(600) as lease:
             db.put("gateway/members/checking/1", json.dumps(record), lease=lease)
             show(page, "checked")
-            expect(page.get_by_text("3 instances, 1 serving")).to_be_visible()
+            expect(page.get_by_text("1 of 3 serving")).to_be_visible()
             expect(page.get_by_text("awaiting its first health check")).to_be_visible()
             passing = json.dumps({"revisions": record["revisions"]})
             db.put("gateway/members/passing/1", passing, lease=lease)
-            expect(page.get_by_text("3 instances, 3 serving")).to_be_visible()
+            expect(page.get_by_text("3 of 3 serving")).to_be_visible()
             expect(page.get_by_text("ejected by 1 of 2 gateway processes")).to_be_visible()
     finally:
         for name in "abc":

@@ -89,3 +89,28 @@ def test_new_key_that_makes_a_document_unreadable_warns(page: Page, db: Store) -
     button(dialog, "Save").click()
     expect(page.get_by_text("Saved as revision")).to_be_visible()
     assert values(db, "bulk/hosts[") == {b"0]": b"b"}
+
+
+def test_new_key_warns_about_a_false_string_and_offers_types(page: Page, db: Store) -> None:
+    import_file(page, "bulk/", "shop.json", SHOP.encode(), "Import 3 keys")
+    go(page, "key/bulk/maintenance?new")
+    page.locator("textarea").fill("false")
+    button(page, "Create").click()
+    dialog, kind = page.get_by_role("dialog"), page.get_by_role("combobox", name="Type")
+    expect(dialog).to_contain_text("looks like a Boolean")
+    button(dialog, "Cancel").click()
+    kind.select_option("boolean")
+    button(page, "Create").click()
+    expect(page.locator(".key-facts")).to_contain_text("Typeboolean")
+
+    go(page, "key/bulk/port")
+    expect(page.locator(".key-facts")).to_contain_text("Typenumber")
+    button(page, "Edit").click()
+    expect(kind).to_have_value("number")
+    kind.select_option("string")
+    button(page, "Save").click()
+    expect(dialog).to_contain_text("type: number → string")
+    button(dialog, "Save").click()
+    expect(page.locator(".key-facts")).to_contain_text("Typestring")
+    expected = json.loads(SHOP) | {"port": "80", "maintenance": False}
+    assert document(page, "bulk/") == json.dumps(expected)

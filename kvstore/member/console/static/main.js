@@ -14,7 +14,7 @@
 // `route` is {screen, key, query}; see lib/router.js. Pass `signal` to every call: it aborts when the user leaves.
 
 import { bytesOf } from "./lib/bytes.js";
-import { fill, h } from "./lib/dom.js";
+import { fill, h, loading } from "./lib/dom.js";
 import { untilReplaced } from "./lib/heartbeat.js";
 import { call, cluster, fetchJson, login, sleep } from "./lib/http.js";
 import { currentRoute, link, navigate } from "./lib/router.js";
@@ -25,7 +25,7 @@ import { showReplaced, staleWarning } from "./parts/stale_warning.js";
 import { logIn } from "./parts/login.js";
 import { attempt, errorBox, notices, notify } from "./parts/notice.js";
 import { shortcuts, showHelp } from "./parts/shortcuts.js";
-import { SCREENS, menuGroups } from "./screens.js";
+import { SCREENS, menuItems } from "./screens.js";
 
 const FIRST_MS = 3000;
 const UNSAVED_POLL_MS = 500;
@@ -34,6 +34,8 @@ const REPLACED = "kvstore-replaced";
 
 const heading = h("h1", { tabindex: "-1" });
 const view = h("div.view");
+const tabs = h("div.tabs", { role: "navigation", "aria-label": "Section", hidden: true });
+const degraded = h("div.degraded");
 const navigation = h("nav", { id: "screens", "aria-label": "Screens", on: { click: () => showMenu(false) } });
 const bar = h("header.bar");
 /** The rollouts that need attention, in the menu. */
@@ -60,7 +62,7 @@ function showBar() {
   };
   fill(
     bar,
-    h("a.brand", { href: link("cluster") }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), h("span", {}, "kvstore")),
+    h("a.brand", { href: link("overview") }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), h("span", {}, "kvstore")),
     label ? h("strong.label", {}, label) : null,
     readOnly ? h("span.quiet", {}, "read-only") : null,
     h("form", { role: "search", on: { submit: search } }, find),
@@ -79,10 +81,14 @@ function showBar() {
 }
 
 function showNavigation(screen) {
-  const chosen = SCREENS[screen]?.within ?? screen;
-  const entry = (name) => h("a", { href: link(name), "aria-current": name === chosen ? "page" : null }, SCREENS[name].title, name === "rollouts" ? badges : null);
-  const group = ([label, names]) => h("div", { role: "group", "aria-label": label }, h("span.group", { "aria-hidden": "true" }, label), names.map(entry));
-  fill(navigation, menuGroups().map(group));
+  const items = menuItems();
+  const current = items.find(({ screens }) => screens.includes(screen));
+  const entry = (name, isCurrent, ...label) => h("a", { href: link(name), "aria-current": isCurrent ? "page" : null }, label);
+  fill(navigation, items.map((item) => entry(item.tabs[0], item === current, item.label, item.tabs[0] === "rollouts" ? badges : null)));
+  const names = SCREENS[screen]?.title ? (current?.tabs ?? []) : [];
+  fill(tabs, names.map((name) => entry(name, name === screen, SCREENS[name].title)));
+  tabs.hidden = names.every((name) => name === screen);
+  degraded.toggleAttribute("hidden", Boolean(SCREENS[screen]?.listsFindings));
 }
 
 async function logOut() {
@@ -145,6 +151,8 @@ async function open() {
     fill(content, errorBox({ message: "Page not found", detail: "Choose a screen from the menu." }));
     return;
   }
+  const placeholder = loading();
+  content.after(placeholder);
   await attempt(content, async () => {
     const screen = await load(route.screen);
     if (opened !== mine) return;
@@ -168,6 +176,7 @@ async function open() {
       },
     });
   });
+  placeholder.remove();
 }
 
 /** Put the notice about rollouts above a screen. It loads on demand, to keep the first page small. */
@@ -238,7 +247,7 @@ function reportReload() {
 }
 
 async function start() {
-  const main = h("main", { id: "main" }, staleWarning(), heading, view);
+  const main = h("main", { id: "main" }, staleWarning(), tabs, degraded, heading, fill(view, loading()));
   fill(document.body, h("a.skip", { href: "#main", on: { click: skip } }, "Skip to content"), bar, navigation, main, notices);
   const { authentication, user } = await readSession();
   if (authentication && !user) await logIn();
@@ -251,7 +260,7 @@ async function start() {
     if (opened?.hasChanges?.()) event.preventDefault();
   });
   for (const event of ["keydown", "pointerdown", "wheel"]) addEventListener(event, touchSession, { passive: true });
-  for (const name of menuGroups().flatMap(([, names]) => names)) {
+  for (const name of menuItems().flatMap((item) => item.tabs)) {
     const { title, shortcut } = SCREENS[name];
     shortcuts.all.set(`g ${shortcut}`, { does: title, run: () => navigate(link(name)) });
   }
@@ -262,8 +271,9 @@ async function start() {
   const used = touchSession().catch(() => {});
   await Promise.race([open(), sleep(FIRST_MS)]);
   const counted = import("./parts/rollout_badges.js").then(({ keepBadges }) => keepBadges(badges));
+  const checked = import("./parts/degraded_banner.js").then(({ keepBanner }) => keepBanner(degraded));
   // Preload the other screens for the same reason.
-  await Promise.allSettled([used, counted, ...Object.keys(SCREENS).map(load)]);
+  await Promise.allSettled([used, counted, checked, ...Object.keys(SCREENS).map(load)]);
 }
 
 function skip(event) {

@@ -1,7 +1,7 @@
-// The screens, in menu order. Those without a title are reachable only through links.
+// The screens, by menu item. Those with a title are the item's tabs, and the others are reachable through links.
 //
 // `reads` adds the notice about rollouts: for the route's "key" or "prefix", or for a fixed prefix. `mayOpen` decides
-// whether the menu lists the screen for the current user.
+// whether the menu lists the screen for the current user. `listsFindings` replaces the banner about a degraded cluster.
 
 import { bytesOf } from "./lib/bytes.js";
 import { session } from "./lib/session.js";
@@ -11,39 +11,52 @@ const readsUnder = (prefix) => () => canAccessSome("read", bytesOf(prefix));
 const readsKeys = readsUnder("");
 const hasRootRole = () => !session.current.authentication || session.current.is_root;
 
-/** One group each for those who write a service, run the gateway and operate the cluster. */
-const GROUPS = {
+const MENU = {
+  Overview: {
+    overview: { title: "Overview", shortcut: "h", listsFindings: true },
+  },
+  Services: {
+    services: { title: "Services", shortcut: "v", reads: "services/", mayOpen: readsUnder("services/") },
+  },
   Configuration: {
     keys: { title: "Keys", shortcut: "k", reads: "prefix", mayOpen: readsKeys },
     key: { within: "keys", reads: "key" },
     document: { within: "keys", reads: "prefix" },
     bulk: { within: "keys", reads: "prefix" },
     search: { title: "Search", shortcut: "s", reads: "prefix", mayOpen: readsKeys },
-    changes: { title: "Changes", shortcut: "f", reads: "prefix", mayOpen: readsKeys },
-    past: { title: "History", shortcut: "p", reads: "prefix", mayOpen: readsKeys },
-    rollouts: { title: "Rollouts", shortcut: "r", mayOpen: readsKeys },
-    instances: { title: "Instances", shortcut: "i", mayOpen: readsKeys },
+    explain: { title: "Explain", shortcut: "e", mayOpen: readsKeys },
     policies: { title: "Policies", shortcut: "o", reads: "prefix", mayOpen: readsKeys },
   },
-  Traffic: {
-    services: { title: "Services", shortcut: "v", reads: "services/", mayOpen: readsUnder("services/") },
+  History: {
+    changes: { title: "History", shortcut: "f", reads: "prefix", mayOpen: readsKeys },
+    past: { within: "changes", reads: "prefix" },
+  },
+  Rollouts: {
+    rollouts: { title: "Rollouts", shortcut: "r", mayOpen: readsKeys },
+    instances: { title: "Instances", shortcut: "i", mayOpen: readsKeys },
+  },
+  Gateway: {
     gateway: { title: "Gateway", shortcut: "w", reads: "gateway/", mayOpen: readsUnder("gateway/") },
   },
-  Operations: {
-    cluster: { title: "Cluster", shortcut: "c" },
-    usage: { title: "Usage", shortcut: "a", mayOpen: hasRootRole },
-    leases: { title: "Leases", shortcut: "l", mayOpen: readsKeys },
+  Access: {
     users: { title: "Users", shortcut: "u" },
     tokens: { title: "Tokens", shortcut: "t", mayOpen: hasRootRole },
   },
+  Cluster: {
+    cluster: { title: "Members", shortcut: "c", listsFindings: true },
+    usage: { title: "Usage", shortcut: "a", mayOpen: hasRootRole },
+    leases: { title: "Leases", shortcut: "l", mayOpen: readsKeys },
+  },
 };
 
-export const SCREENS = Object.assign({}, ...Object.values(GROUPS));
+export const SCREENS = Object.assign({}, ...Object.values(MENU));
 
-/** Return the current user's menu as [group, screen names], without empty groups. */
-export function menuGroups() {
-  const isListed = (name) => SCREENS[name].title && (SCREENS[name].mayOpen?.() ?? true);
-  return Object.entries(GROUPS)
-    .map(([group, screens]) => [group, Object.keys(screens).filter(isListed)])
-    .filter(([, names]) => names.length);
+export const mayOpen = (name) => SCREENS[name].mayOpen?.() ?? true;
+
+/** Return the current user's menu as {label, screens, tabs}. The last two are names of screens. */
+export function menuItems() {
+  const isTab = (name) => SCREENS[name].title && mayOpen(name);
+  return Object.entries(MENU)
+    .map(([label, screens]) => ({ label, screens: Object.keys(screens), tabs: Object.keys(screens).filter(isTab) }))
+    .filter(({ tabs }) => tabs.length);
 }

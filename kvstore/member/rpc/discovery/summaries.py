@@ -153,9 +153,13 @@ class _Tally:
 
     def _add_report(self, record: t.KeyValue) -> None:
         report, wants_layers = report_in(record), self._prefix != _SERVICES
-        if report is None or not (report.error or wants_layers):
+        if report is None or not report.registration:
             return
         key = report.registration.encode()
+        # A running program that is not registered makes its service known, without instances.
+        is_known = self._more or _service_name(key) in self._services
+        if is_known and not (report.error or wants_layers):
+            return
         if not (self._is_visible(key) and self._visibility.lists(b"", report.prefixes)):
             return
         summary = self._summary_of(key)
@@ -170,7 +174,7 @@ class _Tally:
 
 
 def _service_name(key: bytes) -> bytes:
-    return key.split(b"/", 2)[1]
+    return key.removeprefix(_SERVICES).partition(b"/")[0]
 
 
 def _judge(summary: ServiceSummary) -> None:

@@ -63,3 +63,25 @@ export function setText(element, text) {
 function flat(children) {
   return children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
 }
+
+const signatures = new WeakMap();
+
+/** Fill an element with the result of `build`, unless `data` is the same as last time. This preserves focus. */
+export function fillOnChange(element, data, build) {
+  const signature = JSON.stringify(data);
+  if (signatures.get(element) !== signature) fill(element, build());
+  signatures.set(element, signature);
+}
+
+/** Return a function that renders [key, item] pairs. `make` creates a row's {element, show}, once per key. */
+export function keyedList(parent, make) {
+  let rows = new Map();
+  return (pairs) => {
+    rows = new Map(pairs.map(([key]) => [key, rows.get(key) ?? make()]));
+    for (const [key, item] of pairs) rows.get(key).show(item);
+    fill(parent, Array.from(rows.values(), ({ element }) => element));
+  };
+}
+
+/** Create the placeholder for content that has not arrived yet. */
+export const loading = () => h("p.loading", {}, "Loading…");

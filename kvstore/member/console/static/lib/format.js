@@ -8,6 +8,9 @@ export const count = (number) => numbers.format(number);
 /** "1 key", "2 keys". */
 export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
 
+/** Turn a member's message into a sentence. */
+export const sentence = (text) => text.replace(/^./, (letter) => letter.toUpperCase()).replace(/\.?$/, ".");
+
 export function size(bytes) {
   let unit = 0;
   let left = bytes;
@@ -55,8 +58,4 @@ export function ago(text) {
 }
 
 /** Refer to a documentation page by its path in the repository, since nodes do not serve the docs. */
-export function docsReference(page) {
-  const [file, heading] = page.split("#");
-  const part = heading ? `, section “${heading.replaceAll("-", " ")}”` : "";
-  return `See the kvstore documentation: ${file}${part}`;
-}
+export const docsReference = (page) => `See the kvstore documentation: ${page}`;

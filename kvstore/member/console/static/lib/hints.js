@@ -12,6 +12,8 @@ const TYPE = /^[a-z]*/;
 
 export const typeIn = (hint = "") => TYPE.exec(hint)[0];
 
+export const withType = (hint, type) => hint.replace(TYPE, type);
+
 export const typeName = (type) => (type === "json" ? "list or object" : type || "string");
 
 /** Describe a change of type; an empty string if there is none. */
@@ -23,13 +25,17 @@ export function hintChange(before, after, isSameValue) {
 }
 
 /** Return the hint that restores a version of a key's history, whose type may come from a type marker. */
-export const hintOf = ({ hint = "", type = "" }) => (session.current.has_hints ? hint.replace(TYPE, type) : undefined);
+export const hintOf = ({ hint = "", type = "" }) => (session.current.has_hints ? withType(hint, type) : undefined);
+
+async function readVersion({ key, modRevision }) {
+  const { versions } = await fetchJson("GET", kvPath(key, { history: true, revision: modRevision - 1, limit: 1 }));
+  return versions[0] ?? {};
+}
 
 /** Return the type of an item; an empty string if it has none. */
-export async function readType({ key, modRevision }) {
-  const { versions } = await fetchJson("GET", kvPath(key, { history: true, revision: modRevision - 1, limit: 1 }));
-  return versions[0]?.type ?? "";
-}
+export const readType = async (item) => (await readVersion(item)).type ?? "";
+
+export const readHint = async (item) => hintOf(await readVersion(item));
 
 /**
  * Read the hints under a prefix at a revision or time, with its type markers folded in.

@@ -1,8 +1,8 @@
 // A key's versions, newest first. The server returns them oldest first, so this module searches for a revision range
 // that holds about one page.
 
-import { bytesField } from "./bytes.js";
-import { fetchJson } from "./http.js";
+import { bytesField, printable } from "./bytes.js";
+import { ApiError, fetchJson } from "./http.js";
 import { kvPath } from "./store.js";
 
 const PAGE = 20;
@@ -67,4 +67,19 @@ async function read(key, after, signal) {
     if (error.status === 404) return { versions: [], more: false };
     throw error;
   }
+}
+
+/**
+ * Return the versions of a key before and after a revision changed it. Either is null if the key did not exist.
+ * @param {object} change a key of an entry of a `RevisionFeed`
+ */
+export async function versionsAround(change, revision, signal) {
+  const key = bytesField(change, "key");
+  const { versions } = await versionsBefore(key, revision + 1, { oldest: 0, signal });
+  const [after] = versions;
+  const before = change.action === "added" ? null : (versions[1] ?? (await lastVersion(key, revision - 1, { oldest: 0, signal })));
+  if (after?.revision !== revision || (before !== null && !before?.value)) {
+    throw new ApiError(410, { title: `The previous value of ${printable(key)} was compacted`, detail: "A backup may still have it." });
+  }
+  return [before, after.value ? after : null];
 }

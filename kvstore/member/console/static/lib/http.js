@@ -224,8 +224,8 @@ export async function* streamLines(path, options = {}) {
  * Watch a key or prefix until the signal aborts. The watch resumes after node and leader failures, and delivers each
  * change once.
  * @param {string} path including the query ("?prefix&watch&revision=N")
- * @param {object} handlers `put` and `delete` receive the data and the revision; `compacted` the data; `live` whether
- *     the stream is connected; `end` the error that ended it permanently
+ * @param {object} handlers `put` and `delete` receive the data and the revision; `compacted` the data; `end`
+ *     the error that ended it permanently
  */
 export async function watch(path, handlers, signal) {
   const cursor = { last: null, since: new Set() };
@@ -234,13 +234,11 @@ export async function watch(path, handlers, signal) {
     for (;;) {
       const began = Date.now();
       await followOnce(path, handlers, signal, cursor);
-      handlers.live?.(false);
       pause = Date.now() - began > PAUSE_MS_MAX ? PAUSE_MS_MIN : Math.min(2 * pause, PAUSE_MS_MAX);
       await sleep(pause, signal);
     }
   } catch (error) {
     if (signal.aborted) return;
-    handlers.live?.(false);
     handlers.end?.(error);
   }
 }
@@ -257,7 +255,6 @@ async function followOnce(path, handlers, signal, cursor) {
     if (!TRANSIENT_FOR_STREAMS.includes(error.status)) throw error;
     return;
   }
-  handlers.live?.(true);
   // The node sends a comment every 15 seconds, so a long silence means a dead connection.
   let heard = Date.now();
   const timer = setInterval(() => {

@@ -62,9 +62,6 @@ export async function readHealth(query, signal) {
   return new Map(Object.entries(states));
 }
 
-/** Check whether an instance is healthy and accepts new requests. */
-export const isServing = (instance, health, gateways) => stateOf(instance, health, gateways).label === "serving";
-
 /** Describe an instance as {kind, label, more}. `health`, from `readHealth`, decides; `gateways` only adds details. */
 export function stateOf(instance, health, gateways) {
   if (instance.draining) return drainingState(instance, gateways);
@@ -73,8 +70,8 @@ export function stateOf(instance, health, gateways) {
   const ejecting = (gateways ?? []).filter((gateway) => gateway.aside.includes(instance.key)).length;
   const fault = (gateways ?? []).map((gateway) => gateway.faults[instance.key]).find(Boolean);
   const ejection = ejecting ? `ejected by ${ejecting} of ${gateways.length} gateway processes${fault ? `: ${fault}` : ""}` : "";
-  if (state === "failing") return { kind: "bad", label: "failed", more: ejection || "fails its health check" };
-  if (state === "ejected") return { kind: "bad", label: "failed", more: ejection || "ejected after failed requests" };
+  if (state === "failing") return { kind: "bad", label: "failing", more: ejection || "fails its health check" };
+  if (state === "ejected") return { kind: "bad", label: "ejected", more: ejection || "ejected after failed requests" };
   if (state === "starting") return { kind: "warning", label: "starting", more: "awaiting its first health check" };
   if (ejection) return { kind: "warning", label: "serving", more: ejection };
   if (state === "unchecked" && gateways?.some((gateway) => gateway.isTruncated)) {

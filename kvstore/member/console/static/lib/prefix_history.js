@@ -1,27 +1,11 @@
 // The past of a prefix, including the versions that policies retain after compaction.
 
-import { bytesField, fromBase64, pathOf, toBase64 } from "./bytes.js";
+import { fromBase64, pathOf, toBase64 } from "./bytes.js";
 import { count } from "./format.js";
 import { ApiError, fetchJson } from "./http.js";
 import { KEYS_MAX } from "./listing.js";
 
 const BYTES_MAX = 256 * 1024 * 1024;
-
-const valueOf = (version) => (!version || version.deleted ? null : bytesField(version, "value"));
-
-/**
- * Fetch a page of changes, newest first. Secrets are not masked.
- * @param {object} options `from` is the `next` of the previous page
- * @returns {Promise<{changes: Array<{key, before, after, written}>, next}>} `next` is null on the last page
- */
-export async function changesUnder(prefix, { from = "revision=0", limit, signal }) {
-  const page = await fetchJson("GET", `/v1/history/${pathOf(prefix)}?reveal&limit=${limit}&${from}`, { signal });
-  const changes = page.changes.map((change) => ({ key: bytesField(change, "key"), before: valueOf(change.previous), after: valueOf(change.written), written: change.written }));
-  const next = page.more ? `revision=${page.next_revision}&from=${Array.from(bytesField(page, "next"), escaped).join("")}` : null;
-  return { changes, next };
-}
-
-const escaped = (byte) => `%${byte.toString(16).padStart(2, "0")}`;
 
 /** Return the revision that a prefix had at a time. It fails if the retained history does not cover that time. */
 export async function revisionAt(prefix, date, signal) {

@@ -1,6 +1,7 @@
 // Rollouts: reading them, starting one that the leader drives, and acting on one.
 
 import { bytesField, bytesOf, equal, hex, pathOf, printable } from "./bytes.js";
+import { ago, duration } from "./format.js";
 import { ApiError, attemptOnce, fetchJson } from "./http.js";
 import { pathTo } from "./level.js";
 import { withMarkers, withValues } from "./plan.js";
@@ -8,7 +9,12 @@ import { separator } from "./session.js";
 import { encoded } from "./store.js";
 
 const PEEK_MS = 8000;
+/** As in the metric and in `doctor`. */
+const RECENT_MS = 3_600_000;
 const STATES = { awaiting_approval: "awaiting approval", running: "running", paused: "paused" };
+
+/** The rollouts in progress and the last finished ones, newest first, without instances or values. */
+export const ALL_ROLLOUTS = "/v1/rollouts/?history&keys_only";
 
 export const rolloutsPath = (prefix) => `/v1/rollouts/${pathOf(prefix)}`;
 
@@ -16,6 +22,29 @@ export const isInProgress = ({ state }) => Object.hasOwn(STATES, state);
 
 /** Return the state of a rollout in progress, in words. */
 export const stateOf = ({ state }) => STATES[state];
+
+/** Select the recent rollbacks of `ALL_ROLLOUTS` that are the last result of their prefix. */
+export function recentRollbacks(rollouts) {
+  // The list is newest first, so reversing it leaves each prefix's last result in the map.
+  const last = new Map(rollouts.filter((rollout) => !isInProgress(rollout)).reverse().map((rollout) => [pathOf(bytesField(rollout, "prefix")), rollout]));
+  return Array.from(last.values()).filter(({ state, time }) => state === "rolled_back" && Date.now() - Date.parse(time) < RECENT_MS);
+}
+
+/** Estimate a running rollout's remaining bake time. Restarts add to it, and steps without new canaries are skipped. */
+export function timeLeft({ step, steps, bake_ms: bake, time, waiting }) {
+  const current = step && !waiting ? Math.min(bake, Math.max(0, Date.parse(time) + bake - Date.now())) : 0;
+  const seconds = Math.ceil((current + (steps.length - step) * bake) / 1000);
+  if (current) return `about ${duration(seconds)} left`;
+  return `waiting for ${waiting ? "evidence" : "the canaries"}${seconds ? `, then about ${duration(seconds)}` : ""}`;
+}
+
+/** Describe a rollout that is in progress or was rolled back, as in "step 1 of 3, about 25 min left". */
+export function progressText(rollout) {
+  const { state, step, steps, time } = rollout;
+  if (state === "rolled_back") return `rolled back ${ago(time)}`;
+  if (state !== "running") return stateOf(rollout);
+  return step ? `step ${step} of ${steps.length}, ${timeLeft(rollout)}` : "starting";
+}
 
 /** Read the instances and the rollouts in progress under a prefix, without retries, for a page that works without them. */
 export async function peekRollouts(prefix) {

@@ -2,7 +2,7 @@
 
 import { fromPath, pathOf } from "./bytes.js";
 
-const FIRST = "cluster";
+const FIRST = "overview";
 
 export function link(screen, key = new Uint8Array(), parameters = {}) {
   const query = new URLSearchParams();

@@ -2,9 +2,11 @@
 
 import { printable } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
 
 /** Render the user, message and Git commit; null if none was recorded. */
-export function author({ user, message, commit }) {
+export function author({ user, message, commit, expired }) {
+  if (expired) return h("span.author", {}, "lease expired");
   if (!user && !message && !commit) return null;
   const shortCommit = commit && printable(commit).replace(/^([0-9a-f]{8})[0-9a-f]+/, "$1");
   return h(
@@ -15,3 +17,6 @@ export function author({ user, message, commit }) {
     commit ? [" ", h("code.quiet", { title: `Git commit ${printable(commit)}` }, shortCommit)] : null,
   );
 }
+
+/** Return the distinct sentences that explain why some entries have no author. */
+export const authorNotes = (entries) => Array.from(new Set(entries.map((entry) => entry.author_note).filter(Boolean)), sentence);

@@ -6,8 +6,8 @@ import { sleep } from "../lib/http.js";
 /**
  * Call `work` repeatedly until the signal aborts. If it fails, the current content stays.
  * @param {number} milliseconds the pause between calls
- * @returns {{element: Element, refresh: function(): Promise}} `element` warns when the content is stale; `refresh` runs
- *     `work` immediately and propagates its errors
+ * @returns {{element: Element, refresh, start}} `element` warns when the content is stale; `refresh` runs
+ *     `work` immediately and propagates its errors; `start` does the same, but shows them in `element`
  */
 export function poll(milliseconds, signal, work) {
   const element = h("span.warning", { role: "status" });
@@ -25,20 +25,23 @@ export function poll(milliseconds, signal, work) {
     }
   }
 
+  async function start() {
+    try {
+      await refresh();
+    } catch (error) {
+      if (signal.aborted) return;
+      if (error.status === undefined) console.error(error);
+      fill(element, `May be out of date: ${error.message}`);
+    }
+  }
+
   async function keep() {
     while (!signal.aborted) {
       await sleep(milliseconds, signal);
-      if (document.hidden) continue;
-      try {
-        await refresh();
-      } catch (error) {
-        if (signal.aborted) return;
-        if (error.status === undefined) console.error(error);
-        fill(element, `May be out of date: ${error.message}`);
-      }
+      if (!document.hidden) await start();
     }
   }
 
   keep().catch(() => {});
-  return { element, refresh };
+  return { element, refresh, start };
 }

@@ -72,3 +72,6 @@ export function pagination(label, back, next) {
     href ? h("a.button.small", { href }, text) : h("button.small", { type: "button", disabled: true }, text);
   return h("div.turner", { role: "navigation", "aria-label": "Pages" }, turn(back), h("span.quiet", {}, label), turn(next));
 }
+
+/** Render a label behind a colored dot. The tone is "good", "warning", "bad" or "quiet". */
+export const lamp = (tone, ...label) => h(`span.lamp.${tone}`, {}, h("span", {}, label));

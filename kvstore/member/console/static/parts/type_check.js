@@ -8,12 +8,13 @@ import { warningBox } from "./notice.js";
 const CHECK_MS = 8000;
 
 /**
- * Ask the node whether a value fits its key's type, and the document around it.
+ * Ask the node whether a value fits its key's type, or the type in `hint`, and the document around it.
  * @returns {{element, warned}} as for `consequences`
  */
-export function typeCheck(key, value) {
+export function typeCheck(key, value, hint) {
+  const hints = hint === undefined ? [] : [{ key: toBase64(key), hint }];
   const element = h("div", { "aria-live": "polite" });
-  const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], types_only: true };
+  const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], hints, types_only: true };
   const warned = attemptOnce("POST", "/v3/policy/validate", { json, timeoutMs: CHECK_MS }).then(
     ({ warnings = [] }) => {
       fill(element, warningBox(warnings));

@@ -1,265 +1,144 @@
-// A live feed of recent and new changes under a prefix.
+// The History screen: a live list of the revisions under a prefix, with author, diff and undo.
 
 import { bytesField, printable } from "../lib/bytes.js";
-import { fill, h } from "../lib/dom.js";
-import { count, formatTime, plural } from "../lib/format.js";
-import { LATE, lateCalls, watch } from "../lib/http.js";
+import { fill, h, setText } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { LATE, lateCalls } from "../lib/http.js";
+import { isRunning } from "../lib/plan.js";
 import { Policies, isReserved } from "../lib/policies.js";
+import { ALL_TIME, RevisionFeed, historyPath } from "../lib/revision_feed.js";
+import { revisions } from "../lib/revisions.js";
 import { link, navigate } from "../lib/router.js";
-import { command, curl, program, python } from "../lib/snippets.js";
-import { describeRevision, revisions, timeOf } from "../lib/revisions.js";
-import { get, kvPath } from "../lib/store.js";
-import { prefixField, requireReadAccess } from "../parts/prefix.js";
-import { changeSummaries } from "../parts/change_summary.js";
+import { command, curl } from "../lib/snippets.js";
+import { authorNotes } from "../parts/author.js";
 import { copyAs } from "../parts/copy_as.js";
-import { attempt, errorBox } from "../parts/notice.js";
+import { denied } from "../parts/denied.js";
+import { attempt } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
-import { badge } from "../parts/plan_view.js";
-import { lazyDetails } from "../parts/disclosure.js";
-import { maskIfSecret } from "../parts/secret.js";
-import { valueDiff } from "../parts/value_diff.js";
+import { poll } from "../parts/poll.js";
+import { canAccessSome, prefixField } from "../parts/prefix.js";
+import { updateRelativeTimes } from "../parts/relative_time.js";
+import { revisionRow } from "../parts/revision_row.js";
+import { undoAction } from "./changes_undo.js";
 
 export const styles = ["parts/rows.css", "screens/changes.css"];
 
-const KEPT = 1000;
-const DRAW_MS = 200;
-/** Larger values are read again when their row is shown. */
-const KEPT_BYTES_MAX = 4096;
-const RECENT_REVISIONS = 1000;
+const PAGE = 50;
+const POLL_MS = 1000;
 
-/** Starting points for the feed: [label, minutes ago]. */
+/** Starting points for the list: [label, the `since` parameter]. */
 const START_POINTS = {
-  recent: ["5 minutes ago", 5],
-  now: ["now", 0],
-  hour: ["an hour ago", 60],
-  day: ["a day ago", 1440],
-  oldest: ["the oldest revision", null],
+  oldest: ["the beginning", ALL_TIME],
+  day: ["a day ago", "24h"],
+  hour: ["an hour ago", "1h"],
+  recent: ["5 minutes ago", "5m"],
+  now: ["now", ALL_TIME],
 };
 
-export async function open({ view, route, signal, title, shortcut }) {
-  title(route.key.length ? `Changes under ${printable(route.key)}` : "Changes");
-  if (!requireReadAccess(view, route)) return;
-  const feed = new Feed(route, signal);
-  shortcut("p", "pause or resume", () => feed.pause());
-  shortcut("i", "filter by key", () => feed.filter.focus());
-  fill(view, chooser(route, feed), feed.element);
-  const after = await attempt(feed.end, () => beginning(route.query, signal));
-  if (after !== undefined) feed.run(after);
+export async function open({ view, route, signal, title, shortcut, guard }) {
+  const { key: prefix, query } = route;
+  title(prefix.length ? `History of ${printable(prefix)}` : "History");
+  if (!canAccessSome("read", prefix)) {
+    fill(view, denied("read", prefix, { isPrefix: true }));
+    return;
+  }
+  guard(isRunning);
+  const start = Object.hasOwn(START_POINTS, query.get("since")) ? query.get("since") : "oldest";
+  const [, since] = START_POINTS[start];
+  const after = start === "now" ? (await revisions({ signal })).current.revision : Number(query.get("revision")) || 0;
+  const all = query.has("all") || isReserved(prefix);
+  const list = new RevisionList(new RevisionFeed(prefix, { since, after, all, limit: PAGE, signal }), { offersUndo: !all, signal });
+  shortcut("p", "pause or resume", () => list.togglePause());
+  shortcut("i", "filter by key or author", () => list.filter.focus());
+  const snippets = {
+    curl: () => curl("GET", historyPath(prefix, { since, ...(all && { all }) })),
+    kvstore: () => command("history", [`--since=${since}`, ...(all ? ["--all"] : [])], prefix),
+  };
+  const actions = h("div.buttons", {}, list.controls, h("a.button.restore", { href: link("past", prefix) }, "Restore a past state"), copyAs(snippets));
+  fill(view, chooser(route, { start, all }, list.filter), actions, list.element);
+  updateRelativeTimes(view, signal);
+  await list.poller.refresh();
 }
 
-/** Return the revision after which the feed starts. */
-async function beginning(query, signal) {
-  if (query.get("revision")) return Number(query.get("revision"));
-  const { current, oldest } = await revisions({ signal });
-  const [, minutes] = START_POINTS[query.get("since")] ?? START_POINTS.recent;
-  const first = Math.max(0, oldest.revision - 1);
-  if (minutes === null) return first;
-  if (!minutes) return current.revision;
-  const time = new Date(Date.now() - minutes * 60000).toISOString();
-  // The time may precede the oldest revision, or timestamps may be unavailable.
-  const { asked: requested } = await revisions({ time, signal }).catch(() => ({ asked: { revision: first } }));
-  // By default, limit how far back a busy store starts.
-  return query.has("since") ? requested.revision : Math.max(requested.revision, current.revision - RECENT_REVISIONS);
-}
-
-function chooser(route, feed) {
+function chooser(route, { start, all }, filter) {
   const below = prefixField(route.key);
-  const since = route.query.get("since") ?? "recent";
   const revision = route.query.get("revision");
-  const choices = Object.entries(START_POINTS).map(([value, [label]]) => h("option", { value, selected: !revision && value === since }, label));
+  const choices = Object.entries(START_POINTS).map(([value, [label]]) => h("option", { value, selected: !revision && value === start }, label));
   if (revision) choices.push(h("option", { value: "", selected: true }, `after revision ${revision}`));
-  const from = h("select", { name: "since" }, choices);
   const submit = (event) => {
     event.preventDefault();
-    const query = from.value ? { since: from.value === "recent" ? null : from.value } : { revision };
-    navigate(link("changes", below.bytes(), query));
+    navigate(link("changes", below.bytes(), { ...(from.value ? { since: from.value } : { revision }), all: leased.checked }));
   };
-  from.addEventListener("change", submit);
-  const form = h("form.changes-form", { on: { submit } }, below.element, h("label", {}, "Since", from), h("label", {}, "Filter keys", feed.filter));
-  // Enter submits a form with several fields only if it has a button.
-  form.append(h("button.spoken", { tabindex: "-1" }, "Show"));
-  return form;
-}
-
-class Feed {
-  /** `kept` holds the displayed changes, and `waiting` those that arrived while paused. */
-  constructor(route, signal) {
-    this.prefix = route.key;
-    this.signal = signal;
-    this.kept = [];
-    this.waiting = [];
-    this.received = 0;
-    this.dropped = 0;
-    this.filteredOut = 0;
-    this.paused = false;
-    this.live = null;
-    this.upTo = Infinity;
-    this.timer = null;
-    this.pauseMs = DRAW_MS;
-    this.filter = h("input", { type: "search", name: "filter", autocomplete: "off", spellcheck: "false", on: { input: () => this.draw() } });
-    const policies = new Policies(route.key, signal);
-    const context = { policies, summarize: changeSummaries(policies, signal), signal };
-    this.list = pagedList((change) => (change.gap ? gapRow(change) : changeRow(change, context)), "Changes, newest first");
-    this.state = h("span.live", { role: "status" }, "Connecting");
-    this.number = h("span.quiet");
-    this.button = h("button.small", { type: "button", on: { click: () => this.pause() } }, "Pause");
-    this.end = h("div");
-    this.empty = h("p.quiet");
-    this.forms = h("div");
-    const bar = h("div.buttons", {}, this.state, this.button, this.number, this.forms);
-    this.element = h("div", {}, bar, this.end, this.list.element, this.empty);
-  }
-
-  run(after) {
-    addEventListener(LATE, () => this.showState(), { signal: this.signal });
-    fill(this.forms, copyAs(snippets(this.prefix, after)));
-    const path = kvPath(this.prefix, { prefix: true, watch: true, revision: after });
-    watch(
-      path,
-      {
-        put: (data) => this.add(data, "put"),
-        delete: (data) => this.add(data, "delete"),
-        compacted: (data) => this.keep({ gap: true, revision: data.compact_revision }),
-        live: (isLive) => this.showLive(isLive),
-        end: (error) => fill(this.end, errorBox(error)),
-      },
-      this.signal,
-    );
-  }
-
-  async showLive(isLive) {
-    const lost = this.live && !isLive;
-    if (lost) this.since = new Date().toISOString();
-    this.live = isLive;
-    this.showState();
-    this.plan();
-    if (!isLive) return;
-    // Events up to the current revision may be old, so their times come from the store.
-    this.upTo = Infinity;
-    const now = await revisions({ signal: this.signal }).catch(() => null);
-    this.upTo = now?.current.revision ?? 0;
-    this.draw();
-  }
-
-  showState() {
-    this.state.dataset.live = this.live && !this.paused && !lateCalls.size;
-    if (this.live === false) fill(this.state, this.since ? `Disconnected since ${formatTime(this.since)}; retrying` : "Disconnected; retrying");
-    else if (this.paused) fill(this.state, "Paused");
-    else if (this.live) fill(this.state, lateCalls.size ? "Waiting for the member" : "Live");
-  }
-
-  pause() {
-    this.paused = !this.paused;
-    fill(this.button, this.paused ? "Resume" : "Pause");
-    if (!this.paused) {
-      const waited = this.waiting;
-      this.waiting = [];
-      for (const change of waited) this.keep(change);
-    }
-    this.showState();
-  }
-
-  add(data, kind) {
-    const key = bytesField(data, "key");
-    // Every instance reports every change, which would bury the changes themselves.
-    if (isReserved(key) && !isReserved(this.prefix)) return;
-    this.received += 1;
-    const value = kind === "put" ? bytesField(data, "value") : null;
-    this.keep({
-      key,
-      kind: kind === "delete" ? "deleted" : data.version === 1 ? "new" : "changed",
-      revision: data.mod_revision,
-      arrived: new Date().toISOString(),
-      after: value?.length > KEPT_BYTES_MAX ? data.mod_revision : value,
-    });
-  }
-
-  keep(change) {
-    if (!change.gap && !this.matches(change)) {
-      // Keeping it would evict matching changes sooner.
-      this.filteredOut += 1;
-      this.plan();
-      return;
-    }
-    const list = this.paused ? this.waiting : this.kept;
-    list.push(change);
-    if (list.length > 2 * KEPT) {
-      list.splice(0, list.length - KEPT);
-      this.dropped += KEPT;
-    }
-    this.plan();
-  }
-
-  matches({ key }) {
-    const text = this.filter.value.toLowerCase();
-    return !text || printable(key).toLowerCase().includes(text);
-  }
-
-  /** Schedule a redraw, coalescing bursts of changes. */
-  plan() {
-    this.timer ??= setTimeout(() => {
-      const began = performance.now();
-      this.timer = null;
-      this.draw();
-      // Redraw less often on a slow machine.
-      this.pauseMs = Math.max(DRAW_MS, 4 * (performance.now() - began));
-    }, this.pauseMs);
-  }
-
-  draw() {
-    this.showState();
-    const visible = this.kept.filter((change) => change.gap || this.matches(change)).slice(-KEPT).reverse();
-    for (const change of visible) change.past = change.revision <= this.upTo;
-    this.list.show(visible);
-    const kept = this.dropped ? `, showing the last ${count(Math.min(visible.length, KEPT))}` : "";
-    const waiting = this.waiting.length ? `, ${count(this.waiting.length)} while paused` : "";
-    const filteredOut = this.filteredOut ? `, ${count(this.filteredOut)} filtered out` : "";
-    fill(this.number, this.received ? `${plural(this.received, "change")}${filteredOut}${kept}${waiting}` : "");
-    fill(this.empty, visible.length || this.live === null ? "" : "No changes yet. New ones appear here as they happen.");
-  }
-}
-
-function changeRow(change, { policies, summarize, signal }) {
-  const { key, kind, revision, arrived, past, after } = change;
-  const summary = summarize({ key, before: kind === "new" ? null : revision - 1, after, describe: () => describeRevision(revision) });
-  const time = h("time.quiet", {}, past ? "…" : formatTime(arrived));
-  if (past) timeOf(revision).then((timestamp) => fill(time, formatTime(timestamp)));
+  const from = h("select", { name: "since", on: { change: submit } }, choices);
+  const leased = h("input", { type: "checkbox", name: "all", checked: all, on: { change: submit } });
   return h(
-    "li",
-    {},
-    h("span", {}, badge(kind), " ", h("a.mono.name", { href: link("key", key) }, printable(key))),
-    h("span.quiet.aside", {}, time, ` · revision ${revision}`),
-    lazyDetails(summary, async () => maskIfSecret(policies, [key], await difference(change, signal))),
+    "form.changes-form",
+    { on: { submit } },
+    below.element,
+    h("label", {}, "Since", from),
+    h("label", {}, "Filter", filter),
+    h("label.inline", {}, leased, "Include leased and reserved keys"),
+    // Enter submits a form with several fields only if it has a button.
+    h("button.spoken", { tabindex: "-1" }, "Show"),
   );
 }
 
-async function difference({ key, kind, revision }, signal) {
-  const at = async (requested) => (await get(key, { revision: requested, signal }))?.value ?? null;
-  let before = null;
-  if (kind !== "new") {
-    try {
-      before = await at(revision - 1);
-    } catch (error) {
-      if (!/compacted/.test(error.serverMessage)) throw error;
-      return h("p.quiet", {}, "The previous value was compacted.");
-    }
+class RevisionList {
+  /** The entries on display while the list is paused; null while it is live. */
+  #frozen = null;
+  #isLoaded = false;
+
+  constructor(feed, { offersUndo, signal }) {
+    const context = { prefix: feed.prefix, policies: new Policies(feed.prefix, signal), signal };
+    const failure = h("div");
+    this.feed = feed;
+    this.filter = h("input", { type: "search", name: "filter", placeholder: "Key or author", on: { input: () => this.#draw() } });
+    this.rows = pagedList((entry) => revisionRow(entry, { ...context, action: offersUndo ? undoAction(entry, context) : null }), "Changes, newest first");
+    this.state = h("span.live", { role: "status" }, "Connecting");
+    this.pause = h("button.small", { type: "button", on: { click: () => this.togglePause() } }, "Pause");
+    this.older = h("button", { type: "button", hidden: true, on: { click: () => attempt(failure, () => this.#loadOlder()) } }, "Older changes");
+    this.notes = h("p.quiet.notes");
+    this.poller = poll(POLL_MS, signal, async () => {
+      await feed.refresh();
+      this.#isLoaded = true;
+      this.#draw();
+    });
+    this.controls = [this.state, this.pause, this.poller.element];
+    this.element = h("div", {}, this.rows.element, this.notes, failure, this.older);
+    addEventListener(LATE, () => this.#draw(), { signal });
   }
-  return valueDiff(before, kind === "deleted" ? null : await at(revision));
+
+  togglePause() {
+    this.#frozen = this.#frozen ? null : this.feed.entries;
+    setText(this.pause, this.#frozen ? "Resume" : "Pause");
+    this.#draw();
+  }
+
+  async #loadOlder() {
+    await this.feed.loadOlder();
+    this.#draw();
+  }
+
+  #draw() {
+    if (!this.#isLoaded) return;
+    const entries = this.#frozen ?? this.feed.entries;
+    const text = this.filter.value.toLowerCase();
+    const matching = text ? entries.filter((entry) => searchText(entry).includes(text)) : entries;
+    if (matching !== this.rows.items) this.rows.show(matching);
+    this.older.hidden = !this.feed.next || Boolean(this.#frozen);
+    this.state.dataset.live = !this.#frozen && !lateCalls.size;
+    setText(this.state, this.#stateText());
+    const notes = [...authorNotes(entries), ...this.feed.skipped.values()];
+    if (text) notes.unshift(`${count(matching.length)} of the ${count(entries.length)} loaded revisions match.`);
+    else if (!entries.length) notes.unshift("No recent changes. New ones appear here as they happen.");
+    setText(this.notes, notes.join("\n"));
+  }
+
+  #stateText() {
+    if (!this.#frozen) return lateCalls.size ? "Waiting for the member" : "Live";
+    const waiting = this.feed.entries.filter(({ revision }) => revision > (this.#frozen[0]?.revision ?? 0)).length;
+    return waiting ? `Paused, ${count(waiting)}${waiting < PAGE ? "" : " or more"} new` : "Paused";
+  }
 }
 
-function gapRow({ revision }) {
-  return h("li.gap", {}, h("strong", {}, "Some changes are missing. "), `The history up to revision ${revision} was compacted.`);
-}
-
-function snippets(prefix, after) {
-  return {
-    curl: () => `${curl("GET", kvPath(prefix, { prefix: true, watch: true, revision: after }))} -N`,
-    kvstore: () => command("watch", ["--prefix", `--rev=${after + 1}`], prefix),
-    Python: () =>
-      program(
-        `with db.watch(${python(prefix)}, after=${after}) as changes:`,
-        "    for change in changes:",
-        `        print(change.revision, change.key, change.item.text if change.item else "deleted")`,
-      ),
-  };
-}
+const searchText = ({ user, message, keys }) => [user, message, ...keys.map((change) => printable(bytesField(change, "key")))].join("\n").toLowerCase();

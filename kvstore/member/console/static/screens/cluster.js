@@ -1,38 +1,35 @@
 // Cluster health: members, problems and suggested fixes. The page polls one node, which reports on all members.
 
-import { fill, h, setText, svg } from "../lib/dom.js";
-import { count, docsReference, duration, plural, size } from "../lib/format.js";
+import { fill, fillOnChange, h, keyedList, setText, svg } from "../lib/dom.js";
+import { count, duration, plural, size } from "../lib/format.js";
+import { HEALTH_PATH, backupAge, findingsOf, isFaulty, nameOf, pressingOf, roleOf, toneOf } from "../lib/health.js";
 import { fetchJson } from "../lib/http.js";
 import { consoleUrl } from "../lib/router.js";
-import { command as commandHere } from "../lib/snippets.js";
-import { copyButton } from "../parts/copy_as.js";
+import { findingList } from "../parts/findings.js";
 import { poll } from "../parts/poll.js";
 
 export const styles = ["screens/cluster.css"];
 
 const PAUSE_MS = 2000;
 const PLOT = { width: 120, height: 28 };
-const SEVERITIES = ["critical", "warning", "info"];
 
 export async function open({ view, signal }) {
   const state = h("p.state", { role: "status" });
   const facts = h("dl.facts");
-  const problems = h("div");
+  const problems = findingList();
   const members = h("div.cards");
-  const warnings = h("div");
-  const setup = h("section", {}, h("h2", {}, "Setup warnings"), warnings);
-  const showWarnings = list(warnings, problemItem);
-  const showProblems = list(problems, problemItem);
-  const showMembers = list(members, memberCard);
+  const warnings = findingList();
+  const setup = h("section", {}, h("h2", {}, "Setup warnings"), warnings.element);
+  const showMembers = keyedList(members, memberCard);
 
   const poller = poll(PAUSE_MS, signal, async () => {
-    const health = await fetchJson("GET", "/v1/cluster/health", { signal });
-    if (!state.isConnected) fill(view, state, poller.element, problems, facts, h("h2", {}, "Members"), members, setup);
+    const health = await fetchJson("GET", HEALTH_PATH, { signal });
+    if (!state.isConnected) fill(view, state, poller.element, problems.element, facts, members, setup);
     setText(state, summary(health));
-    state.className = `state ${toneOf(health.problems)}`;
+    state.className = `state ${toneOf(pressingOf(health))}`;
     showFacts(facts, clusterFacts(health));
-    showProblems(numbered(health.problems, ({ id, member }) => `${id} ${member}`));
-    showWarnings(numbered(health.warnings, ({ id }) => id));
+    problems.show(findingsOf(health));
+    warnings.show(health.warnings);
     setup.hidden = !health.warnings.length;
     showMembers(health.members.map((member) => [member.id, { member, health }]));
   });
@@ -41,15 +38,9 @@ export async function open({ view, signal }) {
 
 // --- Text -----------------------------------------------------------------------------------------
 
-const nameOf = (member) => member.name || member.id;
-
-const toneOf = (problems) => {
-  const worst = SEVERITIES.find((severity) => problems.some((problem) => problem.severity === severity));
-  return { critical: "bad", warning: "warning", info: "" }[worst] ?? "good";
-};
-
-function summary({ members, problems }) {
-  const pressing = problems.filter(({ severity }) => severity !== "info").length;
+function summary(health) {
+  const { members } = health;
+  const pressing = pressingOf(health).length;
   const reachable = members.filter(({ reachable }) => reachable).length;
   const all = reachable === members.length ? plural(members.length, "member") : `${reachable} of ${members.length} members`;
   return `${all} reachable. ${pressing ? plural(pressing, "problem") : "No problems"}.`;
@@ -57,13 +48,13 @@ function summary({ members, problems }) {
 
 function clusterFacts({ members, leader, revision }) {
   const known = (name) => members.map((member) => member[name]).filter((value) => value !== null);
-  const backups = known("backup_age_seconds");
+  const backup = backupAge({ members });
   const leading = members.find(({ id }) => id === leader);
   return [
     ["Leader", leading ? nameOf(leading) : "none"],
     ["Term", count(Math.max(0, ...known("term")))],
     ["Revision", count(revision)],
-    ["Last backup", backups.length ? `${duration(Math.min(...backups))} ago` : "none since the members started"],
+    ["Last backup", backup === null ? "none since the members started" : `${duration(backup)} ago`],
   ];
 }
 
@@ -93,52 +84,10 @@ function lagOf({ reachable, lag }) {
   return lag === null ? null : plural(lag, "entry", "entries");
 }
 
-/** A learner is not expected to be ready, and its role already shows that. */
-function isUnready({ problem, role }) {
-  return Boolean(problem) && role !== "learner";
-}
-
-function roleOf(member) {
-  const role = member.role || "member";
-  if (member.reachable) return isUnready(member) ? `${role}, not ready` : role;
-  const seconds = member.unreachable_seconds;
-  return seconds === null ? "unreachable" : `unreachable for ${duration(seconds)}`;
-}
-
 // --- Rendering ------------------------------------------------------------------------------------
 
-function problemItem() {
-  const title = h("strong");
-  const fix = h("p");
-  const command = h("code");
-  const runbook = h("p.quiet");
-  const element = h(
-    "div.problem",
-    {},
-    title,
-    fix,
-    h("p.command", {}, command, copyButton(() => command.textContent)),
-    runbook,
-  );
-  return {
-    element,
-    show(problem) {
-      element.className = `problem ${problem.severity === "critical" ? "" : "warning"} ${problem.severity}`;
-      setText(title, problem.title);
-      setText(fix, problem.remedy);
-      setText(command, typed(problem.command));
-      setText(runbook, docsReference(problem.runbook));
-    },
-  };
-}
-
-/** Add this node's endpoint and the user to a kvstore command, so that it works from anywhere. */
-function typed(command) {
-  return command.startsWith("kvstore ") ? commandHere(command.slice("kvstore ".length), []) : command;
-}
-
 function memberCard() {
-  const name = h("h3");
+  const name = h("h2");
   const role = h("p.role");
   const facts = h("dl.facts");
   const plots = h("div.plots");
@@ -153,7 +102,7 @@ function memberCard() {
       element.className = `card ${own.length ? toneOf(own) : ""}`;
       setText(name, called);
       setText(role, roleOf(member));
-      role.className = `role ${member.reachable && !isUnready(member) ? (member.role === "leader" ? "good" : "quiet") : "bad"}`;
+      role.className = `role ${!isFaulty(member) ? (member.role === "leader" ? "good" : "quiet") : "bad"}`;
       showFacts(facts, memberFacts(member));
       fill(plots, member.reachable ? plotsOf(member) : null);
       used.hidden = !member.db_quota_bytes || member.db_size_bytes === null;
@@ -199,35 +148,7 @@ function plot(name, series, now, format, minutes) {
   );
 }
 
-// --- Incremental updates --------------------------------------------------------------------------
-
 function showFacts(element, facts) {
   const known = facts.filter(([, text]) => text !== null);
-  const signature = JSON.stringify(known);
-  if (element.dataset.signature === signature) return;
-  element.dataset.signature = signature;
-  fill(element, known.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, text))));
-}
-
-/** Pair items with unique keys, numbering duplicates. */
-function numbered(items, keyOf) {
-  const seen = new Map();
-  return items.map((item) => {
-    const key = keyOf(item);
-    seen.set(key, (seen.get(key) ?? 0) + 1);
-    return [`${key} ${seen.get(key)}`, item];
-  });
-}
-
-/** Return a function that renders keyed items. Existing items keep their element and focus. */
-function list(parent, make) {
-  let rows = new Map();
-  return (pairs) => {
-    rows = new Map(pairs.map(([key, item]) => {
-      const row = rows.get(key) ?? make();
-      row.show(item);
-      return [key, row];
-    }));
-    fill(parent, Array.from(rows.values(), ({ element }) => element));
-  };
+  fillOnChange(element, known, () => known.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, text))));
 }

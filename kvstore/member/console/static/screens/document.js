@@ -10,7 +10,7 @@ import { attempt } from "../parts/notice.js";
 import { prefixForm, requireReadAccess } from "../parts/prefix.js";
 import { readersSection } from "./document_readers.js";
 
-export const styles = ["parts/rows.css", "parts/table.css", "screens/bulk.css", "screens/key.css", "screens/document.css"];
+export const styles = ["parts/rows.css", "parts/table.css", "screens/key.css", "screens/document.css"];
 
 const FORMATS = { yaml: "YAML", json: "JSON", properties: "Properties" };
 

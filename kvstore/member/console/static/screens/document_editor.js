@@ -57,7 +57,7 @@ export class DocumentEditor {
     const buttons = [
       mayWrite ? this.#button : null,
       h("a.button", { href: link("keys", prefix) }, "Show keys"),
-      h("a.button", { href: stored.isWhole ? link("key", prefix) : link("past", prefix) }, "History"),
+      h("a.button", { href: stored.isWhole ? link("key", prefix) : link("changes", prefix) }, "History"),
       copyAs({ curl: () => curl("GET", documentPath(prefix, stored.format)) }),
     ];
     const note = mayWrite ? storageNote(stored) : "You have read-only access to these keys.";

@@ -7,13 +7,20 @@ import { fetchJson } from "../lib/http.js";
 import { rolloutsPath } from "../lib/rollouts.js";
 import { link } from "../lib/router.js";
 import { attempt, warningBox } from "../parts/notice.js";
+import { explainLink } from "../parts/origins.js";
+import { canAccessPrefix } from "../parts/prefix.js";
 import { relativeTime, updateRelativeTimes } from "../parts/relative_time.js";
 import { table } from "../parts/table.js";
 
 const SHOWN = 100;
 
 const text = (value) => printable(bytesOf(value));
-const layers = (prefixes) => h("span.mono", {}, prefixes.map(text).join(" + "));
+
+/** Name a reader's layers, with a link to their merged document if the user may read it. */
+function layers(prefixes) {
+  const label = prefixes.map(text).join(" + ");
+  return prefixes.every((prefix) => canAccessPrefix("read", bytesOf(prefix))) ? h("a.mono", { href: explainLink(prefixes) }, label) : h("span.mono", {}, label);
+}
 
 /** Return a section that loads the readers of a prefix. */
 export function readersSection(prefix, signal) {

@@ -22,6 +22,7 @@ const FOLLOWED = {
   "gateway/consumers/": "consumers",
   "gateway/issuers/": "issuers",
 };
+export const ROUTE_COLUMNS = ["Route", "Matches", "Targets", "Allowed callers"];
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 export async function open({ view, route, signal, shortcut }) {
@@ -165,13 +166,13 @@ function noGateway(gateways) {
 // --- Routes ------------------------------------------------------------------------------------
 
 function routeTable(signal) {
-  return liveTable("Routes", ["Route", "Matches", "Targets", "Allowed callers"], 5 * POLL_MS, signal, async () => {
+  return liveTable("Routes", ROUTE_COLUMNS, 5 * POLL_MS, signal, async () => {
     const { routes } = await fetchJson("GET", "/v1/gateway/routes", { signal });
     return routes.length ? routes.map(routeRow) : noRoute();
   });
 }
 
-function routeRow(route) {
+export function routeRow(route) {
   const name = routeLink(route.name);
   return {
     id: route.name,

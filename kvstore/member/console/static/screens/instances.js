@@ -67,7 +67,7 @@ export function rolloutCards(options) {
 }
 
 function instanceList() {
-  const rows = table("Instances", ["Instance", "Prefixes", "Status", "Runs revision", "Workers", "Pacing", "Rollout"]);
+  const rows = table("Instances", ["Instance", "Prefixes", "Status", "Runs revision", "Workers", "Restarts", "Rollout"]);
   const filter = h("input", { type: "search", name: "filter", placeholder: "Filter by name", on: { input: () => draw() } });
   const summary = h("p.quiet");
   const pacing = h("p.quiet.pacing");
@@ -107,12 +107,12 @@ function pacingSummary(instances) {
   const having = (...turns) => instances.filter(({ turn }) => turns.includes(turn)).length;
   const [down, waiting, unpaced] = [having("down", "overdue"), having("waiting"), instances.filter(({ reload }) => !reload).length];
   const turns = down || waiting ? `Turns: ${count(down)} restarting, ${count(waiting)} waiting. ` : "";
-  const note = `${plural(unpaced, "instance is", "instances are")} not paced. Clients that do not ask for turns, such as version 0.2.0, may all restart together.`;
+  const note = `${plural(unpaced, "instance does", "instances do")} not wait for a turn to restart, so a change can restart such instances all at once.`;
   return turns + (unpaced ? note : "");
 }
 
 function pacingOf({ reload, turn, state }) {
-  if (!reload) return h("span.warning", {}, "not paced");
+  if (!reload) return h("span.warning", {}, "does not take turns");
   if (turn === "down" && state === "starting") return h("strong", {}, "starting");
   if (turn) return h(turn === "overdue" ? "span.bad" : "strong", {}, TURNS[turn] ?? turn);
   return h("span.quiet", {}, reload === "live" ? "reloads live" : "takes turns");

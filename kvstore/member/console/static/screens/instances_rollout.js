@@ -1,8 +1,9 @@
 // Rollouts on the Instances screen: steps, canaries and candidate values.
 
 import { bytesField, pathOf, printable } from "../lib/bytes.js";
-import { fill, h } from "../lib/dom.js";
+import { fill, h, setText } from "../lib/dom.js";
 import { count, duration, plural } from "../lib/format.js";
+import { timeLeft } from "../lib/rollouts.js";
 import { link } from "../lib/router.js";
 import { author } from "../parts/author.js";
 import { pagedList } from "../parts/paged_list.js";
@@ -28,15 +29,17 @@ export class RolloutCard {
   constructor(rollout, options) {
     this.options = options;
     this.byline = h("p");
+    this.remaining = h("span.quiet");
     this.progress = h("div", { role: "status" });
     this.actions = h("div.actions");
     this.changes = pagedList((change) => this.#changeRow(change), "Candidate values");
     const heading = `Rollout to ${prefixName(bytesField(rollout, "prefix"))}`;
-    this.element = h("section.card.rollout", { "aria-label": heading }, h("h2", {}, heading), this.byline, this.progress, this.changes.element, this.actions);
+    this.element = h("section.card.rollout", { "aria-label": heading }, h("header", {}, h("h2", {}, heading), this.remaining), this.byline, this.progress, this.changes.element, this.actions);
   }
 
   update(rollout, instances) {
     this.rollout = rollout;
+    setText(this.remaining, rollout.state === "running" && rollout.step ? timeLeft(rollout) : "");
     const content = JSON.stringify([rollout.digest, rollout.changes.map(({ masked }) => masked)]);
     if (content !== this.content) this.changes.show(rollout.changes);
     this.content = content;

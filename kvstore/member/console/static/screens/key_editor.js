@@ -17,6 +17,7 @@ import { valueDiff } from "../parts/value_diff.js";
 import { spanningWarning } from "../parts/violations.js";
 import { confirmWrite } from "../parts/write_dialog.js";
 import { conflictView } from "./key_conflict.js";
+import { TypeField } from "./key_type.js";
 import { Validation } from "./key_validation.js";
 
 const DEBOUNCE_MS = 250;
@@ -48,6 +49,7 @@ export class Editor {
     this.input = h("div");
     this.field = new TextField(() => this.#typed());
     this.field.area.setAttribute("aria-describedby", "validation");
+    this.type = new TypeField(item, () => this.#updateStatus());
     this.layOut = this.#button("Format JSON", () => this.#layOut());
     this.save = h("button.primary", { "aria-describedby": "to-be-stored" });
     const file = h("input", { type: "file", "aria-label": "Load the value from a file", on: { change: () => this.#takeFile(file) } });
@@ -59,6 +61,7 @@ export class Editor {
       "form.editor",
       { novalidate: true, on: { submit, keydown: (event) => this.#press(event) } },
       this.input,
+      this.type.element,
       this.note,
       this.validation.element,
       h("p", {}, this.state),
@@ -91,7 +94,7 @@ export class Editor {
 
   hasChanges() {
     const value = this.#value();
-    return !value || !equal(value, this.#stored());
+    return !value || !equal(value, this.#stored()) || this.type.hint() !== undefined;
   }
 
   /** Handle a change by another client. */
@@ -149,7 +152,7 @@ export class Editor {
     if (!this.item && !this.message.element.isConnected) fill(this.messageSlot, this.message.element);
     this.messageSlot.hidden = Boolean(this.item);
     // The empty field of a new key is not a mistake yet.
-    this.validation.show(this.item || value?.length ? value : null);
+    this.validation.show(this.item || value?.length ? value : null, this.type.hint());
     if (open) {
       fill(this.state, `Resolve all conflicts to save: ${plural(open, "conflict")} left.`);
       return;
@@ -207,12 +210,12 @@ export class Editor {
     clearTimeout(this.timer);
     this.#updateStatus();
     if (!value || this.isStoring) return;
-    if (this.item && equal(value, this.item.value)) {
+    if (this.item && !this.hasChanges()) {
       notify("No changes to save");
       this.done(this.newest);
     } else if ((this.newest?.modRevision ?? 0) !== (this.item?.modRevision ?? 0)) {
       this.#compare();
-    } else if (await this.validation.check(value)) {
+    } else if (await this.validation.check(value, this.type.hint())) {
       const direct = await this.#confirmSave(value);
       if (direct) await this.#store(value, direct);
       else this.#updateStatus();
@@ -222,11 +225,12 @@ export class Editor {
   /** Show the diff, and ask for a message and confirmation. See `confirmWrite` for the result. */
   #confirmSave(value) {
     const { key, item, message, policies, signal } = this;
-    const entries = [{ key, before: item && { revision: item.modRevision }, after: { value } }];
+    const hint = this.type.hint();
+    const entries = [{ key, before: item && { revision: item.modRevision }, after: { value, hint } }];
     const options = { title: `Save ${printable(key)}?`, label: "Save", message, policies, signal, onRollout: () => this.done(this.newest) };
-    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, check: typeCheck(key, value), content: valueDiff(null, value), onlyIfNeeded: true });
+    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, check: typeCheck(key, value, hint), content: valueDiff(null, value), onlyIfNeeded: true });
     const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
-    return confirmWrite(entries, { ...options, check: typeCheck(key, value), content: [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal)] });
+    return confirmWrite(entries, { ...options, check: typeCheck(key, value, hint), content: [valueDiff(item.value, value), this.type.note(), lease, spanningWarning([{ key, value }], policies, signal)] });
   }
 
   async #store(value, direct) {
@@ -235,7 +239,7 @@ export class Editor {
     this.#updateStatus();
     const onWait = () => fill(this.banner, h("p.warning", {}, "No response yet; the cluster may be electing a leader. Your edits are kept, and the save is being retried."));
     try {
-      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, ...direct, onWait });
+      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, ...direct, hint: this.type.hint(), onWait });
       // A concurrent write may have followed a new policy.
       await this.policies.refresh();
       fill(this.banner);

@@ -17,15 +17,15 @@ export class Validation {
   }
 
   /** Show whether a value is valid, unless it is already shown. Null clears the result. */
-  show(value) {
-    if (!value || !this.#latest || !equal(value, this.#latest.value)) this.check(value);
+  show(value, hint) {
+    if (!value || !this.#latest || !equal(value, this.#latest.value) || hint !== this.#latest.hint) this.check(value, hint);
   }
 
   /** Validate a value and show the result. Return false if it is invalid, or if a newer check replaced this one. */
-  async check(value) {
+  async check(value, hint) {
     this.#latest?.end.abort();
     const end = new AbortController();
-    this.#latest = value && { value, end };
+    this.#latest = value && { value, hint, end };
     if (value && this.policies.isSecret(this.key) && isMask(value)) {
       fill(this.element, errorBox({ message: "This is the mask, not a secret", detail: "Enter the real value." }));
       return false;
@@ -36,7 +36,7 @@ export class Validation {
     }
     const signal = AbortSignal.any([this.signal, end.signal]);
     try {
-      const report = await validate([{ key: this.key, value }], { signal });
+      const report = await validate([{ key: this.key, value, hint }], { signal });
       signal.throwIfAborted();
       const isValid = !report.violations.length;
       fill(this.element, isValid ? h("p.good", {}, "The value matches the policy.") : violationList("The value violates the policy", report, { withKeys: false }));

@@ -1,4 +1,4 @@
-// The History screen: compares a prefix with a past revision and restores it.
+// Compares a prefix with a past revision and restores it.
 
 import { equal, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
@@ -28,7 +28,7 @@ import { Timeline } from "../parts/timeline.js";
 import { revisionError } from "../parts/revision_error.js";
 import { maskIfSecret } from "../parts/secret.js";
 import { valueDiff } from "../parts/value_diff.js";
-import { changeList, retainedKeys, retainedPlan, retainedSnippets } from "./past_retained.js";
+import { retainedKeys, retainedPlan, retainedSnippets } from "./past_retained.js";
 
 export const styles = ["parts/rows.css", "screens/past.css"];
 
@@ -39,7 +39,7 @@ const SINCE = { deleted: "added", new: "deleted", changed: "changed" };
 
 export async function open({ view, route, signal, title, shortcut, moved, guard }) {
   guard(isRunning);
-  title(route.key.length ? `History of ${printable(route.key)}` : "History");
+  title(route.key.length ? `Past state of ${printable(route.key)}` : "Past state");
   if (!requireReadAccess(view, route)) return;
   const known = await revisions({ signal });
   const content = h("div", { "aria-live": "polite" });
@@ -68,7 +68,7 @@ export async function open({ view, route, signal, title, shortcut, moved, guard 
   shortcut("[", "previous change", () => line.earlier());
   shortcut("]", "next change", () => line.later());
   const form = prefixForm(route.key, (prefix) => link("past", prefix, { revision: line.revision }));
-  const changes = changeList(route.key, { policies, signal, choose: (revision) => line.choose(revision) });
+  const changes = h("div.buttons", {}, h("a", { href: link("changes", route.key) }, "All changes, including retained history"));
   fill(view, form, line.element, content, changes);
   const requested = Number(route.query.get("revision")) || known.current.revision;
   const blocker = revisionError(requested, known, (revision) => link("past", route.key, { revision }));

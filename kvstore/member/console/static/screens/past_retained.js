@@ -1,47 +1,15 @@
-// The parts of the History screen that work after compaction: the list of changes, and a compacted revision.
+// A compacted revision, read from the history that policies retain.
 
 import { pathOf, printable } from "../lib/bytes.js";
-import { fill, h } from "../lib/dom.js";
-import { formatTime, plural } from "../lib/format.js";
+import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
 import { withPastHints } from "../lib/hints.js";
-import { changesUnder, retainedState } from "../lib/prefix_history.js";
+import { retainedState } from "../lib/prefix_history.js";
 import { command, curl, program, python } from "../lib/snippets.js";
-import { author } from "../parts/author.js";
 import { lazyDetails } from "../parts/disclosure.js";
-import { attempt } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
 import { maskIfSecret } from "../parts/secret.js";
 import { valueDiff } from "../parts/value_diff.js";
-
-const PAGE = 50;
-
-/** List the changes under a prefix, newest first. `choose` receives the revision that the user picks. */
-export function changeList(prefix, { policies, signal, choose }) {
-  return lazyDetails("All changes, including retained history", async () => {
-    const list = h("ul.rows", { "aria-label": "All changes" });
-    const [end, failure] = [h("div.buttons"), h("div")];
-    async function more(from) {
-      const { changes, next } = await changesUnder(prefix, { from, limit: PAGE, signal });
-      list.append(...changes.map((change) => changeRow(change, policies, choose)));
-      const button = h("button.small", { type: "button", on: { click: () => attempt(failure, () => more(next)) } }, "Older changes");
-      fill(end, next ? button : h("span.quiet", {}, "No older changes are kept."));
-    }
-    await more();
-    return h("div", {}, list, failure, end);
-  });
-}
-
-function changeRow({ key, before, after, written }, policies, choose) {
-  const { revision, time } = written;
-  const button = h("button.small", { type: "button", on: { click: () => choose(revision) } }, `Revision ${revision}`);
-  return h(
-    "li",
-    {},
-    h("span", {}, h("span.mono.name", {}, printable(key)), after ? " " : " deleted ", author(written)),
-    h("span.quiet.aside", {}, formatTime(time), " ", button),
-    lazyDetails("Diff", () => maskIfSecret(policies, [key], valueDiff(before, after))),
-  );
-}
 
 /** Return the plan that restores a compacted revision, with notices about what it may lack. */
 export async function retainedPlan(prefix, { revision, time, signal }) {

@@ -83,6 +83,8 @@ function searchForm(search) {
   return { form, field };
 }
 
+const SKIPPED = { forbidden: "Only the keys that you may read were searched.", secret: "Secret values were not searched." };
+
 function results(search, signal) {
   const pattern = patternOf(search);
   const hits = pagedList((hit) => hitRow(hit, pattern, search.revision), "Results");
@@ -118,6 +120,7 @@ function results(search, signal) {
       fill(state, `${resultCount(hits.items.length)} in ${plural(reached.searched, "key")}`);
       if (reached.more) fill(end, more(search, hits.items.length));
       else if (!hits.items.length) fill(end, suggestions(search));
+      end.append(...(reached.skipped ?? []).map((reason) => h("p.quiet.notes", {}, SKIPPED[reason])));
     } catch (error) {
       if (signal.aborted || running !== mine) return;
       const examined = reached.of ? `${count(reached.searched)} of ${plural(reached.of, "key")}` : "the first keys";

@@ -1,7 +1,7 @@
 // The Usage screen: this member's heaviest clients and busiest prefixes, and the largest prefixes.
 
 import { bytesField, printable } from "../lib/bytes.js";
-import { fill, h, setText } from "../lib/dom.js";
+import { fill, h, loading, setText } from "../lib/dom.js";
 import { count, duration, size } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
 import { consoleUrl, link } from "../lib/router.js";
@@ -14,7 +14,7 @@ import { emptyState, table } from "../parts/table.js";
 export const styles = ["parts/table.css"];
 
 const PAUSE_MS = 2000;
-/** A size report costs the member up to 50 ms. */
+/** Measuring the space reads every key and its history. */
 const SIZES_PAUSE_MS = 30000;
 const DEPTHS = [1, 2, 3];
 const DEFAULT_DEPTH = 2;
@@ -27,23 +27,24 @@ export async function open({ view, route, signal }) {
   const summary = h("p.quiet");
   const clients = section("Heaviest clients", ["Client", ...LOAD_COLUMNS, "Queued"], "No recent calls.");
   const busiest = section("Busiest prefixes", ["Prefix", ...LOAD_COLUMNS], "No recent reads or writes.");
-  const largest = section("Largest prefixes", ["Prefix", "Size", "Keys"], "There are no keys.");
+  const largest = section("Largest prefixes", ["Prefix or key", "Size with history", "History", "Keys"], "There are no keys.", "h2");
   const others = h("p");
-  let sizesAt = 0;
 
   const poller = poll(PAUSE_MS, signal, async () => {
-    const sizes = performance.now() >= sizesAt;
-    const report = await fetchJson("GET", sizes ? `${path}&sizes` : path, { signal });
+    const report = await fetchJson("GET", path, { signal });
     const seconds = Math.max(report.window_ms / 1000, 1);
     setText(summary, `Estimates for the calls to this member in the last ${duration(Math.round(seconds))}.`);
     // The member list may arrive after the screen opens.
     if (!others.firstChild) fill(others, otherMembers(depth));
     clients.show(report.clients.map((client) => clientRow(client, seconds)));
     busiest.show(report.busiest.map((row) => prefixRow(row, loadOf(row, seconds))));
-    if (!sizes) return;
-    sizesAt = performance.now() + SIZES_PAUSE_MS;
-    const about = report.sampled ? "about " : "";
-    largest.show(report.largest.map((row) => prefixRow(row, [about + size(row.bytes), about + count(row.keys)])));
+  });
+  const measurer = poll(SIZES_PAUSE_MS, signal, async () => {
+    let report;
+    // On a large store, each call does a part of the work.
+    do report = await fetchJson("GET", `${path}&space`, { signal });
+    while (report.measuring);
+    largest.show(report.space.map(spaceRow));
   });
   try {
     await poller.refresh();
@@ -52,25 +53,29 @@ export async function open({ view, route, signal }) {
     fill(view, emptyState(h("p", {}, "Viewing usage requires the root role.")));
     return;
   }
-  const snippets = { curl: curl("GET", `${path}&sizes`), kvstore: command("top", ["--cluster", `--depth=${depth}`]) };
+  const snippets = { curl: curl("GET", `${path}&space`), kvstore: command("top", ["--cluster", `--depth=${depth}`]) };
   fill(
     view,
+    largest.elements,
+    h("p.quiet", {}, "A prefix includes its longer prefixes and keys. ", measurer.element),
+    h("h2", {}, "Load"),
     h("div.toolbar", {}, summary, h("div.end", {}, depthLinks(depth), copyAs(snippets))),
     poller.element,
     others,
     clients.elements,
     busiest.elements,
-    largest.elements,
   );
+  await measurer.start();
 }
 
-function section(title, columns, emptyText) {
+function section(title, columns, emptyText, heading = "h3") {
   const rows = table(title, columns);
-  const empty = h("p.quiet", {}, emptyText);
+  const empty = h("div.quiet", {}, loading());
   return {
-    elements: [h("h2", {}, title), rows.element, empty],
+    elements: [h(heading, {}, title), rows.element, empty],
     show(items) {
       rows.show(items);
+      setText(empty, emptyText);
       empty.hidden = items.length > 0;
     },
   };
@@ -91,10 +96,12 @@ function clientRow(client, seconds) {
   return { id: user ? `user ${user}` : address, signature: `${address} ${figures}`, cells: () => [name(), ...figures] };
 }
 
-function prefixRow(row, figures) {
+const spaceRow = (row) => prefixRow(row, [size(row.bytes), size(row.history_bytes), count(row.keys)], "all keys");
+
+function prefixRow(row, figures, emptyName = "(no prefix)") {
   const prefix = bytesField(row, "prefix");
-  const name = () => h("a.mono", { href: link("keys", prefix) }, printable(prefix) || "(no prefix)");
-  return { id: prefix.join(), signature: `${figures}`, cells: () => [name(), ...figures] };
+  const name = () => h("a.mono", { href: link(row.is_key ? "key" : "keys", prefix) }, printable(prefix) || emptyName);
+  return { id: `${row.is_key} ${prefix}`, signature: `${figures}`, cells: () => [[name(), row.is_key ? h("span.quiet", {}, " (key)") : null], ...figures] };
 }
 
 function depthLinks(chosen) {

@@ -34,7 +34,9 @@ async def test_outage_needs_attention_but_ordinary_maintenance_does_not(cluster:
         await host.put(b"services/" + name, b"other:80", lease=lease)
     await rest("DELETE", "/v1/services/retired/a")
     await asyncio.sleep(15)
+    await report(host, service="unregistered")
     assert await counts(rest) == {
+        "unregistered": (0, {}, True),
         "crashed": (0, {"expired": 2}, True),
         "deploying": (1, {"draining": 1}, False),
         "drained": (0, {"draining": 1}, True),

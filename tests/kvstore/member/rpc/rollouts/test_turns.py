@@ -89,7 +89,7 @@ async def test_failing_instances_go_first_and_crashed_ones_immediately(cluster: 
         "a": [],
         "failing": ["restarting"],
         "healthy": ["waiting for its turn"],
-        "old": ["not paced"],
+        "old": ["does not take turns"],
     }
 
 

@@ -1,0 +1,71 @@
+// The merged document of some layers, with the origin of each value. The member merges, and masks the secrets.
+
+import { bytesOf, pathOf, printable } from "../lib/bytes.js";
+import { h, setText } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { call } from "../lib/http.js";
+import { link } from "../lib/router.js";
+import { command, curl } from "../lib/snippets.js";
+import { author, authorNotes } from "./author.js";
+import { copyAs } from "./copy_as.js";
+import { warningBox } from "./notice.js";
+import { relativeTime } from "./relative_time.js";
+import { mask } from "./secret.js";
+import { noWrap, table } from "./table.js";
+
+const SHOWN = 200;
+const VALUE_LENGTH_MAX = 200;
+
+const queryOf = (layers) => layers.map((layer) => `prefix=${pathOf(bytesOf(layer))}`).join("&");
+
+export const explainLink = (layers) => `${link("explain")}?${queryOf(layers)}`;
+
+/** Keep each number as the member wrote it: JavaScript would round a 64-bit ID. */
+const exactly = (_, value, context) => (typeof value === "number" && context ? JSON.rawJSON(context.source) : value);
+
+/** Load and render the explanation of layers, given as strings. A later layer overrides an earlier one. */
+export async function origins(layers, signal) {
+  const path = `/v1/config?${queryOf(layers)}&explain`;
+  const explanation = JSON.parse(await (await call("GET", path, { signal })).text(), exactly);
+  const { properties, warnings } = explanation;
+  const rows = table("Merged configuration", ["Property", "Value", "Type", "Origin", "Last change"]);
+  const filter = h("input", { type: "search", "aria-label": "Filter properties", placeholder: "Filter properties", on: { input: show } });
+  const note = h("p.quiet.notes");
+
+  function show() {
+    const matching = properties.filter(({ name }) => name.toLowerCase().includes(filter.value.toLowerCase()));
+    rows.show(matching.slice(0, SHOWN).map((property) => ({ id: property, signature: "", cells: () => cellsOf(property) })));
+    if (matching.length > SHOWN) setText(note, `${count(matching.length - SHOWN)} more; filter by name to see them`);
+    else setText(note, matching.length ? "" : `0 of ${plural(properties.length, "property", "properties")}`);
+  }
+
+  show();
+  const names = layers.map((layer, index) => [index ? " + " : "", h("a.mono", { href: link("document", bytesOf(layer)) }, printable(layer) || "all keys")]);
+  const snippets = { curl: curl("GET", path), kvstore: command("explain", [], ...layers) };
+  const notes = authorNotes([explanation]).map((text) => h("p.quiet.notes", {}, text));
+  return h("div.origins", {}, h("div.toolbar", {}, h("p", {}, names), h("div.end", {}, filter, copyAs(snippets))), warningBox(warnings), rows.element, note, notes);
+}
+
+function cellsOf(property) {
+  const { name, type, key, time, overrides, merged_keys: merged = [] } = property;
+  return [
+    h("span.mono", {}, printable(name)),
+    valueOf(property),
+    h("span.quiet", {}, noWrap(type)),
+    [
+      keyLink(key),
+      merged.map((other) => h("div.quiet", {}, "merged with ", keyLink(other))),
+      overrides.map((other) => h("div.quiet", {}, "overrides ", valueOf(other), " in ", keyLink(other.key))),
+    ],
+    h("div.quiet", {}, author(property), h("div", {}, relativeTime(time))),
+  ];
+}
+
+const keyLink = (key) => h("a.mono", { href: link("key", bytesOf(key)) }, printable(key));
+
+/** Render a value as JSON, in which "false" differs from false. */
+function valueOf({ value, masked }) {
+  if (masked) return mask();
+  const text = JSON.stringify(value);
+  return h("span.mono", {}, printable(text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}…` : text));
+}

@@ -1,0 +1,22 @@
+// The merged configuration of any layers: #/explain/?prefix=A&prefix=B.
+
+import { fill, h } from "../lib/dom.js";
+import { navigate } from "../lib/router.js";
+import { attempt } from "../parts/notice.js";
+import { explainLink, origins } from "../parts/origins.js";
+import { updateRelativeTimes } from "../parts/relative_time.js";
+
+export const styles = ["parts/rows.css", "parts/table.css", "screens/service.css"];
+
+export async function open({ view, route, signal }) {
+  const layers = route.query.getAll("prefix");
+  const input = h("input.mono", { name: "layers", required: true, value: layers.join(" "), placeholder: "config/shared/ config/shop/" });
+  const submit = (event) => {
+    event.preventDefault();
+    navigate(explainLink(input.value.trim().split(/\s+/)));
+  };
+  const content = h("div", {}, h("p.quiet", {}, "See the document that a service gets, and where each value comes from. A later prefix overrides an earlier one."));
+  fill(view, h("form.line-form", { on: { submit } }, h("label", {}, "Prefixes, separated by spaces", input), h("button", {}, "Explain")), content);
+  updateRelativeTimes(view, signal);
+  if (layers.length) await attempt(content, async () => fill(content, await origins(layers, signal)));
+}
