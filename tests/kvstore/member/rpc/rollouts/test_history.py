@@ -56,6 +56,21 @@ async def test_last_fifty_outlive_compaction_and_the_leader(cluster: Cluster) ->
 
 
 @scenario(size=1)
+async def test_newer_rollouts_of_other_teams_hide_nothing(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    prefixes = [b"team%d/" % number for number in range(t.ROLLOUTS_KEPT + 2)]
+    for prefix in prefixes:
+        await start(host, planned(host, {prefix + b"rps": b"1"}, prefix))
+        await update(host, Action.COMMIT, prefix=prefix)
+    assert [each.prefix for each in await listed(host)] == prefixes[:1:-1]
+    await add_user(host, "ann", (READ, b"team0/", b"team00"))
+    await enable(host)
+    assert [each.prefix for each in await listed(host, b"", await log_in(host, "ann"))] == [
+        b"team0/"
+    ]
+
+
+@scenario(size=1)
 async def test_entries_are_bounded_and_keep_the_difference(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     padding = "€".encode() * 30_000
