@@ -114,12 +114,21 @@ class Podman:
         self.stop()
         self._call("ip", "netns", "add", self._namespace)
         self._call("ip", "-n", self._namespace, "link", "set", "lo", "up")
+        self.build(context, tags)
+
+    def build(self, context: Path, tags: Iterable[str]) -> None:
+        """Build the image with these tags."""
+        self._configure()
         if not self._call("podman", "images", "--quiet", BASE_IMAGE):
             self._add_base_image()
         self._call("podman", "image", "prune", "--force", "--filter=until=24h")
         # Only this build uses the machine's network.
         options = ("--format=docker", "--network=host", *(f"--tag={tag}" for tag in tags))
         self._call("podman", "build", *options, str(context))
+
+    def save(self, tag: str, archive: Path) -> None:
+        """Write an image to a new archive."""
+        self._call("podman", "save", "--quiet", f"--output={archive}", tag)
 
     def stop(self) -> None:
         """Remove all containers, volumes and networks, also those of an interrupted run."""
