@@ -13,6 +13,10 @@ spec:
     metadata:
       labels: {app: shop}
     spec:
+      # Every image must have a numeric user other than root, or its container needs `runAsUser`.
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       initContainers:
         # A native sidecar starts before the service and stops after it, so the service can
         # always register and deregister. The node name is the pod's name.
@@ -39,11 +43,12 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 60
           securityContext:
-            runAsNonRoot: true
             runAsUser: 10001
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 50m, memory: 128Mi}
           volumeMounts:
             - {name: agent-data, mountPath: /var/lib/kvstore-agent}
             - {name: kvstore-ca, mountPath: /etc/kvstore, readOnly: true}
@@ -52,6 +57,11 @@ spec:
         # Consul's clients use localhost:8500 by default. See docs/guides/consul.md.
         - name: shop
           image: shop
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
       volumes:
         # Keeps the registrations across a restart of the agent's container.
         - name: agent-data

@@ -179,7 +179,7 @@ def test_read_replicas_join_as_replicas_and_leave_the_voters_unchanged(tmp_path:
     assert env["KVSTORE_INITIAL_CLUSTER_STATE"] == "existing"
     url = env["KVSTORE_INITIAL_ADVERTISE_PEER_URLS"]
     assert url == "http://$(KVSTORE_NAME).kvstore-read-headless.kvstore.svc.cluster.local:2380"
-    job = chart.only(list(resources.values()), "Job")
+    (job,) = chart.jobs(list(resources.values()), "join")
     assert chart.member_env(job)["READ_REPLICAS"].split(",") == [
         f"{name}={url.replace('$(KVSTORE_NAME)', name)}"
         for name in ("kvstore-read-0", "kvstore-read-1")
@@ -233,6 +233,8 @@ def test_every_string_value_is_quoted(tmp_path: Path, text: str, existing: bool)
     def render(string: str) -> list[Any]:
         values = _with_all_strings(schema, string)
         values["replicaCount"] = 5
+        # A recovery replaces the other jobs; test_helm_recovery.py checks its strings.
+        del values["recovery"]
         for side in ("client", "peer"):
             values["auth"][side]["useAutoTLS"] = False
         if not existing:
@@ -242,7 +244,7 @@ def test_every_string_value_is_quoted(tmp_path: Path, text: str, existing: bool)
                 section["existingSecret"] = ""
         scalars = _scalars(_render(tmp_path, values))
         # A PromQL selector escapes the name, and a Job's name has a hash of the values.
-        skipped = ("cronjob=", "-join-", "-gateway-user-")
+        skipped = ("cronjob=", "-join-", "-gateway-user-", "-formation-", "-backup-volume-")
         return [it for it in scalars if not any(part in str(it) for part in skipped)]
 
     plain = render("PLAIN")
@@ -294,7 +296,7 @@ def test_jobs_are_scheduled_like_members(tmp_path: Path) -> None:
     specs = [each["spec"].get("jobTemplate", each)["spec"] for each in resources if "spec" in each]
     templates = [spec["template"] for spec in specs if "template" in spec]
     pods = {it["metadata"]["labels"]["app.kubernetes.io/component"]: it["spec"] for it in templates}
-    assert pods.keys() == {"member", "backup", "users", "join"}
+    assert pods.keys() == {"member", "backup", "users", "join", "formation", "backup-volume"}
     for component, pod in pods.items():
         assert {name: pod[name] for name in scheduling} == scheduling
         assert pod["affinity"] == (affinity if component == "member" else nodes)
@@ -321,3 +323,13 @@ def test_parent_chart_can_switch_the_dependency(tmp_path: Path, enabled: bool) -
         it["metadata"]["name"] for it in chart.resources_of(text) if it["kind"] == "StatefulSet"
     ]
     assert names == (["shop-etcd"] if enabled else [])
+
+
+@needs_helm
+def test_a_job_binds_the_backup_volume_at_installation() -> None:
+    resources = chart.resources_of(chart.render("kvstore"))
+    (job,) = chart.jobs(resources, "backup-volume")
+    (volume,) = job["spec"]["template"]["spec"]["volumes"]
+    claim = chart.only(resources, "PersistentVolumeClaim")["metadata"]["name"]
+    assert volume["persistentVolumeClaim"]["claimName"] == claim
+    assert "annotations" not in job["metadata"], "a hook would run only after --wait"

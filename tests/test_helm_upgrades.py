@@ -165,6 +165,14 @@ def test_removing_members_keeps_the_confirmation_of_a_scale_down(release: FakeRe
     release.upgrade(shrink)
 
 
+@pytest.mark.parametrize(("count", "order"), [(3, "Right after it"), (2, "BEFORE the upgrade")])
+def test_scale_down_stops_pods_first_only_if_a_majority_remains(
+    release: FakeRelease, count: int, order: str
+) -> None:
+    release.install("replicaCount=4")
+    assert order in rejection(release, f"replicaCount={count}")
+
+
 def test_backup_has_a_deadline_even_with_values_of_an_earlier_chart(release: FakeRelease) -> None:
     release.install(f"{BACKUPS},disasterRecovery.cronjob.activeDeadlineSeconds=null")
     job = chart.only(release.objects(), "CronJob")["spec"]["jobTemplate"]

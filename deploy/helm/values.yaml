@@ -17,7 +17,7 @@ image:
 replicaCount: 3
 # Number of initial members. Do not change it after installation. For a single-member cluster, also set this to 1.
 initialReplicaCount: 3
-# With `existing`, a pod with an empty volume can only join the cluster; it never bootstraps a new one.
+# With `new`, the pods form a cluster once. With `existing`, they never do, and wait for a recovery.
 initialClusterState: new
 initialClusterToken: kvstore-k8s
 
@@ -181,6 +181,7 @@ extraVolumes: []
 extraVolumeMounts: []
 
 serviceAccount:
+  # Also creates the account and the Role of the job that records that the cluster has formed.
   create: true
   name: ""
   annotations: {}
@@ -241,3 +242,12 @@ disasterRecovery:
     existingClaim: ""
     size: 8Gi
     storageClassName: ""
+
+# Setting `backup` or `member` stops the cluster and rebuilds it. Clear both to start it. See README.md.
+recovery:
+  # The backup to restore: a file name on the backup volume or at the destination, or a URL.
+  backup: ""
+  # The surviving pod, such as kvstore-2. With `backup`, the pod that restores it; by default, the first.
+  member: ""
+  # A Secret whose key `identity` is the age or SSH private key of an encrypted backup.
+  identitySecret: ""

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 39536d4ea1250e04
+# Rendered by `make manifests` from deploy/helm, f614abc45215f268
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -88,6 +88,35 @@ metadata:
 automountServiceAccountToken: false
 
 ---
+# Source: kvstore/templates/state.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "kvstore-formation"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/managed-by: Helm
+---
+# Source: kvstore/templates/state.yaml
+# Containers read this when they start, so a change restarts no pod. Once `formed` is set, a pod with
+# an empty volume can only join the cluster.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: "kvstore-state"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/managed-by: Helm
+data:
+  voters: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
+  recovery: ""
+---
 # Source: kvstore/templates/backup.yaml
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -107,6 +136,35 @@ spec:
   resources:
     requests:
       storage: "8Gi"
+---
+# Source: kvstore/templates/state.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "kvstore-formation"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - {apiGroups: [""], resources: [configmaps], resourceNames: ["kvstore-state"], verbs: [patch]}
+---
+# Source: kvstore/templates/state.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "kvstore-formation"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/managed-by: Helm
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "kvstore-formation"}
+subjects:
+  - {kind: ServiceAccount, name: "kvstore-formation", namespace: "kvstore"}
 ---
 # Source: kvstore/templates/gateway.yaml
 # Always a ClusterIP, because the port `http` serves every registered service.
@@ -395,7 +453,17 @@ spec:
           command: [sh, -c]
           args:
             - |
-              # A founder that finds no data founds the cluster with the others. All other pods join it.
+              if [ -n "$FORMED" ] || [ "$KVSTORE_INITIAL_CLUSTER_STATE" = existing ]; then
+                export KVSTORE_INITIAL_CLUSTER_STATE=existing
+                # A pod can join through any voter, because the founders may have lost their volumes.
+                for voter in $(echo "$VOTERS" | tr , ' '); do
+                  case ",$KVSTORE_INITIAL_CLUSTER," in
+                  *",${voter%%=*}="*) ;;
+                  *) export KVSTORE_INITIAL_CLUSTER="$KVSTORE_INITIAL_CLUSTER,$voter" ;;
+                  esac
+                done
+              fi
+              # In a new release, the founders form the cluster. All other pods join it.
               case ",$KVSTORE_INITIAL_CLUSTER," in
               *",$KVSTORE_NAME="*) ;;
               *)
@@ -426,6 +494,12 @@ spec:
               value: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
             - name: KVSTORE_INITIAL_CLUSTER_STATE
               value: new
+            - name: FORMED
+              valueFrom:
+                configMapKeyRef: {name: "kvstore-state", key: formed, optional: true}
+            - name: VOTERS
+              valueFrom:
+                configMapKeyRef: {name: "kvstore-state", key: voters, optional: true}
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: "kvstore-k8s"
             # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
@@ -529,6 +603,64 @@ spec:
             storage: "8Gi"
 
 ---
+# Source: kvstore/templates/backup.yaml
+# Checks that the volume is writable. Most storage classes bind a claim only once a pod uses it, and
+# `helm --wait` waits until it is bound.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job's pod template is immutable, so each version has its own name.
+  name: "kvstore-backup-volume-339db659"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: backup-volume
+spec:
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: "kvstore"
+        app.kubernetes.io/instance: "kvstore"
+        app.kubernetes.io/version: "0.8.0"
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: backup-volume
+    spec:
+      restartPolicy: OnFailure
+      serviceAccountName: "kvstore"
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: backup-volume
+          image: "kvstore:0.8.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          command: [sh, -ec, 'file=$(mktemp -p /backups); rm "$file"']
+          resources:
+            requests:
+              cpu: 50m
+              memory: 32Mi
+          volumeMounts:
+            - {name: backups, mountPath: /backups}
+      volumes:
+        - name: backups
+          persistentVolumeClaim:
+            claimName: "kvstore-backups"
+---
 # Source: kvstore/templates/gateway-user.yaml
 # Creates the gateway's user and role. It is not a hook: with --wait, and in Argo CD, hooks run only
 # once all pods are ready, and a gateway is not ready until it can read the store.
@@ -536,7 +668,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-gateway-user-39642566"
+  name: "kvstore-gateway-user-426f88f3"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -628,6 +760,104 @@ spec:
           secret:
             secretName: "kvstore-tls"
             defaultMode: 0440
+
+---
+# Source: kvstore/templates/state.yaml
+# Sets `formed`. It needs neither hooks nor `lookup`, so it also works with `kubectl apply`.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job's pod template is immutable, so each version has its own name.
+  name: "kvstore-formation-208980f2"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: formation
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: "kvstore"
+        app.kubernetes.io/instance: "kvstore"
+        app.kubernetes.io/version: "0.8.0"
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: formation
+    spec:
+      automountServiceAccountToken: true
+      enableServiceLinks: false
+      restartPolicy: OnFailure
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: kvstore-formation
+      containers:
+        - name: formation
+          image: "kvstore:0.8.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          env:
+            - name: ADDRESSES
+              value: "kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2381 kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2381 kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2381"
+            - name: CONFIG_MAP_PATH
+              value: "/api/v1/namespaces/kvstore/configmaps/kvstore-state"
+          command: [python, -c]
+          args:
+            - |
+              """Waits until a member is ready, and then sets `formed` in the release's ConfigMap."""
+              
+              import os
+              import ssl
+              import sys
+              import time
+              from contextlib import closing, suppress
+              from http import HTTPStatus
+              from http.client import HTTPConnection, HTTPException, HTTPSConnection
+              from pathlib import Path
+              
+              ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+              
+              
+              def is_ready(address: str) -> bool:
+                  """Return whether the member is part of a cluster with a leader."""
+                  with closing(HTTPConnection(address, timeout=2)) as member, suppress(OSError, HTTPException):
+                      member.request("GET", "/readyz")
+                      return member.getresponse().status == HTTPStatus.OK
+                  return False
+              
+              
+              # There is no deadline, because an installation can wait for its volumes indefinitely.
+              while not any(map(is_ready, os.environ["ADDRESSES"].split())):
+                  time.sleep(1)
+              
+              tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+              tls.load_verify_locations(ACCOUNT / "ca.crt")
+              host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+              headers = {
+                  "Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}",
+                  "Content-Type": "application/merge-patch+json",
+              }
+              api = HTTPSConnection(host, port, timeout=30, context=tls)
+              api.request("PATCH", os.environ["CONFIG_MAP_PATH"], '{"data": {"formed": "true"}}', headers)
+              response = api.getresponse()
+              if response.status != HTTPStatus.OK:
+                  sys.exit(f"cannot record that the cluster has formed: {response.read().decode()}")
+          resources:
+            requests:
+              cpu: 50m
+              memory: 32Mi
 
 ---
 # Source: kvstore/templates/backup.yaml

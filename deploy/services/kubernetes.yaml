@@ -20,6 +20,10 @@ spec:
       labels: {app: web}
     spec:
       terminationGracePeriodSeconds: 45
+      # Every image must have a numeric user other than root, or its container needs `runAsUser`.
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
       initContainers:
         # A native sidecar, so that the configuration URL works before `web` starts.
         - name: agent
@@ -41,19 +45,30 @@ spec:
                 fieldRef: {fieldPath: status.podIP}
             - {name: KVSTORE_ENDPOINTS, value: "https://kvstore.kvstore.svc.cluster.local:2379"}
             - {name: KVSTORE_CACERT, value: /etc/kvstore/ca.crt}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 50m, memory: 128Mi}
           volumeMounts:
             - {name: kvstore, mountPath: /etc/kvstore, readOnly: true}
             - {name: agent, mountPath: /var/lib/kvstore-agent}
       containers:
         - name: web
-          image: nginx:1.28
+          image: nginxinc/nginx-unprivileged:1.28
           env:
             # The program reads this URL at startup, and needs no token.
             - {name: CONFIG_URL, value: "http://127.0.0.1:8500/v1/config?prefix=config/web/&required&format=json"}
           ports:
-            - {name: http, containerPort: 80}
+            - {name: http, containerPort: 8080}
           readinessProbe:
             httpGet: {path: /, port: http}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
           lifecycle:
             preStop:
               # Keep serving during the drain, which takes 5 to 8 seconds.
@@ -64,12 +79,13 @@ spec:
           image: kvstore:0.8.0
           command: [kvstore, service, register]
           # The brackets are for an IPv6 address; kvstore removes them from an IPv4 one.
-          args: [--name=web, "--address=[$(POD_IP)]:80", --health=/, --when-ready, --min-drain=5s, --ready-file=/dev/shm/registered]
+          args: [--name=web, "--address=[$(POD_IP)]:8080", --health=/, --when-ready, --min-drain=5s, --ready-file=/dev/shm/registered]
           # The pod is ready only once it is registered, so a wrong token stops the rollout.
           readinessProbe:
             exec:
               command: [test, -f, /dev/shm/registered]
             periodSeconds: 2
+            timeoutSeconds: 5
           env:
             - name: POD_IP
               valueFrom:
@@ -77,6 +93,12 @@ spec:
             - {name: KVSTORE_ENDPOINTS, value: "https://kvstore.kvstore.svc.cluster.local:2379"}
             - {name: KVSTORE_CACERT, value: /etc/kvstore/ca.crt}
             - {name: KVSTORE_TOKEN_FILE, value: /etc/kvstore/token}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 50m, memory: 128Mi}
           volumeMounts:
             - {name: kvstore, mountPath: /etc/kvstore, readOnly: true}
       volumes:

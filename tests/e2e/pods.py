@@ -118,6 +118,9 @@ def container_env(
             variables[row["name"]] = fields[source["fieldRef"]["fieldPath"]]
         elif "secretKeyRef" in source:
             variables[row["name"]] = secrets[source["secretKeyRef"]["name"]]
+        elif "configMapKeyRef" in source:
+            # ``Namespace`` has replaced the references to keys that exist.
+            assert source["configMapKeyRef"]["optional"]
         else:
             variables[row["name"]] = _expand(row["value"], variables)
     return variables
@@ -330,7 +333,17 @@ class Namespace:
             volumes[volume["name"]] = self._volume(volume, name)
         for path in volumes.values():
             path.mkdir(exist_ok=True)
-        return Pod(name, self._network, spec["containers"][0], volumes, self.secrets, host)
+        container = spec["containers"][0]
+        container = container | {"env": [self._variable(row) for row in container.get("env", ())]}
+        return Pod(name, self._network, container, volumes, self.secrets, host)
+
+    def _variable(self, row: dict[str, Any]) -> dict[str, Any]:
+        """Resolve a variable that refers to an existing key of a ConfigMap."""
+        if reference := row.get("valueFrom", {}).get("configMapKeyRef"):
+            data = self.find("ConfigMap", reference["name"])["data"]
+            if reference["key"] in data:
+                return {"name": row["name"], "value": data[reference["key"]]}
+        return row
 
     def _volume(self, volume: Mapping[str, Any], pod: str) -> Path:
         """Return a volume's directory, with the files that it selects from secrets."""

@@ -62,7 +62,7 @@ class Deployment:
         for ordinal in range(len(self.pods), replicas):
             self.pods.append(self.space.member(ordinal))
             self.pods[-1].start()
-        for name in (each["metadata"]["name"] for each in objects if each["kind"] == "Job"):
+        for name in (each["metadata"]["name"] for each in chart.jobs(objects, "join")):
             self.space.job("Job", name.removeprefix(f"{chart.RELEASE}-")).execute()
         for ordinal, pod in reversed(list(enumerate(self.pods))):
             pod.wait_ready()

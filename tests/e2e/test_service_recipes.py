@@ -109,7 +109,7 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
     load = Load(GATEWAY_PORT, gateway.address)
 
     def start(name: str) -> tuple[Pod, Pod]:
-        containers[0] = containers[0] | {"command": nginx(tmp_path, 80, name)}
+        containers[0] = containers[0] | {"command": nginx(tmp_path, 8080, name)}
         pod = space.replica(recipe, name)
         pod.start()
         sidecar = pod.sidecar(containers[1])
@@ -126,7 +126,7 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
         for deletion in deletions:
             deletion.result()
     listed = run("get", "--prefix", "--keys-only", "services/")
-    assert listed.split() == [f"services/web/{new[0].address}:80"]
+    assert listed.split() == [f"services/web/{new[0].address}:8080"]
     agent = new[0].sidecar(recipe["spec"]["template"]["spec"]["initContainers"][0])
     read = 'curl -sf "$CONFIG_URL" || true'
     document = wait_for("the agent responds", partial(new[0].execute, "sh", "-c", read), SECONDS)
@@ -139,7 +139,9 @@ def test_kubernetes_recipe_registers_an_ipv6_pod(tmp_path: Path) -> None:
     (recipe,) = chart.resources_of((chart.DEPLOY / "services/kubernetes.yaml").read_text())
     sidecar = recipe["spec"]["template"]["spec"]["containers"][1]
     arguments = [word.replace("$(POD_IP)", "::1") for word in sidecar["command"] + sidecar["args"]]
-    server = Program("web", nginx(tmp_path, 80, "six", "listen [::1]:80;"), tmp_path / "web.log")
+    server = Program(
+        "web", nginx(tmp_path, 8080, "six", "listen [::1]:8080;"), tmp_path / "web.log"
+    )
     with ExitStack() as stack:
         stack.callback(server.discard)
         server.start()

@@ -123,7 +123,7 @@ def test_scaling_with_reused_values_restarts_no_member(release: LiveRelease, sou
     assert chart.only(release.objects(), "StatefulSet")["spec"] == before | {"replicas": 5}
     # The join job's pod template changes, which Kubernetes does not allow in place.
     release.upgrade("image.tag=next", "--reuse-values")
-    job = chart.only(release.objects(), "Job")
+    (job,) = chart.jobs(release.objects(), "join")
     assert job["spec"]["template"]["spec"]["containers"][0]["image"] == "kvstore:next"
 
 
@@ -143,14 +143,26 @@ def test_upgrade_with_reused_values_adds_the_gateway(release: LiveRelease) -> No
     # The job's pod template changes, which Kubernetes does not allow in place.
     tls = "auth.client.secureTransport=true,auth.client.existingSecret=tls"
     release.upgrade(f"gateway.existingSecret=b,{tls}", "--reuse-values")
-    job = chart.only(release.objects(), "Job")
+    (job,) = chart.jobs(release.objects(), "gateway-user")
     assert job["metadata"]["name"].startswith("kvstore-gateway-user-")
 
 
-def test_service_recipe_is_accepted(api: ApiServer) -> None:
-    (recipe,) = chart.resources_of((chart.DEPLOY / "services/kubernetes.yaml").read_text())
-    path = LiveRelease(api, chart.CHART).path("Deployment")
-    assert api.call("POST", f"{path}?fieldValidation=Strict", recipe)["spec"]["replicas"] == 3
+@pytest.mark.parametrize(
+    "name",
+    ["services/kubernetes.yaml", "services/kubernetes-run.yaml", "../examples/agent-sidecar.yaml"],
+)
+def test_recipe_is_accepted_at_the_restricted_level(api: ApiServer, name: str) -> None:
+    (recipe,) = chart.resources_of((chart.DEPLOY / name).read_text())
+    release = LiveRelease(api, chart.CHART)
+    api.call("POST", f"{release.path('Deployment')}?fieldValidation=Strict", recipe)
+    namespace = release.path("Secret").removesuffix("/secrets")
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    api.call("PATCH", namespace, {"metadata": {"labels": labels}})
+    api.call("POST", f"{namespace}/serviceaccounts", {"metadata": {"name": "default"}})
+    pod = recipe["spec"]["template"]["spec"]
+    api.call("POST", f"{namespace}/pods", {"metadata": {"name": "web"}, "spec": pod})
+    for container in (*pod.get("initContainers", ()), *pod["containers"]):
+        assert container["resources"]["requests"].keys() == {"cpu", "memory"}
 
 
 def test_manual_steps_for_larger_volumes_work(api: ApiServer, release: LiveRelease) -> None:

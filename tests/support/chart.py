@@ -27,7 +27,15 @@ INSTALL_HINT: Final = (
 NAMESPACE: Final = "kvstore"
 RELEASE: Final = "kvstore"
 # A helm built with `go install` assumes Kubernetes 1.20 by default.
-TEMPLATE: Final = ("template", RELEASE, str(CHART), "--namespace", NAMESPACE, "--kube-version=1.31")
+TEMPLATE: Final = (
+    "template",
+    RELEASE,
+    str(CHART),
+    "--namespace",
+    NAMESPACE,
+    "--kube-version=1.31",
+    "--skip-tests",
+)
 VARIANTS: Final = tuple(
     sorted(path.name.removesuffix("-values.yaml") for path in (CHART / "ci").glob("*-values.yaml"))
 )
@@ -55,6 +63,16 @@ def only(resources: list[dict[str, Any]], kind: str) -> dict[str, Any]:
     return resource
 
 
+def jobs(resources: list[dict[str, Any]], component: str) -> list[dict[str, Any]]:
+    """Return the jobs of a component."""
+    return [
+        each
+        for each in resources
+        if each["kind"] == "Job"
+        and each["metadata"]["labels"].get("app.kubernetes.io/component") == component
+    ]
+
+
 def member_env(stateful_set: dict[str, Any]) -> dict[str, Any]:
     """Return the literal environment variables of a member."""
     (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
@@ -68,7 +86,7 @@ def _values_of(variant: str) -> Path:
 def heading(variant: str) -> str:
     """Return the first line that an up-to-date manifest must have."""
     digest = hashlib.sha256()
-    templates = sorted((CHART / "templates").glob("*.*"))
+    templates = sorted([*CHART.glob("templates/*.*"), *CHART.glob("files/*.py")])
     for path in (CHART / "Chart.yaml", CHART / "values.yaml", _values_of(variant), *templates):
         if path.name != "NOTES.txt":
             digest.update(path.read_bytes())

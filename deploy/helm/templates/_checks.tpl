@@ -11,25 +11,39 @@ initialReplicaCount would change from {{ .live.founders }} to {{ .next.founders 
 {{/* With podManagementPolicy: Parallel, a rolling update ignores unready pods with lower numbers. A cluster
 without a ready member has no quorum to lose, and members that a scale-down has removed need not be ready. */}}
 {{- define "kvstore.check.unready" -}}
-{{- if and .live.ready .root.Values.replicaCount (lt (int .live.ready) (min .live.members .next.members)) }}
+{{- if and .live.ready (include "kvstore.isRunning" .root) (lt (int .live.ready) (min .live.members .next.members)) }}
 Only {{ .live.ready }} of {{ .live.members }} members are ready. Kubernetes could stop another one for this upgrade, which can cost the cluster its quorum.
   1. Find the pods that are not ready: {{ .kubectl }} get pods -l app.kubernetes.io/instance={{ .root.Release.Name }},app.kubernetes.io/component=member
   2. Repair them or wait for them; the upgrade then passes this check. Confirm it only if it is itself the repair.
 {{ end -}}
 {{- end -}}
 
+{{- define "kvstore.check.survivor" -}}
+{{- $recovery := default (dict) .root.Values.recovery -}}
+{{- if and $recovery.member (not $recovery.backup) (gt (mul 2 .live.ready) (int .live.members)) }}
+{{ .live.ready }} of {{ .live.members }} members are ready, so the cluster has a quorum. A recovery would drop the writes that {{ $recovery.member }} lacks.
+  Check the cluster: {{ .cli }} doctor
+  To replace a lost member, delete its volume and its pod instead.
+{{ end -}}
+{{- end -}}
+
+{{/* A removed member exits while the Service still routes to it, so its pod goes first if the quorum allows. */}}
 {{- define "kvstore.check.scaleDown" -}}
 {{- if lt (int .next.members) (int .live.members) }}
 {{- $claims := list }}
 replicaCount would drop from {{ .live.members }} to {{ .next.members }}. Deleted pods remain voting members, which can cost the cluster its quorum.
   1. Find the member IDs: {{ .cli }} member list
-  2. Remove these members, one at a time:
+  {{- if gt (mul 2 .next.members) (int .live.members) }}
+  2. Confirm the upgrade, changing only replicaCount. Right after it, remove these members:
+  {{- else }}
+  2. The remaining pods are not a majority, so remove these members BEFORE the upgrade, one at a time:
+  {{- end }}
   {{- range untilStep (int .next.members) (int .live.members) 1 | reverse }}
   {{- $claims = append $claims (printf "data-%s-%d" $.name .) }}
        {{ $.cli }} member remove ID_OF_{{ $.name }}-{{ . }}
   {{- end }}
   {{- if .live.claim }}
-  3. After the upgrade, delete their volumes: {{ .kubectl }} delete pvc {{ join " " $claims }}
+  3. Finally, delete their volumes: {{ .kubectl }} delete pvc {{ join " " $claims }}
   {{- end }}
 {{ end -}}
 {{- end -}}
@@ -53,13 +67,13 @@ The volume {{ $claim }} is left from an earlier pod. If that member was removed,
 {{- $claims := list }}
 readReplicas.count would drop from {{ $live }} to {{ $next }}. Deleted pods remain members, which blocks new features after upgrades.
   1. Find the member IDs: {{ .cli }} member list
-  2. Remove these members:
+  2. Confirm the upgrade. After it, remove these members:
   {{- range untilStep $next $live 1 }}
   {{- $claims = append $claims (printf "data-%s-%d" $name .) }}
        {{ $.cli }} member remove ID_OF_{{ $name }}-{{ . }}
   {{- end }}
   {{- if .liveRead.claim }}
-  3. After the upgrade, delete their volumes: {{ .kubectl }} delete pvc {{ join " " $claims }}
+  3. Finally, delete their volumes: {{ .kubectl }} delete pvc {{ join " " $claims }}
   {{- end }}
 {{ end -}}
 {{- include "kvstore.check.scaleUp" (merge (dict "name" $name "live" .liveRead "next" (dict "members" $next)) (pick . "root" "cli" "kubectl")) -}}

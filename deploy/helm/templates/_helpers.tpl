@@ -95,6 +95,35 @@ uses it to decide whether to bootstrap the cluster or join it. */}}
 {{- include "kvstore.memberList" (dict "root" . "ordinals" (until (int .Values.initialReplicaCount))) -}}
 {{- end -}}
 
+{{- define "kvstore.voters" -}}
+{{- include "kvstore.memberList" (dict "root" . "ordinals" (until (int .Values.replicaCount))) -}}
+{{- end -}}
+
+{{/* A digest that identifies the requested recovery; empty if there is none. */}}
+{{- define "kvstore.recovery" -}}
+{{- if or (.Values.recovery).backup (.Values.recovery).member }}{{ toJson .Values.recovery | sha256sum | trunc 8 }}{{ end -}}
+{{- end -}}
+
+{{/* Empty if the members are stopped. */}}
+{{- define "kvstore.isRunning" -}}
+{{- if and .Values.replicaCount (not (include "kvstore.recovery" .)) }}true{{ end -}}
+{{- end -}}
+
+{{- define "kvstore.stateName" -}}
+{{ include "kvstore.fullname" . }}-state
+{{- end -}}
+
+{{/* A key of the ConfigMap in state.yaml, as a variable in upper case. Takes (list ROOT KEY). */}}
+{{- define "kvstore.stateEnv" -}}
+- name: {{ last . | upper }}
+  valueFrom:
+    configMapKeyRef: {name: {{ include "kvstore.stateName" (first .) | quote }}, key: {{ last . }}, optional: true}
+{{- end -}}
+
+{{- define "kvstore.backupClaim" -}}
+{{- default (printf "%s-backups" (include "kvstore.fullname" .)) .Values.disasterRecovery.pvc.existingClaim -}}
+{{- end -}}
+
 {{/* The name of the Secret with the client or peer certificate; empty if there is none. */}}
 {{- define "kvstore.certificate" -}}
 {{- $tls := index .root.Values.auth .side -}}
@@ -221,10 +250,15 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{- define "kvstore.jobContainer" -}}
+{{- define "kvstore.container" -}}
 image: {{ include "kvstore.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- include "kvstore.containerSecurity" . }}
+{{- end -}}
+
+{{/* A container that connects to the cluster. It ends with `env`, so callers can add variables. */}}
+{{- define "kvstore.jobContainer" -}}
+{{ include "kvstore.container" . }}
 env:
   {{- include "kvstore.clientEnv" (dict "root" . "host" (include "kvstore.serviceHost" .) "port" .Values.service.ports.client) | nindent 2 }}
   {{- if .tokenSecret }}
@@ -275,12 +309,17 @@ env:
 {{ include "kvstore.peerScheme" .root }}://{{ .name }}.{{ include "kvstore.readDomain" .root }}:{{ .root.Values.containerPorts.peer }}
 {{- end -}}
 
-{{/* The StatefulSet of the read replicas: that of the voters, with the overrides in readReplicas. */}}
-{{- define "kvstore.readStatefulSet" -}}
+{{/* The values of the read replicas as JSON: those of the voters, with the overrides in readReplicas. */}}
+{{- define "kvstore.readValues" -}}
 {{- $values := omit .Values "readReplicas" -}}
 {{- range $name, $value := omit .Values.readReplicas "count" -}}
   {{- if $value }}{{ $_ := set $values $name $value }}{{ end -}}
 {{- end -}}
+{{- toJson $values -}}
+{{- end -}}
+
+{{- define "kvstore.readStatefulSet" -}}
+{{- $values := include "kvstore.readValues" . | fromJson -}}
 {{- $root := dict "Values" $values "readReplicas" (.Values.readReplicas).count "Release" .Release "Chart" .Chart "Capabilities" .Capabilities "Files" .Files "Template" .Template -}}
 {{- include (print .Template.BasePath "/statefulset.yaml") $root -}}
 {{- end -}}

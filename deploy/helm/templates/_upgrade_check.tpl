@@ -46,9 +46,7 @@ spec:
       {{- toYaml $pod | nindent 6 }}
       containers:
         - name: upgrade-check
-          image: {{ include "kvstore.image" $root | quote }}
-          imagePullPolicy: {{ $root.Values.image.pullPolicy }}
-          {{- include "kvstore.containerSecurity" $root | trim | nindent 10 }}
+          {{- include "kvstore.container" $root | nindent 10 }}
           env:
             - name: MEMBERS
               value: {{ join " " $names | quote }}

@@ -1,3 +1,27 @@
+{{- define "kvstore.backupVolumeJob" -}}
+template:
+  metadata:
+    labels:
+      {{- include "kvstore.labels" . | nindent 6 }}
+      app.kubernetes.io/component: backup-volume
+  spec:
+    {{- include "kvstore.jobPod" . | nindent 4 }}
+    containers:
+      - name: backup-volume
+        {{- include "kvstore.container" . | nindent 8 }}
+        command: [sh, -ec, 'file=$(mktemp -p /backups); rm "$file"']
+        resources:
+          requests:
+            cpu: 50m
+            memory: 32Mi
+        volumeMounts:
+          - {name: backups, mountPath: /backups}
+    volumes:
+      - name: backups
+        persistentVolumeClaim:
+          claimName: {{ include "kvstore.backupClaim" . | quote }}
+{{- end -}}
+
 {{- with .Values.disasterRecovery }}
 {{- if .enabled }}
 {{- $full := include "kvstore.fullname" $ }}
@@ -21,7 +45,24 @@ spec:
     requests:
       storage: {{ .pvc.size | quote }}
 ---
+{{- $spec := include "kvstore.backupVolumeJob" $ }}
+# Checks that the volume is writable. Most storage classes bind a claim only once a pod uses it, and
+# `helm --wait` waits until it is bound.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job's pod template is immutable, so each version has its own name.
+  name: {{ printf "%s-backup-volume-%s" $full (sha256sum $spec | trunc 8) | quote }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "kvstore.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: backup-volume
+spec:
+  {{- $spec | nindent 2 }}
+---
 {{- end }}
+{{- /* During a recovery, a backup would only fail, and hold the volume meanwhile. */}}
+{{- if not (include "kvstore.recovery" $) }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -68,8 +109,9 @@ spec:
             {{- if not .destination }}
             - name: backups
               persistentVolumeClaim:
-                claimName: {{ default (printf "%s-backups" $full) .pvc.existingClaim | quote }}
+                claimName: {{ include "kvstore.backupClaim" $ | quote }}
             {{- end }}
             {{- include "kvstore.jobVolumes" $ | nindent 12 }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -41,7 +41,7 @@ template:
       {{- include "kvstore.jobVolumes" . | nindent 6 }}
 {{- end -}}
 
-{{- if and (.Values.gateway).enabled .Values.auth.rbac.create .Values.replicaCount }}
+{{- if and (.Values.gateway).enabled .Values.auth.rbac.create (include "kvstore.isRunning" .) }}
 {{- $spec := include "kvstore.gatewayUserJob" . }}
 # Creates the gateway's user and role. It is not a hook: with --wait, and in Argo CD, hooks run only
 # once all pods are ready, and a gateway is not ready until it can read the store.

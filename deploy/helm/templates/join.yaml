@@ -11,7 +11,7 @@ template:
       - name: join
         {{- include "kvstore.jobContainer" . | nindent 8 }}
           - name: MEMBERS
-            value: {{ include "kvstore.memberList" (dict "root" . "ordinals" (until (int .Values.replicaCount))) | quote }}
+            value: {{ include "kvstore.voters" . | quote }}
           {{- if (.Values.readReplicas).count }}
           {{- $members := list }}
           {{- range until (int (.Values.readReplicas).count) }}
@@ -51,7 +51,7 @@ template:
 
 {{- $replicas := int .Values.replicaCount }}
 {{- $addsVoters := and (gt $replicas 1) (or (gt $replicas (int .Values.initialReplicaCount)) (eq (include "kvstore.clusterState" .) "existing")) }}
-{{- if or $addsVoters (and $replicas (.Values.readReplicas).count) }}
+{{- if and (include "kvstore.isRunning" .) (or $addsVoters (.Values.readReplicas).count) }}
 {{- $spec := include "kvstore.joinJob" . }}
 # Adds each pod that is not a member yet. It is not a hook: with --wait, and in Argo CD, hooks run
 # only once all pods are ready, and the new pods are not ready until they are members.

@@ -10,7 +10,6 @@
 {{- $needsPassword := and $v.auth.rbac.create (not $isRead) }}
 {{- $keySecret := ($v.encryption).existingSecret }}
 {{- $state := ternary "existing" (include "kvstore.clusterState" .) $isRead }}
-{{- $needsContacts := and (eq $state "existing") (eq (int $v.initialReplicaCount) 1) }}
 {{- if and .Release.IsInstall (eq $state "new") $v.replicaCount (lt (int $v.replicaCount) (int $v.initialReplicaCount)) }}
 {{- fail (printf "replicaCount (%d) is less than initialReplicaCount (%d), but all initial members must start. Set both to %d" (int $v.replicaCount) (int $v.initialReplicaCount) (int $v.replicaCount)) }}
 {{- end }}
@@ -28,7 +27,7 @@ metadata:
     kvstore/root-password-secret: {{ printf "%s/%s" (include "kvstore.passwordSecret" .) $v.auth.rbac.existingSecretPasswordKey | quote }}
     {{- end }}
 spec:
-  replicas: {{ and $v.replicaCount (default $v.replicaCount .readReplicas) }}
+  replicas: {{ if include "kvstore.isRunning" . }}{{ default $v.replicaCount .readReplicas }}{{ else }}0{{ end }}
   serviceName: {{ printf "%s-headless" $name | quote }}
   # Members only become ready once they form a majority, so they must start in parallel.
   podManagementPolicy: Parallel
@@ -105,11 +104,17 @@ spec:
           command: [sh, -c]
           args:
             - |
-              {{- if $needsContacts }}
-              # A sole founder that lost its volume has no other founder to rejoin through.
-              export KVSTORE_INITIAL_CLUSTER="$KVSTORE_INITIAL_CLUSTER,$CONTACTS"
-              {{- end }}
-              # A founder that finds no data founds the cluster with the others. All other pods join it.
+              if [ -n "$FORMED" ] || [ "$KVSTORE_INITIAL_CLUSTER_STATE" = existing ]; then
+                export KVSTORE_INITIAL_CLUSTER_STATE=existing
+                # A pod can join through any voter, because the founders may have lost their volumes.
+                for voter in $(echo "$VOTERS" | tr , ' '); do
+                  case ",$KVSTORE_INITIAL_CLUSTER," in
+                  *",${voter%%=*}="*) ;;
+                  *) export KVSTORE_INITIAL_CLUSTER="$KVSTORE_INITIAL_CLUSTER,$voter" ;;
+                  esac
+                done
+              fi
+              # In a new release, the founders form the cluster. All other pods join it.
               case ",$KVSTORE_INITIAL_CLUSTER," in
               *",$KVSTORE_NAME="*) ;;
               *)
@@ -140,10 +145,8 @@ spec:
               value: {{ include "kvstore.founders" . | quote }}
             - name: KVSTORE_INITIAL_CLUSTER_STATE
               value: {{ $state }}
-            {{- if $needsContacts }}
-            - name: CONTACTS
-              value: {{ include "kvstore.memberList" (dict "root" . "ordinals" (list 1 2)) | quote }}
-            {{- end }}
+            {{- include "kvstore.stateEnv" (list . "formed") | nindent 12 }}
+            {{- include "kvstore.stateEnv" (list . "voters") | nindent 12 }}
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: {{ $v.initialClusterToken | quote }}
             {{- if $needsPassword }}

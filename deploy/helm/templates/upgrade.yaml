@@ -22,7 +22,7 @@
   {{- range list "founders" "volumes" "backupVolume" "readReplicaChanges" }}
     {{- $blocking = print $blocking (include (print "kvstore.check." .) $context) }}
   {{- end }}
-  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" "encryption" }}
+  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" "encryption" "survivor" }}
     {{- $manual = print $manual (include (print "kvstore.check." .) $context) }}
   {{- end }}
   {{- with include "kvstore.check.unready" $context }}
@@ -45,7 +45,7 @@
 {{- else if and $manual (ne (default "" .Values.confirmUpgrade) $token) }}
   {{- fail (print "upgrade rejected; nothing was changed.\n" $manual "\nWhen the steps before the upgrade are done, repeat it with --set confirmUpgrade=" $token "\n(In a parent chart, prefix the value with the name of the dependency.)") }}
 {{- end }}
-{{- if and $live .Values.replicaCount }}
+{{- if and $live (include "kvstore.isRunning" .) }}
   {{- $members := min $live.members $context.next.members }}
   {{- /* Fewer than three members have no quorum to protect. Unready ones were confirmed above, and so was a new password. */}}
   {{- if and (ge $members 3) (ge (int $live.ready) $members) (not (include "kvstore.check.rootPassword" $context)) }}

@@ -17,7 +17,7 @@ stringData:
   {{ .Values.auth.rbac.existingSecretPasswordKey | quote }}: {{ required "auth.rbac.create needs auth.rbac.rootPassword or auth.rbac.existingSecret" .Values.auth.rbac.rootPassword | quote }}
 ---
 {{- end }}
-{{- if .Values.replicaCount }}
+{{- if include "kvstore.isRunning" . }}
 # Verifies root's password. If the cluster was created without authentication, it enables that first.
 apiVersion: batch/v1
 kind: Job
