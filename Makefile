@@ -89,14 +89,14 @@ format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
 	@$(BIN)/ruff check --fix .
 
 ##@ More checks
-.PHONY: test-extended test-containers test-searches test-long lint lint-ci types layers pytest pytest-quick coverage coverage-core durations
+.PHONY: test-extended test-containers test-kubernetes test-searches test-long lint lint-ci types layers pytest pytest-quick coverage coverage-core durations
 lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
 	@$(BIN)/ruff format --check --quiet . \
 		|| { echo 'Some files are not formatted: run `make format`.' >&2; exit 1; }
 
-lint-ci: ## Check the GitHub workflow and .ci/run (needs actionlint and shellcheck)
-	@actionlint .github/workflows/*.yml && shellcheck .ci/run
+lint-ci: ## Check the GitHub workflow and the shell scripts (needs actionlint and shellcheck)
+	@actionlint .github/workflows/*.yml && shellcheck .ci/run tests/kubelet/*.sh
 
 types: $(DEV_STAMP) ## Run mypy in strict mode
 	@$(BIN)/mypy --no-error-summary
@@ -124,6 +124,9 @@ test-extended: $(DEV_STAMP) ## Run the long tests except the searches (CI does, 
 
 test-containers: $(DEV_STAMP) ## Build the image and run the Compose file (needs Docker, or Podman as root)
 	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/containers $(ARGS)
+
+test-kubernetes: $(DEV_STAMP) ## Run the chart on a real kubelet (as root, or ARGS="--kubeconfig=FILE --image=NAME:TAG")
+	@$(BIN)/python -m tests.kubelet $(ARGS)
 
 test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds, data or planted bugs (nightly)
 	@$(BIN)/python -m pytest $(call paced,4) -m search --record-durations=$(DURATIONS)/searches.tsv $(ARGS)

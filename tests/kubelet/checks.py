@@ -1,0 +1,254 @@
+"""Follows the chart's README on a real kubelet. The tests of a class share a release, in order.
+
+pytest does not collect a file of this name by itself, so only ``make test-kubernetes`` runs it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from tests.kubelet.release import (
+    MEMBERS,
+    PASSWORD,
+    PROGRAMS,
+    TIMEOUT,
+    CommandError,
+    Release,
+    eventually,
+)
+from tests.support import chart
+
+pytestmark = pytest.mark.timeout(1200)
+
+SMALL: Final = (
+    "resources.requests.cpu=100m,resources.requests.memory=128Mi,gateway.resources.requests.cpu=50m"
+)
+"""The default requests of three members and two gateways fill a node with two cores."""
+SECURE: Final = (
+    f"{SMALL},auth.rbac.create=true,auth.rbac.rootPassword={PASSWORD},"
+    "auth.client.secureTransport=true,auth.client.existingSecret=kvstore-tls,"
+    "auth.peer.secureTransport=true,auth.peer.existingSecret=kvstore-tls,"
+    "auth.peer.enableAuthentication=true,encryption.existingSecret=kvstore-keys,"
+    "gateway.enabled=true,gateway.existingSecret=kvstore-gateway,gateway.dnsZone=kv.internal"
+)
+MEMBER_UIDS: Final = f"kubectl get pods {MEMBERS} -o jsonpath={{.items[*].metadata.uid}}"
+
+
+@pytest.fixture(scope="class")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Release]:
+    """A namespace at the ``restricted`` Pod Security level, with the Secrets for ``SECURE``."""
+    kubeconfig = Path(os.environ["TEST_KUBECONFIG"])
+    release = Release(kubeconfig, os.environ["TEST_IMAGE"], tmp_path_factory.mktemp("release"))
+    namespace = f"namespace {release.namespace}"
+    release.run(f"kubectl create {namespace}")
+    release.run(f"kubectl label {namespace} pod-security.kubernetes.io/enforce=restricted")
+    release.issue_certificate()
+    release.secret("kvstore-gateway", {"password": PASSWORD})
+    release.secret("kvstore-keys", {"encryption.key": secrets.token_hex(32)})
+    yield release
+    with suppress(CommandError):
+        sys.stdout.write(release.run("kubectl get pods,pvc"))
+        logs = "kubectl logs --prefix --ignore-errors --tail=40 -l app.kubernetes.io/instance"
+        sys.stdout.write(release.run(logs))
+    release.run(f"kubectl delete {namespace}")
+
+
+def deploy_recipe(release: Release, name: str) -> None:
+    """Deploy a recipe, replacing only its images, its program and the store's namespace."""
+    text = (chart.DEPLOY / "services" / name).read_text("utf-8")
+    text = re.sub(r"image: \S+", f"image: {release.image}", text)
+    (recipe,) = chart.resources_of(text.replace("kvstore.svc.cluster.local", release.domain))
+    web = recipe["spec"]["template"]["spec"]["containers"][0]
+    web["args" if "command" in web else "command"] = [*PROGRAMS, "web"]
+    release.apply(recipe)
+    release.run(f"kubectl rollout status {TIMEOUT} deployment/web")
+
+
+def recover(release: Release, commands: list[str], before: dict[str, int]) -> None:
+    """Run a recovery, and check that it creates a new cluster with a higher revision, once."""
+    for command in commands:
+        release.run(command)
+    release.wait_healthy()
+    after = release.header()
+    assert after["cluster_id"] != before["cluster_id"]
+    assert after["revision"] > before["revision"]
+    assert "before-restore" in release.run("kubectl exec kvstore-2 -- ls /var/lib/kvstore")
+    release.kvstore("put recovered yes")
+    release.run(f"kubectl delete pod {MEMBERS}")
+    release.wait_healthy()
+    assert release.kvstore("get recovered") == "recovered\nyes"
+
+
+class TestDefaults:
+    def test_installation_passes_helm_test(self, release: Release) -> None:
+        release.install("logLevel=info")
+        release.start_client("logLevel=info")
+        assert release.run("helm test kvstore --logs").count("is healthy") == 3
+
+    def test_upgrade_fails_no_write(self, release: Release) -> None:
+        with release.traffic():
+            release.upgrade(f"{SMALL},autoCompactionRetention=24h,autoCompactionNearQuota=true")
+
+    def test_lost_pod_and_lost_volume_fail_no_write(self, release: Release) -> None:
+        with release.traffic():
+            release.run("kubectl delete pod kvstore-1")
+            release.wait_healthy()
+            release.lose_volumes("kvstore-0")
+            release.wait_healthy()
+
+    def test_scaling_up_and_down_fails_no_write(self, release: Release) -> None:
+        grow, ask, shrink, list_members, remove, delete_volumes = release.documented("Scaling")
+        with release.traffic():
+            release.run(grow)
+            release.wait_healthy(5)
+            with pytest.raises(CommandError, match="upgrade rejected") as rejection:
+                release.run(ask)
+            (confirmation,) = set(re.findall(r"done-\w+", str(rejection.value)))
+            release.run(shrink.replace("done-…", confirmation))
+            with pytest.raises(CommandError, match="failed"):
+                release.run("helm test kvstore")
+            for member_id in re.findall(r"(\w+), \w+, kvstore-[34],", release.run(list_members)):
+                release.run(remove.replace("ID", member_id))
+            release.run(delete_volumes)
+            release.wait_healthy()
+
+    def test_lost_majority_is_recovered(self, release: Release) -> None:
+        before = release.header()
+        release.lose_volumes("kvstore-0", "kvstore-1")
+        eventually("the quorum is lost", lambda: release.ready_count() == 0)
+        recover(release, release.documented("Recovering from a lost majority"), before)
+
+    def test_reinstallation_keeps_the_data(self, release: Release) -> None:
+        release.run(f"helm uninstall kvstore --cascade=foreground --wait {TIMEOUT}")
+        release.install(SMALL)
+        release.wait_healthy()
+
+
+class TestSecure:
+    def test_installation_rejects_anonymous_clients(self, release: Release) -> None:
+        release.install(SECURE)
+        release.start_client(SECURE)
+        release.run("helm test kvstore --logs")
+        release.token = release.kvstore("token create traffic --role root")
+        with pytest.raises(CommandError, match="HTTP Error 401"):
+            release.program("responses", f"https://kvstore.{release.domain}:2379/v1/kv/canary")
+
+    def test_sidecar_recipe_restarts_without_a_failed_request(self, release: Release) -> None:
+        release.kvstore("role add web")
+        release.kvstore("role grant-permission web readwrite --prefix services/web/")
+        release.kvstore("role grant-permission web read --prefix config/web/")
+        release.kvstore("put config/web/greeting hello")
+        token = release.kvstore("token create web --role web")
+        authority = Path(release.authority.file).read_text()
+        release.secret("web-kvstore", {"token": token, "ca.crt": authority})
+        deploy_recipe(release, "kubernetes.yaml")
+        release.urls = [f"http://kvstore-gateway.{release.domain}/web/"]
+        assert release.program("responses", *release.urls) == '{"greeting":"hello"}'
+        with release.traffic():
+            release.restart("deployment/web")
+
+    def test_run_recipe_follows_its_configuration(self, release: Release) -> None:
+        release.kvstore(
+            "issuer set k8s --issuer https://kubernetes.default.svc.cluster.local "
+            "--audience kvstore --keys-file /dev/stdin",
+            stdin=release.run("kubectl get --raw /openid/v1/jwks"),
+        )
+        subject = f"system:serviceaccount:{release.namespace}:default"
+        release.kvstore(f"issuer map k8s --subject {subject} --role web")
+        with release.traffic():
+            deploy_recipe(release, "kubernetes-run.yaml")
+            release.kvstore("put config/web/greeting hi")
+            eventually("all restart", lambda: release.program("responses", *release.urls) == "hi")
+
+    def test_restarts_fail_no_request(self, release: Release) -> None:
+        with release.traffic():
+            release.restart("deployment/kvstore-gateway")
+            release.restart("statefulset/kvstore")
+
+    def test_members_load_a_new_certificate(self, release: Release) -> None:
+        certificate = release.issue_certificate()
+        hosts = [f"kvstore-{number}.kvstore-headless.{release.domain}" for number in range(3)]
+        eventually(
+            "the members serve the certificate",
+            lambda: all(release.program("certificate", host) == certificate for host in hosts),
+        )
+
+    def test_backups_can_be_enabled_with_wait(self, release: Release) -> None:
+        key = Ed25519PrivateKey.generate()
+        public = key.public_key().public_bytes(
+            serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
+        )
+        private = key.private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.OpenSSH,
+            serialization.NoEncryption(),
+        )
+        release.secret("backup-key", {"identity": private.decode()})
+        release.upgrade(
+            f"disasterRecovery.enabled=true,disasterRecovery.encryptTo='{{{public.decode()}}}',"
+            "disasterRecovery.cronjob.schedule=@yearly,recovery.identitySecret=backup-key"
+        )
+        release.run("kubectl create job first --from=cronjob/kvstore-backup")
+        release.run(f"kubectl wait {TIMEOUT} --for=condition=Complete job/first")
+
+    def test_backup_is_verified_and_restored(self, release: Release) -> None:
+        show, restore, start = release.documented("Restoring a backup")
+        backup = re.findall(r"kvstore-\S+\.backup\.age", release.run(show))[0]
+        pods = release.run(MEMBER_UIDS)
+        with pytest.raises(CommandError, match=backup):
+            release.run(restore.replace("FILE", "misspelled"))
+        assert release.run(MEMBER_UIDS) == pods
+        release.kvstore("del canary")
+        recover(release, [restore.replace("FILE", backup), start], release.header())
+        eventually("web responds", lambda: release.program("responses", *release.urls) == "hi")
+
+
+class TestGitOps:
+    def apply(self, release: Release) -> None:
+        release.run("kubectl apply -f -", stdin=release.helm("template --skip-tests", SECURE))
+        release.run(f"kubectl wait {TIMEOUT} --for=condition=Complete job --all")
+        release.run(f"kubectl rollout status {TIMEOUT} sts/kvstore deployment/kvstore-gateway")
+
+    def test_second_apply_restarts_no_member(self, release: Release) -> None:
+        self.apply(release)
+        release.start_client(SECURE)
+        pods = release.run(MEMBER_UIDS)
+        self.apply(release)
+        assert release.run(MEMBER_UIDS) == pods
+        release.wait_healthy()
+
+    def test_empty_pods_form_no_cluster_while_the_survivor_is_away(self, release: Release) -> None:
+        release.run("kubectl scale statefulset/kvstore --replicas=0")
+        release.run(f"kubectl wait {TIMEOUT} --for=delete pod {MEMBERS}")
+        release.run("kubectl delete pvc data-kvstore-0 data-kvstore-1")
+        release.run("kubectl scale statefulset/kvstore --replicas=2")
+
+        def have_given_up() -> bool:
+            assert release.ready_count() == 0
+            logs = [release.run(f"kubectl logs --previous kvstore-{number}") for number in (0, 1)]
+            return all("none of the other members" in log for log in logs)
+
+        eventually("both pods refuse to start", have_given_up)
+
+
+class TestMemoryLimit:
+    def test_full_member_rejects_writes_and_can_restart(self, release: Release) -> None:
+        values = f"{SMALL},replicaCount=1,initialReplicaCount=1,resources.limits.memory=512Mi"
+        release.install(values)
+        release.start_client(values)
+        release.program("fill")
+        assert "NOSPACE" in release.kvstore("alarm list")
+        assert release.run("kubectl get pod kvstore-0 -o jsonpath={..restartCount}") == "0"
+        release.run("kubectl delete pod kvstore-0")
+        release.wait_healthy(1)
