@@ -64,9 +64,6 @@ class Record(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=Tr
 
     oneof: ClassVar[str | None] = None
     """The name of the oneof that contains all optional fields, of which at most one is set."""
-    echoed: ClassVar[tuple[str, ...]] = ()
-    """The fields of a read request that older members ignore. A member that supports one sets the
-    response's field of the same name, and the client raises an error if it does not."""
 
 
 def masked(record: msgspec.Struct, *secrets: str) -> str:

@@ -414,13 +414,7 @@ class Failover(ABC, Generic[A]):
         body = await self.request(
             path_of(row), encode(request), safe=safe, only=only, seconds=seconds
         )
-        response = decode(row.response, body)
-        for name in request.echoed:
-            if getattr(request, name) and not getattr(response, name):
-                message = f"kvstore: this member is too old for the option {name!r}"
-                hint = "upgrade the member, or use the endpoint of an upgraded one"
-                raise KvError(Code.UNIMPLEMENTED, message, hint=hint)
-        return response
+        return decode(row.response, body)
 
     async def request(
         self,

@@ -1,12 +1,7 @@
-"""Commands say when a result is partial, or when a member ignored an option."""
+"""Commands say when a result is partial."""
 
-import pytest
-
-from kvstore import types as t
 from kvstore.client import Client
-from kvstore.errors import KvError
 from kvstore.tools.doctor import document_checks
-from kvstore.types import calls
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import set_policy
 
@@ -47,13 +42,3 @@ def test_doctor_names_the_files_beyond_its_limit(db, monkeypatch):
         skipped: list[str] = []
         list(document_checks.check_documents(Client.of(db.transport), skipped))
         assert len(skipped) == count
-
-
-def test_option_that_the_member_does_not_echo_is_an_error(db, monkeypatch):
-    monkeypatch.setattr(t.RolloutStatusRequest, "echoed", ("own_checks",))
-    call = Client.of(db.transport).call
-    call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(history=True))
-    call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(own_checks=True))
-    # A history has no instances, so the member ignores the option.
-    with pytest.raises(KvError, match="too old for the option 'own_checks'"):
-        call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(history=True, own_checks=True))
