@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from kvstore.gateway import grpc_status
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
@@ -24,6 +25,7 @@ from kvstore.gateway.proxy.request_queue import RequestQueues
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES
 from kvstore.gateway.proxy.retry_budget import RetryBudgets
 from kvstore.gateway.routing.policy import Decision
+from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
 from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
 from kvstore.gateway.telemetry.metrics import increase
@@ -85,6 +87,8 @@ class Dispatcher:
         self._records = records
         self.queues = RequestQueues(loop, RequestCounts())
         self.traffic = InstanceTraffic()
+        self.table = RoutingTable()
+        """The proxy's current routing table."""
         self.balancer = LoadBalancer(self.traffic.needs_evidence)
         self.errors = InstanceErrors(self.balancer.lasting_rests)
         self._waits = Waits(self.errors, self.traffic)
@@ -135,6 +139,19 @@ class Dispatcher:
             return group.choose(self.now(), self.draw(), tried)
         self.traffic.on_sticky(decision.service)
         return group.choose_sticky(self.now(), decision.affinity, tried)
+
+    def with_current_instances(
+        self, decision: Decision, request: Request, address: bytes
+    ) -> Decision:
+        """Update an admitted request's instances, unless it would now be routed elsewhere."""
+        health_of = self.balancer.health_of
+        new = self.table.decide(request.head, self.draw(), address=address, health_of=health_of)
+        if isinstance(new, Decision) and (new.route, new.service) == (
+            decision.route,
+            decision.service,
+        ):
+            return replace(decision, instances=new.instances)
+        return decision
 
     def with_room(
         self, chosen: InstanceState, decision: Decision, tried: Sequence[InstanceState]

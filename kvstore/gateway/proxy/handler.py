@@ -90,7 +90,7 @@ class Proxy:
 
     @table.setter
     def table(self, table: RoutingTable) -> None:
-        self._table = table
+        self._table = self._dispatcher.table = table
         self._table_number += 1
         self._dispatcher.balancer.forget_groups()
         self._reserved_headers.clear()

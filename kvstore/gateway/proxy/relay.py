@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
+    from kvstore.gateway.routing.table import RoutingTable
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.interfaces import Exchange
 
@@ -97,6 +98,7 @@ class Relay:
         "_spool",
         "_spooling",
         "_stream",
+        "_table",
         "_trailers",
         "began_ns",
         "client",
@@ -126,6 +128,8 @@ class Relay:
         self.edits: HeaderEdits | None = None
         self.task: asyncio.Task[None] | None = None
         self._decision: Decision | None = None
+        self._table: RoutingTable | None = None
+        """The table that a queued request's instances come from."""
         self._head = b""
         """The head to forward, without the body framing headers."""
         self._buffered = b""
@@ -276,7 +280,8 @@ class Relay:
     def _attempt(self, decision: Decision, reason: str = "") -> None:
         state = self._attempts.begin(decision, reason)
         if state is None:
-            resume = partial(self._resume, decision, reason)
+            self._table = self._dispatcher.table
+            resume = partial(self._resume, reason)
             self._attempts.wait_for_room(decision, resume, self.reject)
             return
         if self._attempts.slot is not None and self._may_be_silent:
@@ -287,7 +292,15 @@ class Relay:
         else:
             self._send(connection, state)
 
-    def _resume(self, decision: Decision, reason: str) -> None:
+    def _resume(self, reason: str) -> None:
+        decision = self._decision
+        assert decision is not None, "a request is routed before it is queued"
+        if self._table is not self._dispatcher.table:
+            # A deployment may have replaced the instances that the request waits for.
+            address = (self.origin or self.client.peer).address
+            decision = self._dispatcher.with_current_instances(decision, self.request, address)
+            self._decision = decision
+        self._table = None
         # The time in the queue is not the instance's.
         self.last_activity = self._dispatcher.now()
         self._attempt(decision, reason)

@@ -318,6 +318,17 @@ async def test_unfinished_response_counts(monkeypatch: pytest.MonkeyPatch) -> No
     assert b"max_requests" in response
 
 
+async def test_waiting_request_goes_to_an_instance_that_was_deployed_meanwhile() -> None:
+    async with occupied() as (proxy, _, _):
+        waiting = asyncio.create_task(proxy.send(get("next")))
+        await until(lambda: len(proxy.dispatcher.queues))
+        [old] = proxy.proxy.table.services.instances("web")
+        proxy.proxy.table = RoutingTable().with_instances(
+            {b"services/web/1": replace(old, name="1")}
+        )
+        assert (await waiting).startswith(b"HTTP/1.1 200")
+
+
 async def test_timeout_in_the_queue_reports_the_overload() -> None:
     async with occupied() as (proxy, _, _):
         before = set(proxy.dispatcher._in_flight)
