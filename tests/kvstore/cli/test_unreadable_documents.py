@@ -52,7 +52,7 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
     db.delete("shop/LD_PRELOAD")
     add_reader("env", "shop/", "prod/", is_required=True)
     warning = (
-        "warning: shop/ + prod/ as env (required) is read by web at 10.0.0.7: "
+        "warning: web at 10.0.0.7 reads shop/ + prod/ in env format (required): "
         "with this change, reading"
     )
     assert run("put", "prod/server/port", "81")[2] == ""
@@ -130,7 +130,7 @@ def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(
     expected = f"/v1/config cannot serve shop/ in {problem}"
     formats, _, reason = problem.partition(": ")
     if "env" in formats:
-        assert "warning: shop/ as dotenv is read by web at 10.0.0.7" in errors
+        assert "warning: web at 10.0.0.7 reads shop/ in dotenv format" in errors
         assert reason in errors
     else:
         assert f"warning: shop/{key}: with this key, {expected}" in errors

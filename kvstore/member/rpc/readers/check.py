@@ -93,10 +93,11 @@ class ReaderCheck:
             if effect := await self._effect(first := group[0]):
                 layers = self._visibility.reader_layers(first.prefixes)
                 source = " + ".join(map(key_text, layers))
-                source += f" as {first.format}" if first.format else ""
+                source += f" in {first.format} format" if first.format else ""
                 source += " (required)" if first.required else ""
                 names = some_of(list(map(_name, group)))
-                warnings.append(f"{source} is read by {names}: {effect}")
+                verb = "read" if group[1:] else "reads"
+                warnings.append(f"{names} {verb} {source}: {effect}")
         return warnings
 
     def _affected(

@@ -37,7 +37,7 @@ def test_warning_predicts_whether_a_format_fails() -> None:
                 name for name in formats if (await client("GET", target + name)).status == 409
             }
             text = "\n".join(response.warnings)
-            assert {name for name in formats if f"as {name} is read by" in text} == failing, key
+            assert {name for name in formats if f"in {name} format:" in text} == failing, key
             assert text.count("cannot serve") == ("properties" in failing), key
             broken += [key] if failing else []
             if is_new:

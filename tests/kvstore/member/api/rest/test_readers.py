@@ -162,12 +162,12 @@ def test_write_warns_about_the_layers_and_format_of_each_reader(
         await read(follower, f"{LAYERS}&format=json")
         assert await patch(client, "prod/&dry_run", {"path": "/"}) == []
         (warning,) = await patch(client, "prod/&dry_run", {"db": {"port": "many"}})
-        assert warning.startswith("base/ + prod/ as json is read by a client at 10.0.0.7: ")
+        assert warning.startswith("a client at 10.0.0.7 reads base/ + prod/ in json format: ")
         assert "port" in warning
         await read(follower, f"{LAYERS}&format=env")
         assert await patch(client, "other/", {"path": "/"}) == []
         (warning,) = await patch(client, "prod/", {"path": "/"})
-        assert "as env is read by" in warning
+        assert "in env format:" in warning
         assert "protected variable PATH" in warning
         assert await read(leader, f"{LAYERS}&format=env") == 409
         assert await patch(client, "prod/", {"name": "shop"}) == []
@@ -199,7 +199,7 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         assert first != second
 
         (warning,) = await patch(RestClient(host, dev), "base/&dry_run", {"path": "/"})
-        assert warning.startswith("base/ + (hidden) as env is read by root at 10.0.0.7: ")
+        assert warning.startswith("root at 10.0.0.7 reads base/ + (hidden) in env format: ")
         assert "PATH" not in warning
         probe = t.PolicyValidateRequest([t.PutRequest(b"base/path", b"/")], readers_only=True)
         assert (await host.call("policy_validate", probe, guest)).warnings == []
@@ -209,10 +209,12 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         probe = t.PolicyValidateRequest(deletes=[deletion], readers_only=True)
         optional, required = sorted(
             (await host.call("policy_validate", probe, dev)).warnings,
-            key=lambda warning: "as env (required) is read by" in warning,
+            key=lambda warning: "in env format (required):" in warning,
         )
         assert optional.endswith("base/ has no keys")
-        assert required.startswith("base/ + (hidden) as env (required) is read by root")
+        assert required.startswith(
+            "root at 10.0.0.7 reads base/ + (hidden) in env format (required)"
+        )
         assert "reading it fails: there are no keys under base/," in required
 
     run_scenario(work, 4)
