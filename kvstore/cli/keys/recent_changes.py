@@ -90,11 +90,11 @@ def _values(changed: t.ChangedKey) -> str:
     if changed.action == "deleted":
         return ""
     values = [changed.old_value, changed.value] if changed.has_old_value else [changed.value]
-    texts, start = [escape_bytes(each) for each in values], 0
-    if changed.has_old_value and max(map(len, texts)) > VALUE_WIDTH:
-        start = max(len(os.path.commonprefix(texts)) - VALUE_WIDTH // 4, 0)  # noqa: RUF071 # not paths
-    shown = [text[start : start + VALUE_WIDTH] for text in texts]
-    return " -> ".join(shown) + ("  (excerpt)" if changed.truncated or shown != texts else "")
+    escaped, start = [escape_bytes(each) for each in values], 0
+    if changed.has_old_value and max(map(len, escaped)) > VALUE_WIDTH:
+        start = max(len(os.path.commonprefix(escaped)) - VALUE_WIDTH // 4, 0)  # noqa: RUF071 # not paths
+    shown = [text[start : start + VALUE_WIDTH] for text in escaped]
+    return " -> ".join(shown) + ("  (excerpt)" if changed.truncated or shown != escaped else "")
 
 
 def _to_object(summary: t.RevisionSummary) -> dict[str, Any]:

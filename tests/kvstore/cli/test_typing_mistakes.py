@@ -22,7 +22,7 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 VARIABLE_ARGUMENTS = {
     # They only read.
     *("get", "watch", "tree", "search", "diff", "help", "policy list", "rollout status"),
-    *("rollout list", "readers", "upgrade status"),
+    *("rollout list", "readers", "upgrade status", "explain"),
     *("service list", "service watch", "gateway get", "gateway status", "endpoint log-level"),
     # The last arguments are a program or its options.
     *("cluster", "run", "lock", "service register"),
@@ -31,7 +31,7 @@ VARIABLE_ARGUMENTS = {
     # They check the arguments themselves, or act on exactly the listed items.
     *("init cluster", "init renew", "init rotate-ca", "revert", "render", "elect", "import"),
     *("rollout abort", "rollout approve", "rollout resume", "gateway delete", "recover"),
-    *("user passwd", "role revoke-permission"),
+    *("user passwd", "role revoke-permission", "history"),
 }
 """The commands in which an omitted or added argument has a meaning, and why that is safe."""
 

@@ -229,7 +229,7 @@ async def test_withdrawn_rollout_is_listed_only_for_readers_of_its_keys(cluster:
         await host.call("compact", t.CompactionRequest(written.header.revision), root)
 
 
-def test_history_says_why_an_author_is_missing_until_the_upgrade_is_finalized() -> None:
+def test_history_explains_why_an_author_is_missing_until_the_upgrade_is_finalized() -> None:
     async def check(cluster: Cluster) -> None:
         host = cluster[0]
         root = await enable(host)

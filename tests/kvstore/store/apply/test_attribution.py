@@ -54,7 +54,10 @@ def write_in_every_way(rig: PolicyRig, user: Identity) -> None:
 
 def users(rig: Rig) -> list[str | None]:
     store = rig.machine.store
-    return [each and each.user for each in map(store.attribution_of, range(2, store.revision + 1))]
+    return [
+        each.user if each else None
+        for each in map(store.attribution_of, range(2, store.revision + 1))
+    ]
 
 
 @pytest.mark.parametrize(
