@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, f614abc45215f268
+# Rendered by `make manifests` from deploy/helm, 7a653a1a76021289
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

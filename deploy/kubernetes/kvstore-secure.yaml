@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 184e0045ca148ade
+# Rendered by `make manifests` from deploy/helm, e7d203238b17d43c
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

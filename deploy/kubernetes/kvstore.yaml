@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 8a4466607224ecb1
+# Rendered by `make manifests` from deploy/helm, c5aa6e943f85de1e
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,6 +1,6 @@
 """Follows the chart's README on a real kubelet. The tests of a class share a release, in order.
 
-pytest does not collect a file of this name by itself, so only ``make test-kubernetes`` runs it.
+pytest does not collect a file of this name by default, so only ``make test-kubernetes`` runs it.
 """
 
 from __future__ import annotations
@@ -239,7 +239,7 @@ class TestGitOps:
             logs = [release.run(f"kubectl logs --previous kvstore-{number}") for number in (0, 1)]
             return all("none of the other members" in log for log in logs)
 
-        eventually("both pods refuse to start", have_given_up)
+        eventually("both pods have exited", have_given_up)
 
 
 class TestMemoryLimit:

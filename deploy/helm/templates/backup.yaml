@@ -61,7 +61,7 @@ spec:
   {{- $spec | nindent 2 }}
 ---
 {{- end }}
-{{- /* During a recovery, a backup would only fail, and hold the volume meanwhile. */}}
+{{- /* During a recovery, a backup would only hold the volume and fail. */}}
 {{- if not (include "kvstore.recovery" $) }}
 apiVersion: batch/v1
 kind: CronJob
