@@ -613,8 +613,8 @@ class Relay:
         if self.request.is_grpc:
             # The client sets the deadline, because gRPC streams may be silent for a long time.
             return self._must_drain_grpc(now)
-        if self.client.is_awaited:
-            # The client's own timeouts cover this wait, which is not the instance's fault.
+        if self.client.is_awaited or self._attempts.is_queued:
+            # These waits have their own timeouts, and are not the instance's fault.
             self.last_activity = now
             return False
         waited = now - self.last_activity

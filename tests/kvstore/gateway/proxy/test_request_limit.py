@@ -335,6 +335,7 @@ async def test_timeout_in_the_queue_reports_the_overload() -> None:
         waiting = asyncio.create_task(proxy.send(get("next")))
         await until(lambda: len(proxy.dispatcher.queues))
         [relay] = proxy.dispatcher._in_flight - before
+        assert not relay.is_overdue(proxy.dispatcher.now() + Policy().timeouts.response + 1)
         relay.expire()
         assert b"is overloaded" in await waiting
 
