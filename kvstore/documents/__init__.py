@@ -15,7 +15,7 @@ with the stored keys, and returns the changes. The CLI, REST and the console sha
 A read takes one or more prefixes, called *layers*. ``layers`` types their values by hint or by
 schema (``values``, ``schema_shape``), and ``merging`` merges them. ``properties`` decides when two
 names, such as ``db.port`` and ``db/port``, are one property. ``output`` encodes the result, and
-``explanation`` says where its values come from.
+``explanation`` reports where its values come from.
 
 Version 0.4.0 records types in extra keys. Only ``type_markers`` converts those to and from hints.
 

@@ -166,7 +166,7 @@ class Merge:
         earlier = [node.setting for node in nodes.values() if node.setting]
         paths = [setting.path for setting in group]
         if earlier and not self._as_written and all(item_steps(each.name) for each in group):
-            group, earlier = self._combine_items(group, earlier)
+            group, earlier = self._combine_items(group, earlier, occupied)
         # An earlier value counts as overridden by its namesake, or else by the first new one.
         positions = {setting.name: position for position, setting in enumerate(group)}
         replaced: list[list[Setting]] = [[] for _ in group]
@@ -196,7 +196,7 @@ class Merge:
         return next(filter(occupied.claim, places), setting.path)
 
     def _combine_items(
-        self, group: list[Setting], earlier: list[Setting]
+        self, group: list[Setting], earlier: list[Setting], occupied: _Occupied
     ) -> tuple[list[Setting], list[Setting]]:
         """Return the settings that a layer's items amount to, and those that they replace.
 
@@ -223,7 +223,8 @@ class Merge:
         keys = tuple(dict.fromkeys(key for each in sources for key in each.keys))
         depth = next(at for at, name in enumerate(first.path) if item_steps(name))
         path = (*first.path[:depth], list_name(first.path[depth]))
-        return [Setting(path, value, keys)], earlier
+        # The same layer may have an object with the list's name.
+        return ([Setting(path, value, keys)] if occupied.claim(path) else group), earlier
 
     def _insert(self, name: str, setting: Setting) -> None:
         self._tick()

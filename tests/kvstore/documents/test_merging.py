@@ -20,7 +20,9 @@ from kvstore.documents.schema_shape import Shape
 from kvstore.tools.programs.environment import flat_keys, variables_of
 
 NAMES = st.sampled_from(["a", "b", "a.b", "x-y", "xY", "x_y", "a[0]", "a[1]", "a[1].b", "a[3]"])
-VALUES = st.sampled_from([1, 2, True, None, "x", {}, [], [1, 2], [{"b": 1}, {"b": 2, "c": 3}]])
+VALUES: st.SearchStrategy[Any] = st.sampled_from(
+    [1, 2, True, None, "x", {}, [], [1, 2], [{"b": 1}, {"b": 2, "c": 3}]]
+)
 OBJECTS = st.dictionaries(NAMES, VALUES | st.dictionaries(NAMES, VALUES, max_size=2), max_size=3)
 FILES = st.lists(
     st.tuples(st.sampled_from(["json", "whole", "properties"]), OBJECTS), min_size=2, max_size=3
@@ -72,7 +74,7 @@ def variables_of_run(layers: list[Layer]) -> dict[str, str]:
     hints = tuple({key: hint.encode() for key, hint in each.hints.items()} for each in layers)
     view = ConfigView(1, tuple(dict(each.values) for each in layers), hints=hints)
     values = variables_of(flat_keys(view)).items()
-    return {name: value.replace(" ", "") for name, value in values if value != "{}"}
+    return {name: value.replace(" ", "") for name, value in values}
 
 
 @settings(max_examples=200)
@@ -87,11 +89,14 @@ def test_all_formats_agree_or_there_is_a_warning(files):
     for name in FORMATS:
         expected = encode_document(nested, name).decode()
         assert sorted(text(layers, name).splitlines()) == sorted(expected.splitlines())
-    assert variables_of_run(layers) == variables(layers)
+    # Unlike env, run has a variable for a key that holds an empty object.
+    if not any(b"{}" in layer.values.values() for layer in layers):
+        assert variables_of_run(layers) == variables(layers)
 
 
 @settings(max_examples=100)
 @given(FILES, st.sampled_from(list(FORMATS)), st.integers(1, 3))
+@example([("json", {"a": 1}), ("json", {"a": {"b": 2}, "a[0]": 3})], "json", 2)
 def test_explanation_equals_the_document(files, name, count):
     layers = readable_layers(files)[:count]
     result = explained(layers, name).settings

@@ -67,8 +67,8 @@ class PropertyDescriber:
         self._tick()
         origin = self._origins[setting.keys[0]]
         value = _encoded(t.MASK.decode() if masked else setting.value)
-        texts = (value, _encoded(setting.path), origin.user, origin.message, *setting.keys)
-        self._size_bytes += _ORIGIN_BYTES + sum(map(len, texts))
+        parts = (value, _encoded(setting.path), origin.user, origin.message, *setting.keys)
+        self._size_bytes += _ORIGIN_BYTES + sum(map(len, parts))
         if self._size_bytes > EXPLANATION_BYTES_MAX:
             limit = f"{EXPLANATION_BYTES_MAX >> 20} MiB"
             raise ValueError(f"its explanation is larger than {limit}; use longer prefixes")

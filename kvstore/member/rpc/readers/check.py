@@ -178,12 +178,9 @@ class ReaderCheck:
             return f"with this change, reading it fails: {reason}"
         if emptied:
             return f"with this change, {some_of(emptied)} has no keys"
-        if new := [each for each in surprises if each not in known]:
-            if not may_read:
-                return f"with this change, an override may lose values: {HIDDEN}"
-            more = f" (and {len(new) - 1} more; see 'kvstore explain')" if new[1:] else ""
-            return f"with this change, {new[0]}{more}"
-        return describe_overrides(earlier, overrides)
+        new = [each for each in surprises if each not in known]
+        effects = _describe_merge(new, may_read=may_read), describe_overrides(earlier, overrides)
+        return "; ".join(filter(None, effects))
 
     async def _merge_warnings(self, reader: t.ConfigReader, values: Values) -> list[str]:
         """Describe the overrides that drop list items, or that apply in some formats only."""
@@ -241,6 +238,15 @@ class ReaderCheck:
         )
         document: Document = await self._access.outcome(building.then)
         return "" if document.problem is None else document.problem.message
+
+
+def _describe_merge(warnings: Sequence[str], *, may_read: bool) -> str:
+    if not warnings:
+        return ""
+    if not may_read:
+        return f"with this change, an override may lose values: {HIDDEN}"
+    more = f" (and {len(warnings) - 1} more; see 'kvstore explain')" if warnings[1:] else ""
+    return f"with this change, {warnings[0]}{more}"
 
 
 def _empty_layers(values: Values) -> list[bytes]:
