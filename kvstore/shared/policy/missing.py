@@ -1,4 +1,4 @@
-"""The required properties that a write may leave out, because another layer may supply them."""
+"""The required properties that a write may omit, because another layer may supply them."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -121,7 +121,7 @@ def state_tag(listing: Listing, written: Sequence[PlannedChange] = (), revision:
 def _with_folder(
     prefix: bytes, listing: Listing, deletions: Sequence[PlannedChange]
 ) -> list[PlannedChange]:
-    """Leave a folder marker, which tells a deliberately empty layer from a lost one."""
+    """Leave a folder marker, which distinguishes a deliberately empty layer from a lost one."""
     folder = PlannedChange(prefix, listing.items.get(prefix), b"")
     return [folder, *(change for change in deletions if change.key != prefix)]
 

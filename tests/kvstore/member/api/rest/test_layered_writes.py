@@ -98,7 +98,7 @@ async def test_write_succeeds_whether_or_not_the_reader_is_remembered(cluster: C
 
 
 @scenario(1, size=1)
-async def test_whole_file_may_go_on_lacking_a_required_property(cluster: Cluster) -> None:
+async def test_whole_file_may_still_lack_a_required_property(cluster: Cluster) -> None:
     client = await layers(cluster, {"db": {"password": "x"}}, {})
     await client("PUT", "/v1/kv/prod/", b"rps: 1")
     await set_schema(client, "prod/?force", NEEDS_PASSWORD)

@@ -126,7 +126,7 @@ def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() ->
 @pytest.mark.parametrize(
     ("field", "revision"), [(b"\xb2served_age_seconds\x01", 42), (b"\xa5other\x01", 0)]
 )
-def test_peer_revision_counts_only_if_the_peer_tells_reads_from_refreshes(
+def test_peer_revision_counts_only_if_the_peer_separates_reads_from_refreshes(
     field: bytes, revision: int
 ) -> None:
     row = (
