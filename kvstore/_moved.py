@@ -65,8 +65,8 @@ class MovedModules:
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
         """Claim the old paths, and leave all others to the next finder."""
-        package, _, attribute = name.partition(".")
-        if package == "kvstore" and attribute in CLIENT_GUESSES:
+        attribute = name.removeprefix("kvstore.")
+        if name.startswith("kvstore.") and attribute in CLIENT_GUESSES:
             # `from kvstore import Client` discards the AttributeError, and looks for a module.
             raise ImportError(f"cannot import name {attribute!r} from 'kvstore'; {USE_CONNECT}")
         if name.startswith("kvstore.") and current_path(name) != name:

@@ -68,7 +68,8 @@ class KeyOperations:
 
     async def _put(self, request: t.PutRequest, if_revision: int | None) -> int:
         if if_revision is None:
-            return _revision(await self._transport.invoke(calls.PUT, request))
+            response = await self._transport.invoke(calls.PUT, request)
+            return _revision(response)
         return await self._write_if(request.key, if_revision, t.RequestOp(request_put=request))
 
     async def delete(self, key: Data, if_revision: int | None) -> bool:

@@ -19,7 +19,7 @@ import pytest
 import kvstore
 from kvstore.agent import checks, cluster, queries, registry, server, watches
 from kvstore.agent.definitions import CHECKS_MAX, DEFINITION_BYTES_MAX
-from kvstore.client import Client, prefix_end
+from kvstore.client import Client, Store, prefix_end
 from kvstore.errors import ConfigError
 from kvstore.types import Policy
 from kvstore.types.service_drain import clear_draining, mark_draining
@@ -50,14 +50,14 @@ def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def db(store: Cluster) -> Iterator[kvstore.Store]:
+def db(store: Cluster) -> Iterator[Store]:
     with kvstore.connect(store.urls, timeout=SECONDS) as db:
         db.delete_prefix("services/")
         yield db
 
 
 @pytest.fixture
-def api(store: Cluster, db: kvstore.Store, tmp_path: Path) -> Iterator[ConsulApi]:
+def api(store: Cluster, db: Store, tmp_path: Path) -> Iterator[ConsulApi]:
     with agent_thread(tmp_path, store.urls) as api:
         yield api
 
@@ -96,7 +96,7 @@ def wait_status(api: ConsulApi, name: str, status: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("query", ["?recurse", "?keys", "old", "old?raw"])
-def test_index_follows_deletes_but_not_other_keys(api: ConsulApi, db: kvstore.Store, query: str):
+def test_index_follows_deletes_but_not_other_keys(api: ConsulApi, db: Store, query: str):
     db.put("app/old", "1")
     db.put("app/new", "2")
     index = api.get(f"kv/app/{query}").consul_index
@@ -112,7 +112,7 @@ def test_index_follows_deletes_but_not_other_keys(api: ConsulApi, db: kvstore.St
     assert api.get(f"kv/app/{query}").consul_index == deleted.consul_index
 
 
-def test_index_survives_compaction_and_restart(store: Cluster, db: kvstore.Store, tmp_path: Path):
+def test_index_survives_compaction_and_restart(store: Cluster, db: Store, tmp_path: Path):
     path = "kv/kept/?recurse"
     db.put("kept/a", "1")
     db.put("kept/b", "2")
@@ -129,7 +129,7 @@ def test_index_survives_compaction_and_restart(store: Cluster, db: kvstore.Store
     assert (missed.status, missed.consul_index > index) == (404, True)
 
 
-def test_blocking_queries_share_one_watch(api: ConsulApi, db: kvstore.Store, store: Cluster):
+def test_blocking_queries_share_one_watch(api: ConsulApi, db: Store, store: Cluster):
     wait_watchers(store, 0)
     index = api.get("kv/many/?recurse").consul_index
     waiting = [
@@ -161,14 +161,14 @@ def test_policies_apply_to_writes(api: ConsulApi, store: Cluster):
     assert api.put("kv/ruled/a", b"1", {"X-Kvstore-Message": "why"}).json() is True
 
 
-def test_long_list_is_read_in_pages(api: ConsulApi, db: kvstore.Store, monkeypatch):
+def test_long_list_is_read_in_pages(api: ConsulApi, db: Store, monkeypatch):
     monkeypatch.setattr(cluster, "PAGE_KEYS", 2)
     keys = [f"paged/{number}" for number in range(5)]
     db.txn(then=[kvstore.op.put(key, "") for key in keys])
     assert api.get("kv/paged/?keys").json() == keys
 
 
-def test_instances_are_not_keys(api: ConsulApi, db: kvstore.Store):
+def test_instances_are_not_keys(api: ConsulApi, db: Store):
     api.register(Name="web", Port=80)
     for key in ("services", "services-old/a", "servicesz"):
         api.put(f"kv/{key}", b"1")
@@ -178,7 +178,7 @@ def test_instances_are_not_keys(api: ConsulApi, db: kvstore.Store):
     assert (api.get("kv/services?keys").status, len(db.instances("web"))) == (404, 1)
 
 
-def test_path_is_cleaned_unless_the_key_exists(api: ConsulApi, db: kvstore.Store):
+def test_path_is_cleaned_unless_the_key_exists(api: ConsulApi, db: Store):
     db.put("/rooted/a", "literal")
     api.put("kv//clean//a", b"cleaned")
     assert api.get("kv/clean/a?raw").body == api.get("kv/clean//a?raw").body == b"cleaned"
@@ -242,7 +242,7 @@ def test_url_that_is_not_text_is_rejected(api: ConsulApi):
         assert b" 400 " in connection.recv(100)
 
 
-def test_limits(store: Cluster, db: kvstore.Store, tmp_path: Path, monkeypatch):
+def test_limits(store: Cluster, db: Store, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(registry, "SERVICES_MAX", 1)
     monkeypatch.setattr(queries, "BLOCKED_MAX", 1)
     monkeypatch.setattr(cluster, "CLIENTS_MAX", 1)
@@ -393,7 +393,7 @@ def test_caller_never_gets_the_agents_own_credentials(anonymous: ConsulApi, monk
 
 
 def test_python_and_consul_clients_discover_each_other(
-    api: ConsulApi, db: kvstore.Store, store: Cluster, tmp_path: Path
+    api: ConsulApi, db: Store, store: Cluster, tmp_path: Path
 ):
     db.put("services/web/broken", "no address")
     with agent_thread(tmp_path, store.urls, "host2") as other:
@@ -414,9 +414,7 @@ def test_python_and_consul_clients_discover_each_other(
     ]
 
 
-def test_failed_gateway_check_wakes_a_blocking_query(
-    api: ConsulApi, db: kvstore.Store, monkeypatch
-):
+def test_failed_gateway_check_wakes_a_blocking_query(api: ConsulApi, db: Store, monkeypatch):
     monkeypatch.setattr(queries, "POLL_SECONDS", 0.05)
     for name in ("bad", "good"):
         db.put(f"services/web/{name}", '{"address": "127.0.0.1:1", "health": "/up"}')
@@ -431,7 +429,7 @@ def test_failed_gateway_check_wakes_a_blocking_query(
     assert (check["CheckID"], check["Output"]) == ("gateway:bad", "failing")
 
 
-def test_deleted_key_is_restored_and_renamed_service_moves(api: ConsulApi, db: kvstore.Store):
+def test_deleted_key_is_restored_and_renamed_service_moves(api: ConsulApi, db: Store):
     api.register(ID="one", Name="before", Port=80)
     api.register(ID="one", Name="after", Port=80, Check={"TTL": "1h"})
     assert api.get("catalog/services").json() == {"after": []}
@@ -446,7 +444,7 @@ def edit_instance(store: Cluster, change: Callable[[bytes], bytes]) -> None:
         client.put(item.key, change(item.value), lease=item.lease)
 
 
-def test_manual_drain_lasts_until_it_is_undone(store: Cluster, db: kvstore.Store, tmp_path: Path):
+def test_manual_drain_lasts_until_it_is_undone(store: Cluster, db: Store, tmp_path: Path):
     web = {"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}
     with agent_thread(tmp_path, store.urls) as api:
         api.register(**web)
@@ -463,7 +461,7 @@ def test_manual_drain_lasts_until_it_is_undone(store: Cluster, db: kvstore.Store
         assert not db.instances("web")[0].draining
 
 
-def test_drain_and_maintenance_outlast_the_lease(api: ConsulApi, db: kvstore.Store, store: Cluster):
+def test_drain_and_maintenance_outlast_the_lease(api: ConsulApi, db: Store, store: Cluster):
     for name in ("web", "idle"):
         api.register(Name=name, Port=80, Check={"TTL": "1h"})
     edit_instance(store, mark_draining)
@@ -481,7 +479,7 @@ def test_drain_and_maintenance_outlast_the_lease(api: ConsulApi, db: kvstore.Sto
 
 @pytest.mark.parametrize("source", ["history", "file"])
 def test_drain_outlasts_a_restart_after_expiry(
-    store: Cluster, db: kvstore.Store, tmp_path: Path, source: str
+    store: Cluster, db: Store, tmp_path: Path, source: str
 ):
     with agent_thread(tmp_path, store.urls) as api:
         api.register(Name="web", Port=80)
@@ -501,7 +499,7 @@ def test_drain_outlasts_a_restart_after_expiry(
         assert not db.instances("web")[0].draining
 
 
-def test_maintenance_shows_and_ends_a_drain(api: ConsulApi, db: kvstore.Store, store: Cluster):
+def test_maintenance_shows_and_ends_a_drain(api: ConsulApi, db: Store, store: Cluster):
     api.register(Name="web", Port=80)
     edit_instance(store, mark_draining)
     assert api.get("agent/checks").json()["_service_maintenance:web"]["Status"] == "critical"
@@ -512,14 +510,14 @@ def test_maintenance_shows_and_ends_a_drain(api: ConsulApi, db: kvstore.Store, s
     assert db.instances("web")[0].draining
 
 
-def test_service_without_a_port_is_passing_but_gets_no_traffic(api: ConsulApi, db: kvstore.Store):
+def test_service_without_a_port_is_passing_but_gets_no_traffic(api: ConsulApi, db: Store):
     api.register(Name="worker")
     (entry,) = api.get("health/service/WORKER?passing&near=_agent").json()
     assert (entry["Service"]["Port"], db.instances("worker")[0].weight) == (0, 0)
 
 
 def test_edit_does_not_revive_a_critical_instance(
-    api: ConsulApi, db: kvstore.Store, store: Cluster, monkeypatch
+    api: ConsulApi, db: Store, store: Cluster, monkeypatch
 ):
     monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
     api.register(Name="web", Port=80, Check={"TTL": "1h"})
@@ -527,7 +525,7 @@ def test_edit_does_not_revive_a_critical_instance(
     wait_for("the instance drains again", lambda: db.instances("web")[0].draining, SECONDS)
 
 
-def test_ttl_expiry_drains_and_then_deregisters(api: ConsulApi, db: kvstore.Store, monkeypatch):
+def test_ttl_expiry_drains_and_then_deregisters(api: ConsulApi, db: Store, monkeypatch):
     monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
     check = {"TTL": "50ms", "Status": "passing", "DeregisterCriticalServiceAfter": "1ms"}
     api.register(Name="job", Port=80, Check=check)
@@ -578,7 +576,7 @@ def backend() -> Iterator[Backend]:
         backend.shutdown()
 
 
-def test_http_check_decides_who_gets_traffic(api: ConsulApi, db: kvstore.Store, backend: Backend):
+def test_http_check_decides_who_gets_traffic(api: ConsulApi, db: Store, backend: Backend):
     check = {
         "HTTP": f"http://127.0.0.1:{backend.server_port}/up?q=a b",
         "Method": "POST",
@@ -646,7 +644,7 @@ def test_grpc_check_names_its_service_and_verifies_tls(api: ConsulApi, authority
 
 
 def test_restart_after_expiry_does_not_trust_old_results(
-    store: Cluster, db: kvstore.Store, tmp_path: Path, caplog
+    store: Cluster, db: Store, tmp_path: Path, caplog
 ):
     with agent_thread(tmp_path, store.urls) as api:
         api.register(Name="job", Port=80, Check={"TTL": "1h", "Status": "passing"})
@@ -661,9 +659,7 @@ def test_restart_after_expiry_does_not_trust_old_results(
     assert "cannot restore" in caplog.text
 
 
-def test_renamed_node_does_not_renew_its_former_key(
-    store: Cluster, db: kvstore.Store, tmp_path: Path
-):
+def test_renamed_node_does_not_renew_its_former_key(store: Cluster, db: Store, tmp_path: Path):
     with agent_thread(tmp_path, store.urls) as api:
         api.register(Name="job", Port=80)
     (tmp_path / "host1").rename(tmp_path / "host2")

@@ -11,9 +11,9 @@ import kvstore
 
 def test_errors_name_connect():
     with pytest.raises(ImportError, match=r"kvstore\.connect\(\)"):
-        from kvstore import Client  # noqa: F401 - the import is the test
+        from kvstore import Client  # type: ignore[attr-defined]  # noqa: F401 - must fail
     with pytest.raises(AttributeError, match=r"kvstore\.connect\(\)"):
-        kvstore.Client()
+        kvstore.Client()  # type: ignore[attr-defined]
 
 
 @pytest.mark.long

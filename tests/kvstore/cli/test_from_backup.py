@@ -151,7 +151,7 @@ def test_secrets_of_the_backup_stay_masked_in_another_cluster(db, run, back_up, 
             _, out, err = run(*REVERT, *flags)
             assert "hunter2" not in out.decode() + err
             assert "secret in the backup, but not in this cluster" in err
-        assert other.get("app/password").value == b"hunter2"
+        assert state(other) == {b"app/password": (b"hunter2", "")}
         for flags in ([], ["--reveal"]):
             assert run("export", "app/", "out.yaml", SOURCE, *flags)[0] == 0
             assert ("hunter2" in Path("out.yaml").read_text()) == bool(flags)

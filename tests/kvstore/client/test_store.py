@@ -256,7 +256,7 @@ def test_sync_client_imports_only_msgspec_and_the_bare_package_nothing():
     found = done.stdout.strip().replace(", 'typing_extensions'", "")
     assert found == "['__main__', 'kvstore', 'msgspec']"
     with pytest.raises(AttributeError, match="no attribute 'other'"):
-        _ = kvstore.other
+        _ = kvstore.other  # type: ignore[attr-defined]
 
 
 async def test_transaction_returns_the_results_of_its_reads(db, script, http_response):
