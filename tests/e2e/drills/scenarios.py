@@ -38,7 +38,7 @@ SURVIVOR: Final = "Recovering from a surviving member"
 STEPS_MAX: Final = 30
 TLS: Final = "operations/tls.md"
 UPGRADES: Final = "operations/upgrades.md"
-_START_OR_REFUSAL: Final = re.compile("log at index|incomplete restore|left over from a missing")
+_START_OR_ERROR: Final = re.compile("log at index|incomplete restore|left over from a missing")
 
 
 def wait_output(machine: Machine, text: str) -> None:
@@ -210,7 +210,7 @@ def _kill_at_each_step(machine: Machine, line: str) -> int:
         assert code == -signal.SIGKILL
         machine.cut_power()
         machine.boot()
-        wait_for("a start", lambda: _START_OR_REFUSAL.search(machine.output()), READY_SECONDS)
+        wait_for("a start", lambda: _START_OR_ERROR.search(machine.output()), READY_SECONDS)
         assert "log at index 0" not in machine.output()
         machine.cut_power()
     raise AssertionError(f"{line} has more than {STEPS_MAX} steps")
