@@ -307,7 +307,7 @@ def test_user_pages_run_nothing_from_the_virtual_environment_of_a_clone() -> Non
 
 
 def test_links_between_pages_resolve() -> None:
-    for page in ("README.md", *SHOWN):
+    for page in ("README.md", "docs/operations/recovery.md", *SHOWN):
         text = (ROOT / page).read_text()
         for link in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", text):
             assert (ROOT / page).parent.joinpath(link).exists(), f"{page}: {link}"
