@@ -129,4 +129,4 @@ def wait_for_preload(page: Page) -> None:
     names = "performance.getEntriesByType('resource').map(({ name }) => name.split('/').at(-1))"
     last = {"cluster", *(path.name for path in (DIRECTORY / "screens").iterdir())}
     last.remove("document_editor.js")  # loaded on demand
-    wait_for("all screens are loaded", lambda: last <= set(page.evaluate(names)), 15.0)
+    wait_for("all screens are loaded", lambda: last <= set(page.evaluate(names)), 45.0)

@@ -43,7 +43,7 @@ def db(node: Cluster) -> Iterator[Store]:
 
 @pytest.fixture
 def page(open_page: OpenPage, node: Cluster, db: Store) -> Page:
-    return open_page(node.urls[0])
+    return open_page(node.urls[0], "#/cluster/")
 
 
 def expect_masked(page: Page) -> None:
