@@ -7,6 +7,7 @@ import logging
 import math
 import random
 import threading
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Final, Self, TypeVar
@@ -100,6 +101,8 @@ class MemoryMember:
 
     def __init__(self) -> None:
         self._loop: AdjustableLoop | None = None
+        self._advanced_seconds = 0.0
+        """The sum of all ``advance`` calls. The loop's offset also includes the first election."""
         self.has_ended = False
         self._submitting = threading.Lock()
         self._thread = threading.Thread(target=self._run, name="kvstore", daemon=True)
@@ -155,6 +158,9 @@ class MemoryMember:
         self.loop.run_forever()
         self.loop.close()
 
+    def _wall_clock(self) -> float:
+        return time.time() + self._advanced_seconds  # noqa: TID251
+
     async def _open(self) -> None:
         config = ServerConfig(
             name="memory", data_dir="/memory", bcrypt_cost=4, wal_segment_bytes=1024 * 1024
@@ -163,7 +169,8 @@ class MemoryMember:
         self.accepting.set()
         rng = random.Random()
         disk = VolatileDisk(self.loop.call_soon)
-        self.node = node = Node(config, Environment(disk, lambda _: NoNetwork(), rng))
+        environment = Environment(disk, lambda _: NoNetwork(), rng, wall_clock=self._wall_clock)
+        self.node = node = Node(config, environment)
         await node.start()
         while not node.ready.is_set():
             await self._advance(STEP_SECONDS)
@@ -188,6 +195,7 @@ class MemoryMember:
         await self._settle()
         log = logging.getLogger("kvstore.raft")
         log.addFilter(_drop_record)  # Raft would warn that the process was paused.
+        self._advanced_seconds += seconds
         try:
             await self._advance(seconds)
             await self._settle()

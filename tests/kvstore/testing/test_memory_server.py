@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -51,6 +52,15 @@ async def test_listings_search_and_history(db):
     assert put.time <= deleted.time
     revisions = await db.revisions(deleted.time)
     assert (revisions.current.revision, revisions.asked.revision) == (6, 6)
+
+
+@pytest.mark.parametrize("advance", [timedelta(0), timedelta(days=2)])
+def test_revisions_have_the_real_time_plus_the_advance(kvstore_server, advance):
+    kvstore_server.advance(advance.total_seconds())
+    with kvstore_server.connect() as db:
+        before = datetime.now(UTC).replace(microsecond=0)
+        db.put("key", "value")
+        assert before <= db.history("key")[0].time - advance <= datetime.now(UTC)
 
 
 async def test_advancing_the_clock_expires_leases_and_locks(db, kvstore_server):
