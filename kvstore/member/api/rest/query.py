@@ -117,8 +117,10 @@ def _unix_ms(value: bytes, what: str) -> int:
 
 
 def _time_or_age(value: bytes, what: str) -> int:
-    with suppress(KvError):
-        return -math.ceil(_seconds(INT64_MAX, value, what) * 1000)
+    # A number without a unit could also be a revision or a Unix time.
+    if not value.isdigit():
+        with suppress(KvError):
+            return -math.ceil(_seconds(INT64_MAX, value, what) * 1000)
     with suppress(KvError):
         return min(_unix_ms(value, what), _UNIX_MS_MAX)
     raise bad_request(

@@ -65,7 +65,20 @@ async def test_since_takes_an_age_or_a_time(cluster: Cluster) -> None:
     page = (await client("GET", f"/v1/history/?{query}")).json
     assert [each["keys"][0]["key_base64"] for each in page["revisions"]] == ["/w=="]
     assert (page["more"], page["skipped"]) == (False, [])
-    for query in ("since=99999999999999", "since=9999-12-31T23:59:59-23:00"):
+    for query in ("since=99999d", "since=9999-12-31T23:59:59-23:00"):
         assert (await client("GET", f"/v1/history/?{query}")).status == 200, query
     for query in ("since", "since=0", "since=-1h", "since=2026-01-01", "since=1h&from=a", "all"):
         assert (await client("GET", f"/v1/history/?{query}")).status == 400, query
+
+
+@scenario(size=1)
+async def test_since_does_not_take_a_revision_or_unix_time_for_an_age(cluster: Cluster) -> None:
+    for number in (25, 1798732800, 99999999999999):
+        assert (await RestClient(cluster[0])("GET", f"/v1/history/?since={number}")).status == 400
+
+
+@scenario(size=1)
+async def test_empty_prefix_needs_no_slash(cluster: Cluster) -> None:
+    await cluster[0].put(b"key", b"v")
+    page = (await RestClient(cluster[0])("GET", "/v1/history?since=1h")).json
+    assert [each["keys"][0]["key"] for each in page["revisions"]] == ["key"]
