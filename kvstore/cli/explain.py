@@ -14,8 +14,9 @@ from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.client import Client
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.output import FORMATS
-from kvstore.errors import KvstoreError
+from kvstore.errors import Code, KvError, KvstoreError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.hints import print_error
 from kvstore.types import calls
@@ -67,7 +68,7 @@ def explain(
         list(map(encoded, layers)), list(map(encoded, against)), format_name, reveal
     )
     try:
-        response = client.call(calls.CONFIG_EXPLAIN, request)
+        response = _fetch_explanation(client, request)
     except KvstoreError as error:
         if not against:
             raise
@@ -85,6 +86,19 @@ def explain(
             write_lines(*_difference_lines(difference, layers, against))
     print_warnings([escape_text(it) for it in (*response.warnings, response.author_note) if it])
     return DIFFERENT if response.differences else 0
+
+
+def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.ConfigExplainResponse:
+    try:
+        return client.call(calls.CONFIG_EXPLAIN, request)
+    except KvError as error:
+        if not is_unknown_call(error):
+            raise
+        raise KvError(
+            Code.UNIMPLEMENTED,
+            "this server does not support explain: it is etcd or a kvstore before 0.8.0",
+            hint="upgrade it, or select an upgraded member with --endpoints",
+        ) from error
 
 
 def _property_lines(item: t.ExplainedProperty) -> Iterator[str]:

@@ -58,7 +58,8 @@ def _pages(client: Client, request: t.RecentChangesRequest) -> Iterator[t.Recent
             raise KvError(
                 Code.UNIMPLEMENTED,
                 "this server does not support --since: it is etcd or a kvstore before 0.8.0",
-                hint="upgrade it, or use 'kvstore history --prefix PREFIX --limit N'",
+                hint="upgrade it, select an upgraded member with --endpoints, "
+                "or use 'kvstore history --prefix PREFIX --limit N'",
             ) from error
         yield page
         if not page.next_revision:
