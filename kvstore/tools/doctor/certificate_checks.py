@@ -4,7 +4,6 @@ import hashlib
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.shared.http.tls.expiry import GENERATED_CA, Revocations
 from kvstore.tools.doctor.formatting import HOUR, format_duration
 from kvstore.tools.doctor.member_checks import CERTIFICATE_WARNING_SECONDS
 from kvstore.tools.doctor.models import (
@@ -15,6 +14,7 @@ from kvstore.tools.doctor.models import (
     RevocationList,
     warning,
 )
+from kvstore.util.revocations import GENERATED_CA, Revocations
 
 CLIENT_CERTIFICATES_REPORTED_MAX: Final = 20
 """The number of client certificates in a member's report."""

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.shared.http.tls.expiry import GENERATED_CA
 from kvstore.tools.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown_backups
 from kvstore.tools.doctor.encryption import encryption_warnings
 from kvstore.tools.doctor.exposure import exposure_warnings
 from kvstore.tools.doctor.formatting import DAY, listed
 from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
+from kvstore.util.revocations import GENERATED_CA
 
 QUOTA_FLAG: Final = "--quota-backend-bytes"
 RETENTION_FLAG: Final = "--auto-compaction-retention"

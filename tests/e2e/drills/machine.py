@@ -39,7 +39,7 @@ class Machine:
         (self.root / "var").mkdir(parents=True)
         subprocess.run(["mount", "-ttmpfs", "-osize=128m", "var", self.root / "var"], check=True)
         subprocess.run(["ip", "address", "add", f"{self.host}/32", "dev", "lo"], check=True)
-        for path in ("etc/default", "etc/kvstore", "opt/kvstore/bin", "root", "var/lib", "var/tmp"):
+        for path in ("etc/default", "etc/kvstore", "opt/kvstore/bin", "var/lib", "var/tmp"):
             (self.root / path).mkdir(parents=True)
         guide = (ROOT / "docs/operations/deployment.md").read_text("utf-8")
         [variables] = re.findall(r"\$ cat > /etc/default/kvstore\n([^$]+)", guide)

@@ -230,7 +230,7 @@ def interrupted_restore(site: Site) -> None:
         [[copy, seed, join, *finish]] = blocks(RECOVERY, "Restoring")
         site.operator.run(["kvstore snapshot save backup.db", copy])
         site.put(f"{PREFIX}after-the-backup")
-        site.operator.run(["truncate -s-1 /root/backup.db # on n1", f"! {seed}"])
+        site.operator.run(["truncate -s-1 /var/tmp/backup.db # on n1", f"! {seed}"])
         assert len(site.wait_healthy().members) == 3
         assert site.operator.follow(RECOVERY, "Restoring").count("stop the running member") == 3
         site.wait_healthy()

@@ -14,7 +14,7 @@ from kvstore.cli.init import commands, files
 from kvstore.member.config.tls_ports import Ports, client_port, peer_port
 from kvstore.member.metrics.certificates import of_ports
 from kvstore.shared.http.tls.contexts import dial_context, server_context
-from kvstore.shared.http.tls.expiry import GENERATED_CA, Revocations, revocation_lists_in
+from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.tools.authority import certificates_in, lifetime_days
@@ -34,6 +34,7 @@ from kvstore.types import (
     MemberAddResponse,
     MemberListResponse,
 )
+from kvstore.util.revocations import GENERATED_CA, Revocations
 from tests.kvstore.cli.support import config_of, contents
 
 DAY = 86_400

@@ -138,7 +138,7 @@ def test_each_restore_has_a_higher_revision_and_deletes_nothing(run, survivor_di
     restore, recover = from_backup(directory), ["recover", str(directory)]
     undo = ["recover", f"{directory}/before-restore-1", "--keep-members", f"--data-dir={directory}"]
     on_new_disk = from_backup(directory.with_name("new"))
-    revisions = []
+    revisions, err = [], ""
     for command in (restore, restore, recover, on_new_disk, undo):
         code, out, err = run(*command, "--yes")
         assert (code, "warning" in err) == (0, False), err

@@ -595,7 +595,9 @@ class RolloutControl:
         )
         # This checks messages and quotas.
         values_to_validate(self._access.store, [*request.puts, *request.deletes], caller)
-        response = await call_async(self._policies.policy_validate, request, caller)
+        response: t.PolicyValidateResponse = await call_async(
+            self._policies.policy_validate, request, caller
+        )
         if response.violations:
             raise ViolationError(response.violations)
         return response.warnings

@@ -7,9 +7,10 @@ import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.util.revocations import Revocations
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -18,15 +19,6 @@ log = logging.getLogger("kvstore.http.tls")
 
 AUTHORITIES_MAX: Final = 8
 """A system CA bundle has hundreds."""
-GENERATED_CA: Final = "CN=kvstore CA "
-"""The start of the name of each CA from ``kvstore init``. Unlike others, its list only grows."""
-
-
-class Revocations(NamedTuple):
-    """A revocation list's CRL number, or 0 if it has none, and the serial numbers in it."""
-
-    number: int
-    serials: frozenset[int]
 
 
 def expiries_by_flag(settings: TlsSettings) -> dict[str, float]:

@@ -19,8 +19,6 @@ from kvstore.shared.http.tls.contexts import (
     server_context,
 )
 from kvstore.shared.http.tls.expiry import (
-    GENERATED_CA,
-    Revocations,
     authorities_by_flag,
     expiries_by_file,
     expiries_by_flag,
@@ -31,6 +29,7 @@ from kvstore.shared.http.tls.last_valid import LastValidFiles
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.shared.http.tls.server import IncomingTls
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.util.revocations import GENERATED_CA, Revocations
 
 log = logging.getLogger("kvstore.http.tls")
 
