@@ -272,7 +272,7 @@ async function start() {
   await Promise.race([open(), sleep(FIRST_MS)]);
   const counted = import("./parts/rollout_badges.js").then(({ keepBadges }) => keepBadges(badges));
   const checked = import("./parts/degraded_banner.js").then(({ keepBanner }) => keepBanner(degraded));
-  // Preload the other screens for the same reason. All at once, they would delay the open screen's own requests.
+  // Preload the other screens for the same reason. In parallel, they would delay the open screen's own requests.
   const background = Promise.allSettled([used, counted, checked]);
   for (const name of Object.keys(SCREENS)) await load(name).catch(() => {});
   await background;

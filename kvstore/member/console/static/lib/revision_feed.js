@@ -13,7 +13,7 @@ export const historyPath = (prefix, parameters) => `/v1/history/${pathOf(prefix)
 export class RevisionFeed {
   /** The entries of GET /v1/history?since. */
   entries = [];
-  /** Sentences that explain what the member left out, by reason. */
+  /** Sentences that explain what the member omitted, by reason. */
   skipped = new Map();
   /** The revision at which older entries continue; 0 if there are none. */
   next = 0;
@@ -61,7 +61,7 @@ export class RevisionFeed {
     const { limit, all, signal } = this.#options;
     const page = await fetchJson("GET", historyPath(this.prefix, { since, revision, limit, ...(all && { all }) }), { signal });
     for (const [index, reason] of page.skipped.entries()) this.skipped.set(reason, sentence(page.warnings[index]));
-    // An entry itself says how many of its keys are not listed.
+    // An entry itself reports how many of its keys are not listed.
     this.skipped.delete("limit");
     return { entries: page.revisions.filter((entry) => entry.revision > after), next: page.more && page.next_revision > after ? page.next_revision : 0 };
   }

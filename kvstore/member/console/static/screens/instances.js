@@ -107,7 +107,7 @@ function pacingSummary(instances) {
   const having = (...turns) => instances.filter(({ turn }) => turns.includes(turn)).length;
   const [down, waiting, unpaced] = [having("down", "overdue"), having("waiting"), instances.filter(({ reload }) => !reload).length];
   const turns = down || waiting ? `Turns: ${count(down)} restarting, ${count(waiting)} waiting. ` : "";
-  const note = `${plural(unpaced, "instance does", "instances do")} not wait for a turn to restart, so a change can restart such instances all at once.`;
+  const note = `${plural(unpaced, "instance does", "instances do")} not wait for a turn to restart, so a change can restart all such instances together.`;
   return turns + (unpaced ? note : "");
 }
 

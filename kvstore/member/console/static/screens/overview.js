@@ -58,12 +58,12 @@ export async function open({ view, signal }) {
   for (const poller of pollers) poller.start();
 }
 
-/** Show the headline. It says "No problems" only once every part has reported none. */
+/** Show the headline. It reads "No problems" only once every part has reported none. */
 function showState(state, verdicts) {
   const tone = ["bad", "warning", "quiet"].find((each) => verdicts.some((verdict) => verdict.tone === each)) ?? "good";
-  const texts = verdicts.map(({ text }) => text).filter(Boolean);
+  const phrases = verdicts.map(({ text }) => text).filter(Boolean);
   state.className = `state ${tone}`;
-  setText(state, texts.join(" · ") || (verdicts.length ? "Checking…" : "No problems"));
+  setText(state, phrases.join(" · ") || (verdicts.length ? "Checking…" : "No problems"));
 }
 
 /** Create a card whose heading links to the screen with the details. */
