@@ -34,6 +34,7 @@ from kvstore.client.recipes.queue import AsyncTask, once, push
 from kvstore.client.recipes.registry import AsyncRegistration, Details, Instance, instances
 from kvstore.client.search import AsyncSearchResults
 from kvstore.client.settings.live import AsyncLiveSettings
+from kvstore.client.suggestions import missing_attribute
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
@@ -65,6 +66,12 @@ class AsyncStore(AsyncScope):
     def __init__(self, transport: AsyncTransport) -> None:
         self._transport = transport
         self._keys = KeyOperations(transport)
+
+    # Type checkers accept any attribute of a class whose __getattr__ they see.
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> object:
+            raise missing_attribute(self, name)
 
     @property
     def transport(self) -> AsyncTransport:

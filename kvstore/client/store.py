@@ -6,7 +6,7 @@ import inspect
 import os
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypeAlias, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, Unpack, overload
 
 from kvstore.client.browse import (
     Children,
@@ -35,6 +35,7 @@ from kvstore.client.recipes.queue import Task, once, push
 from kvstore.client.recipes.registry import Details, Instance, Registration, instances
 from kvstore.client.search import SearchResults
 from kvstore.client.settings.live import LiveSettings
+from kvstore.client.suggestions import missing_attribute
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync import Transport
@@ -66,6 +67,12 @@ class Store(BlockingScope):
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
         self._keys = KeyOperations(transport)
+
+    # Type checkers accept any attribute of a class whose __getattr__ they see.
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> object:
+            raise missing_attribute(self, name)
 
     @property
     def transport(self) -> Transport:
