@@ -17,14 +17,14 @@ def with_borders(rows: Rows) -> list[str]:
 
 
 def fit_terminal(rows: Rows) -> list[str]:
-    """Return the first layout that fits: borders, plain columns, or one block per row.
+    """Return the first layout that fits: borders, plain columns, sections, or a block per row.
 
     No value is truncated or split, so each can be copied.
     """
     import shutil  # Imported lazily for startup time.
 
     width = shutil.get_terminal_size().columns
-    for lines in (with_borders(rows), _in_columns(rows)):
+    for lines in (with_borders(rows), _in_columns(rows), _in_sections(rows, width)):
         if max(map(len, lines)) <= width:
             return lines
     return _in_blocks(rows)
@@ -35,7 +35,25 @@ def _in_columns(rows: Rows) -> list[str]:
     columns = [column for column in zip(*rows, strict=True) if any(column[1:])]
     if not columns:
         return ["(none)"]
-    return ["  ".join(row).rstrip() for row in _padded(list(zip(*columns, strict=True)))]
+    return ["  ".join(row).rstrip() for row in _padded(_transposed(columns))]
+
+
+def _in_sections(rows: Rows, width: int) -> list[str]:
+    """Continue the columns that do not fit in further tables, which repeat the first column."""
+    first, *others = zip(*rows, strict=True)
+    lines: list[str] = []
+    section = [first]
+    for column in others:
+        extended = _in_columns(_transposed([*section, column]))
+        if max(map(len, extended)) > width:
+            lines += [*_in_columns(_transposed(section)), ""]
+            section = [first]
+        section.append(column)
+    return [*lines, *_in_columns(_transposed(section))]
+
+
+def _transposed(rows: Rows) -> Rows:
+    return list(zip(*rows, strict=True))
 
 
 def _in_blocks(rows: Rows) -> list[str]:

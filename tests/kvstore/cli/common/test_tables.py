@@ -18,6 +18,15 @@ def test_table_fits_80_columns_and_keeps_every_value(rows):
     assert {cell for row in rows for cell in row if cell} <= set(" ".join(lines).split())
 
 
+def test_columns_that_do_not_fit_continue_below(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "20")
+    rows = [("MEMBER", "ROLE", "ADDRESS"), ("n1", "leader", "a:2379"), ("n2", "down", "b:2379")]
+    assert fit_terminal(rows) == [
+        *("MEMBER  ROLE", "n1      leader", "n2      down", ""),
+        *("MEMBER  ADDRESS", "n1      a:2379", "n2      b:2379"),
+    ]
+
+
 def test_scripts_get_borders_at_any_width(capsys, monkeypatch):
     monkeypatch.setenv("COLUMNS", "5")
     write_table(("a", "b"), [("xy", "")])
