@@ -20,6 +20,7 @@ _NAMES: Final[dict[str, Source]] = {
 }
 """The source for the NAME argument, by command group."""
 _ARGUMENTS: Final[dict[str, Source]] = {
+    "member": names.members,
     "key": names.keys,
     "range_end": names.keys,
     "source_key": names.keys,

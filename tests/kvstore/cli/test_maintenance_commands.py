@@ -135,6 +135,19 @@ def test_defrag_calls_each_endpoint(fake, run, quick):
     assert err == "error: failed to defragment member[http://a:1]: no answer\n"
 
 
+def test_move_leader_accepts_a_unique_name(fake, run):
+    names = {1: "db1", 2: "default", 3: "default"}
+    members = [Member(number, name, (), ("http://c:1",)) for number, name in names.items()]
+    fake.responses.update(
+        member_list=MemberListResponse(members=members),
+        leader_endpoint=[object()],
+        status=StatusResponse(leader=2),
+        move_leader=MoveLeaderResponse(),
+    )
+    assert run("move-leader", "db1") == (0, b"Leadership transferred from 2 to 1\n", "")
+    assert "several members" in run("move-leader", "default")[2]
+
+
 def test_move_leader_calls_the_leader(fake, run):
     leader = object()
     fake.responses.update(
