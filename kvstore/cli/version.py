@@ -10,8 +10,8 @@ from kvstore.cli.common.global_options import FORMS, OPTIONS, ClientCommand
 from kvstore.cli.main import VERSION_TEXT, cli
 
 VARIABLES_HELP: Final = (
-    "Global options can also be set in the environment. For example, --write-out is "
-    "KVSTORE_WRITE_OUT or ETCDCTL_WRITE_OUT."
+    "Global options can also be set in the environment. For example, --endpoints is "
+    "KVSTORE_ENDPOINTS, and --write-out is KVSTORE_WRITE_OUT or ETCDCTL_WRITE_OUT."
 )
 
 

@@ -79,8 +79,7 @@ class FlagsCommand(CommandWithExample):
         except click.UsageError as error:
             if ctx.parent is None:
                 raise  # A line of input, as in a transaction.
-            message = f"{error.format_message()}\n\n{example_section(ctx)}"
-            raise click.UsageError(message.rstrip(), ctx) from error
+            raise click.UsageError(_with_advice(error.format_message(), ctx), ctx) from error
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, and report a tool's error like the command's own."""
@@ -208,6 +207,16 @@ def _with_named(positional: list[str], named: Mapping[int, str]) -> list[str]:
         if position <= len(arguments):
             arguments.insert(position, value)
     return arguments
+
+
+def _with_advice(message: str, ctx: click.Context) -> str:
+    """Add the command's example to a usage error, and the command that may have been meant."""
+    from kvstore.cli.common import suggestions  # Needed only for errors.
+
+    is_top_level = ctx.parent is ctx.find_root()
+    advice = suggestions.related_command(ctx.info_name or "") if is_top_level else ""
+    paragraphs = (message, example_section(ctx).rstrip(), advice)
+    return "\n\n".join(filter(None, paragraphs))
 
 
 def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[str]) -> None:

@@ -95,6 +95,18 @@ _OTHER_OPTIONS: Final = {
     "flags": "use Consul's own client with 'kvstore agent'",
 }
 
+_RELATED_COMMANDS: Final = {
+    "diff": "To compare two prefixes, use 'kvstore explain PREFIX --against OTHER'.",
+    "import": "To store a configuration file, use 'kvstore apply FILE --prefix PREFIX'.",
+    "export": "To print the keys, use 'kvstore export PREFIX -'.",
+}
+"""Advice for top-level commands whose name suggests another task."""
+
+
+def related_command(name: str) -> str:
+    """Return advice for a top-level command whose arguments are invalid, or an empty string."""
+    return _RELATED_COMMANDS.get(name, "")
+
 
 def alternative_command(arguments: Sequence[str]) -> str:
     """Return advice for a top-level command that kvstore lacks, or an empty string."""

@@ -60,8 +60,15 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     """Validate documents and store them atomically.
 
     Each file defines a route named after the file, or a consumer or issuer if it is in a directory
-    named consumers or issuers. Stored documents that have no file are left unchanged.
-    """
+    named consumers or issuers. Stored documents that have no file are left unchanged. For example,
+    routes/web.yaml:
+
+    \b
+      service: web
+      host: shop.example.com
+      path: /api
+      rate_limit: {requests: 100, per: 1m}
+    """  # noqa: D301 - click does not wrap a paragraph that follows \b.
     documents = read_files(paths)
     store = Store(client.transport)
     _warn_about_files(store, documents)

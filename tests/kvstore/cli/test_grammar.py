@@ -57,6 +57,9 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("watch -type=key -key=a", "'kvstore service watch NAME'"),
         ("demo", "'make demo'"),
         ("du", "'kvstore top --once'"),
+        ("diff app/ staging/", "'kvstore explain PREFIX --against OTHER'"),
+        ("import app.json --prefix app/", "'kvstore apply FILE --prefix PREFIX'"),
+        ("export app/ --format yaml", "'kvstore export PREFIX -'"),
         ("route add shop", "'kvstore gateway apply -f FILE'"),
         ("schema set app/", "--schema FILE"),
         ("restore friday.backup", "revert --prefix PREFIX --from-backup"),
@@ -103,6 +106,14 @@ def test_every_command_shows_an_example_and_one_line_of_global_options(run):
         assert f"\nExample:\n  {example.splitlines()[0]}\n" in text
         assert "--insecure-skip-tls-verify" not in text
         assert b"\nExample:\n" in run(*name.split()[:-1], "--help")[1]
+
+
+def test_route_in_the_help_can_be_applied(db, run, tmp_path):
+    text = run("gateway", "apply", "--help")[1].decode()
+    route = tmp_path / "web.yaml"
+    route.write_text(next(part for part in text.split("\n\n") if "service: web" in part))
+    assert run("gateway", "apply", "-f", str(route))[0] == 0
+    assert "rate_limit" in db.get("gateway/routes/web").text
 
 
 def test_put_with_the_same_value_and_ttl_only_renews(db, run):
