@@ -35,8 +35,9 @@ def traffic(token: str, *urls: str) -> None:
     os.write(1, b"started\n")
     while not select.select([sys.stdin], [], [], 0.2)[0]:
         key = f"key-{len(written)}"
+        url = prefix + key
         try:
-            _send(url := prefix + key, b"x", token)
+            _send(url, b"x", token)
             written.add(key)
             for url in urls:
                 _send(url)
