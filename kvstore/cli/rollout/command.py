@@ -47,6 +47,7 @@ from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.common.rollouts import changes
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
+from kvstore.tools.gitops.plan_writer import is_too_large
 from kvstore.tools.rollout import messages
 from kvstore.tools.rollout.api import RolloutApi, after_takeover
 from kvstore.tools.rollout.check import ShellCheck
@@ -171,6 +172,12 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     try:
         checked = store(dry_run=True)
     except KvError as error:
+        # The member's hint for too many keys is more specific.
+        if is_too_large(error) and error != ErrorKind.TOO_MANY_OPS.error():
+            error.hint = (
+                "nothing was written: a rollout is one request, within --max-request-bytes. Roll "
+                "out smaller prefixes, or write the change without a rollout"
+            )
         # Another rollout may have the same prefix. Any other obstacle is reported again.
         shared = os.path.commonprefix([each.key for each in plan.changes]) or b""  # noqa: RUF071
         record.prefix = shared[: shared.rfind(b"/") + 1]
