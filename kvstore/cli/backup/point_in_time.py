@@ -13,7 +13,7 @@ import click
 from kvstore.cli.common.param_types import option_group
 
 if TYPE_CHECKING:
-    from kvstore.member.node.backup.file import Backup
+    from kvstore.member.node.backup.file import Backup, Summary
     from wal.encryption import Keyring
     from wal.interfaces import Disk
 
@@ -63,6 +63,10 @@ class BackupReader:
 
         with lock_to_read(f"{self._log_of}/member/wal") if self._log_of else nullcontext():
             return self._read(disk, path, check_hash=check_hash, keys=keys)
+
+    def check(self, disk: Disk, path: str, summary: Summary) -> None:
+        """Reject options that do not fit a backup, without reading or locking the log."""
+        self._read.check(disk, path, summary)
 
     def print_notes(self) -> None:
         """Print where the restored state ends, if any of the options was given."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import random
 import secrets
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 cluster_options: Final = option_group(
     click.option("--config-file", metavar="FILE", help="The new member's configuration file."),
-    click.option("--data-dir", metavar="DIR", help="Directory to create; must be new or empty."),
+    click.option("--data-dir", metavar="DIR", help="The new member's data directory."),
     click.option("--name", help="Name of the member, as in --initial-cluster."),
     click.option("--initial-cluster", metavar="NAME=URL,…", help="All members of the new cluster."),
     click.option("--initial-cluster-token", metavar="TEXT", help="Unique token for the cluster."),
@@ -195,6 +196,8 @@ def disk_errors(file: Path | str) -> Iterator[None]:
         raise click.ClickException(str(error)) from error
     except OSError as error:
         where = error.filename or file
+        if error.errno == errno.ESPIPE:
+            raise click.ClickException(f"{where} is a pipe; save it to a file first") from error
         raise click.ClickException(f"{where}: {error.strerror or error}") from error
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import secrets
 import shlex
@@ -24,11 +25,13 @@ from kvstore.cli.backup.restore import (
     warn_of_other_directory,
 )
 from kvstore.cli.backup.running_member import member_pid, stop_member
+from kvstore.errors import KvstoreError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import checked_url
 from kvstore.member.node.backup import seed
 from kvstore.member.node.backup.destinations import read_path_or_url, summarize_path_or_url
 from kvstore.member.node.backup.file import Backup
+from kvstore.member.node.backup.quorum_recovery import member_directory
 from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.startup.known_cluster import forbid_founding
 from kvstore.member.node.storage.data_dir import check_not_foreign
@@ -87,6 +90,7 @@ def restore_backup(
     # A running member may leave no memory for a second state, so the backup is loaded only later.
     with disk_errors(file):
         summary = summarize_path_or_url(disk, file, read.identities, keys)
+        read.check(disk, file, summary)
     if not options["initial_cluster"]:
         config = seed.with_former_voters(config, summary.members)
     changed = f", last changed at {timestamp(summary.time)}" if summary.time else ""
@@ -95,6 +99,7 @@ def restore_backup(
         file=sys.stderr,
     )
     print_voters(config)
+    _note_unused_directory(config.data_dir)
     action = f"archive any data in {config.data_dir}, and restore {config.name} from the backup"
     if not confirmation.ask(action, config.data_dir):
         return
@@ -102,8 +107,12 @@ def restore_backup(
         forbid_founding(disk, config.data_dir)
         inherit_owner(config.data_dir)
         stop_member(config.data_dir)
-    with disk_errors(file):
-        backup = read(disk, file, check_hash=True, keys=keys)
+    try:
+        with disk_errors(file):
+            backup = read(disk, file, check_hash=True, keys=keys)
+    except (click.ClickException, KvstoreError):
+        print(f"{config.name} is stopped, and its data is unchanged.", file=sys.stderr)
+        raise
     create_seed(file, backup, config, bump_revision)
     read.print_notes()
     warn_of_other_directory(config, options)
@@ -116,6 +125,7 @@ def join_seed(url: str, options: Mapping[str, str | None], confirmation: Confirm
         raise click.UsageError("--join needs the member's --data-dir")
     url, config = checked_url(url, "--join"), member_config(options)
     data_dir = config.data_dir
+    _note_unused_directory(data_dir)
     if not confirmation.ask(f"archive any data in {data_dir}, and prepare to join {url}", data_dir):
         return
     with disk_errors(data_dir):
@@ -126,6 +136,18 @@ def join_seed(url: str, options: Mapping[str, str | None], confirmation: Confirm
     if archive:
         print(f"the old data is in {archive}", file=sys.stderr)
     warn_of_other_directory(config, options)
+
+
+def _note_unused_directory(data_dir: str) -> None:
+    """Point out a directory without data, because a mistyped path looks like a new disk."""
+    with disk_errors(data_dir):
+        if os.path.isfile(data_dir) or os.path.isdir(member_directory(OsDisk(no_loop), data_dir)):
+            return
+    print(
+        f"{data_dir} has no member data. Unless its disk is new, check --data-dir: a member that "
+        "uses another directory stays in the old cluster.",
+        file=sys.stderr,
+    )
 
 
 def restore_locally(file: str, identities: Sequence[Any], configs: Sequence[ServerConfig]) -> None:

@@ -142,7 +142,7 @@ class NodeOpener:
         while not has_log(disk, config.data_dir) and (url := self._known.seed_url()):
             self._known.load()
             try:
-                identity = join.find_own_at_seed(config, await self._known.query([url]))
+                identity = join.find_own_at_seed(config, url, await self._known.query([url]))
             except ConfigError as error:
                 self._log_once(f"waiting to join {url}: {error}")
                 await asyncio.sleep(join.RETRY_SECONDS)

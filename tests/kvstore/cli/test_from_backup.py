@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import tracemalloc
 from pathlib import Path
 
@@ -195,3 +196,17 @@ def test_memory_follows_the_prefix_and_progress_is_shown(monkeypatch, capsys):
     finally:
         tracemalloc.stop()
     assert peak < Path("backup").stat().st_size / 5
+
+
+def test_oversized_rollout_names_the_alternatives(db, run):
+    back_up_values({b"app/%d" % number: b"x" * 1_000_000 for number in range(3)})
+    code, _, err = run(*REVERT, "--rollout", "--keys-only")
+    assert (code, state(db)) == (1, {})
+    assert "Roll out smaller prefixes" in err
+
+
+def test_pipe_is_rejected_with_advice(run):
+    reader, writer = os.pipe()
+    with os.fdopen(reader, "rb"), os.fdopen(writer, "wb"):
+        err = run("export", "app/", "out", f"--from-backup=/dev/fd/{reader}")[2]
+    assert "is a pipe; save it to a file first" in err

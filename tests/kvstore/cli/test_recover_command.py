@@ -201,3 +201,34 @@ def test_archive_is_recovered_only_with_a_warning(run, survivor_dir: SurvivorFac
     run("recover", "--join=http://b:2380", f"--data-dir={directory}", "--yes")
     err = run("recover", str(directory), "--dry-run")[2]
     assert f"has no current log; using {directory}/before-restore-1/member" in err
+
+
+@pytest.mark.parametrize("mode", ["--yes", "--dry-run"])
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [("--revision=2", "use an earlier backup"), ("--log=mistyped", "contains no log")],
+)
+def test_impossible_point_in_time_is_rejected_before_the_member_stops(
+    run, survivor_dir: SurvivorFactory, mode: str, option: str, message: str
+):
+    directory = survivor_dir("n1")
+    lock = OsLock(str(directory / "member" / "wal"))
+    code, _, err = run(*from_backup(directory), option, mode)
+    lock.release()
+    assert code == 2
+    assert message in err
+
+
+def test_failed_replay_reports_the_state_of_the_member(run, survivor_dir: SurvivorFactory):
+    directory = survivor_dir("n1")
+    code, _, err = run(*from_backup(directory), f"--log={survivor_dir('n2')}", "--yes")
+    assert code == 2
+    assert "n1 is stopped, and its data is unchanged" in err
+
+
+def test_directory_without_data_is_pointed_out(run, survivor_dir: SurvivorFactory):
+    used = survivor_dir("n1")
+    for directory in (used, used.with_name("mistyped")):
+        join = ["recover", "--join=http://b:2380", f"--data-dir={directory}"]
+        for command in (from_backup(directory), join):
+            assert ("check --data-dir" in run(*command, "--dry-run")[2]) == (directory != used)

@@ -9,8 +9,8 @@ import msgspec
 
 from kvstore.errors import ConfigError
 from kvstore.member.node.backup.destinations import read_path_or_url
-from kvstore.member.node.backup.file import Backup
-from kvstore.member.node.backup.quorum_recovery import member_directory, read_log
+from kvstore.member.node.backup.file import Backup, Summary
+from kvstore.member.node.backup.quorum_recovery import log_segments, member_directory, read_log
 from kvstore.member.node.backup.replay import ReplayBound, replay, state_digest
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.storage.bootstrap import layout_of
@@ -56,7 +56,7 @@ class PointInTimeReader:
             disk, path, check_hash=check_hash, identities=self._identities, keys=keys
         )
         machine = backup.machine
-        self._check_not_newer(machine, path)
+        self._check_not_newer(path, machine.store.revision, machine.store.time)
         reached = machine.store.revision == self._until.revision
         if self._log_of:
             recovered = _read_following_log(disk, self._log_of, machine, path, keys)
@@ -65,18 +65,28 @@ class PointInTimeReader:
         self._add_notes(machine, path, reached=reached)
         return backup
 
-    def _check_not_newer(self, machine: StateMachine, path: str) -> None:
-        store, until = machine.store, self._until
-        if until.revision and store.revision > until.revision:
+    def check(self, disk: Disk, path: str, summary: Summary) -> None:
+        """Make the checks that are possible while the log's member is still running.
+
+        Raises:
+            ConfigError: The backup is newer than the target, or there is no log.
+        """
+        self._check_not_newer(path, summary.revision, summary.time)
+        if self._log_of:
+            log_segments(disk, self._log_of, layout_of(member_directory(disk, self._log_of)))
+
+    def _check_not_newer(self, path: str, revision: int, time: int) -> None:
+        until = self._until
+        if until.revision and revision > until.revision:
             raise ConfigError(
-                f"{path} is at revision {store.revision}, after --revision {until.revision}: "
+                f"{path} is at revision {revision}, after --revision {until.revision}: "
                 f"{_USE_EARLIER}"
             )
-        if until.time and not store.time and store.revision > 1:
+        if until.time and not time and revision > 1:
             raise ConfigError(f"{path} has no timestamp; use --revision")
-        if until.time and store.time > until.time:
+        if until.time and time > until.time:
             raise ConfigError(
-                f"{path} has changes from {timestamp(store.time)}, after --time: {_USE_EARLIER}"
+                f"{path} has changes from {timestamp(time)}, after --time: {_USE_EARLIER}"
             )
 
     def _add_notes(self, machine: StateMachine, path: str, *, reached: bool) -> None:

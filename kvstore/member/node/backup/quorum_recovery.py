@@ -63,6 +63,18 @@ def member_directory(disk: Disk, data_dir: str) -> str:
     return next((path for path in paths if disk.list(layout_of(path).wal)), paths[0])
 
 
+def log_segments(disk: Disk, data_dir: str, where: Layout) -> list[int]:
+    """Return the numbers of a log's segments.
+
+    Raises:
+        ConfigError: The directory has no log.
+    """
+    numbers = segment_numbers(disk, where.wal)
+    if not numbers:
+        raise ConfigError(f"{data_dir} contains no log; pass the member's --data-dir")
+    return numbers
+
+
 def read_log(
     disk: Disk, data_dir: str, where: Layout, *, keep_covered: bool = False, keys: Keyring = NO_KEYS
 ) -> Recovered:
@@ -72,9 +84,7 @@ def read_log(
         ConfigError: The directory has no log.
         WalError: The end of the log is corrupt.
     """
-    numbers = segment_numbers(disk, where.wal)
-    if not numbers:
-        raise ConfigError(f"{data_dir} contains no log; pass the member's --data-dir")
+    numbers = log_segments(disk, data_dir, where)
     return recover(disk, where.wal, numbers, keep_covered=keep_covered, keys=keys).recovered
 
 

@@ -163,12 +163,17 @@ def find_own(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
     return MemberIdentity(newest.cluster_id, member.ID, newest.founders, others, root_hash)
 
 
-def find_own_at_seed(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
+def find_own_at_seed(config: ServerConfig, url: str, views: list[ClusterView]) -> MemberIdentity:
     """Find this member's identity in the view of a restored member (``backup/seed.py``).
 
     Raises:
         ConfigError: That member does not respond, or does not expect this one.
     """
+    if have_common_url([url], config.own_peer_urls):
+        raise ConfigError(
+            "that is this member's own peer URL. Run 'kvstore recover --from-backup' here, or "
+            "'kvstore recover --join' with the restored member's URL"
+        )
     if not views:
         raise ConfigError(
             "no member responds there. Start it, or run 'kvstore recover --join' with the peer URL "

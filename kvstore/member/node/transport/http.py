@@ -573,7 +573,8 @@ class HttpNetwork:
                 f"member {sender:x} belongs to cluster {cluster:x}, but member {self._member_id:x} "
                 f"is in {self._cluster_id:x}: --initial-cluster and --initial-cluster-token must "
                 "match on all members at the first start. Both clusters may hold writes: back up "
-                "each before you remove a data directory"
+                "each before you remove a data directory. After 'kvstore recover --from-backup' on "
+                "one member, the others need 'kvstore recover --join'"
             )
         if sender not in self._peers and len(self._links) - len(self._peers) >= UNKNOWN_PEERS_MAX:
             return sender, "too many connections from unknown members"

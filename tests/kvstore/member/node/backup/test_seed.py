@@ -15,6 +15,7 @@ from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.backup import seed
 from kvstore.member.node.backup.file import read_backup
 from kvstore.member.node.backup.quorum_recovery import examine, recover_state
+from kvstore.member.node.startup.join import find_own_at_seed
 from kvstore.member.node.storage.archive import former_clusters
 from kvstore.types import Member
 from tests.kvstore.member.node.backup.support import (
@@ -203,3 +204,9 @@ def test_voters_come_from_the_backup_unless_the_member_has_moved() -> None:
     same = seed.with_former_voters(config, [Member(1, "a", ("http://a:1",)), *others])
     assert sorted(same.initial_cluster) == ["a", "c"]
     assert seed.with_former_voters(config, [Member(1, "a", ("http://old:1",)), *others]) is config
+
+
+def test_member_that_would_join_itself_names_the_mistake() -> None:
+    config = ServerConfig(name="m0", initial_cluster={"m0": (SEED_URL,)})
+    with pytest.raises(ConfigError, match="this member's own peer URL"):
+        find_own_at_seed(config, SEED_URL, [])
