@@ -4,14 +4,14 @@ from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
-from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.request import Range
 from kvstore.member.api.rest.service_selection import Filter
+from kvstore.member.api.rest.service_steps import SharedSteps, Step, is_checked
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.types import Event, EventType, KeyValue, RangeRequest, RangeResponse
+from kvstore.types import Event, EventType, KeyValue
 from kvstore.types.health_rule import Verdicts
-from kvstore.types.service_health import KEPT, UNCHECKED, registered_status
+from kvstore.types.service_health import KEPT
 
 
 class ServiceEvents:
@@ -24,12 +24,14 @@ class ServiceEvents:
     def __init__(
         self,
         service: Service,
+        steps: SharedSteps,
         watched: Range,
         caller: CallContext,
         selection: Filter,
         encode: Callable[[Event, str | None], bytes],
     ) -> None:
         self._service = service
+        self._steps = steps
         self._lookups = service.handlers.lookups
         self._watched = watched
         self._caller = caller
@@ -48,7 +50,7 @@ class ServiceEvents:
         if revision >= self._service.machine.store.compacted_revision:
             self._verdicts = self._verdicts_at(revision)
         if self._filter.passing:
-            self._wanted = self._filter.wanted(await self._read(revision), self._verdicts)
+            await self._step(revision, self._verdicts)
         self._lookups.subscribe(self._poll)
 
     def close(self) -> None:
@@ -58,13 +60,12 @@ class ServiceEvents:
     async def advance(self, revision: int, events: list[Event]) -> Iterator[bytes]:
         """Move to a revision, and encode its events and the status changes since the last one."""
         old, old_wanted = self._verdicts, self._wanted
-        new, items = self._verdicts_at(revision), []
+        new, changed = self._verdicts_at(revision), []
         if self._differs(new) or (events and self._filter.passing):
-            items = await self._read(revision)
-            self._wanted = self._filter.wanted(items, new)
+            changed = await self._step(revision, new)
         self._verdicts, self._version = new, None
         for item in (each.kv for each in events):
-            if item is not None and item.version and _is_checked(item):
+            if item is not None and item.version and is_checked(item):
                 self._newest = max(self._newest, item.create_revision)
 
         def encoded() -> Iterator[bytes]:
@@ -81,11 +82,9 @@ class ServiceEvents:
                 was_kept.pop(each.kv.key, None)
                 if each.kv.key not in kept:
                     yield self._encode(each, shown(each.kv, new, self._wanted) if is_put else None)
-            for item in items:
-                if (not events or item.mod_revision < revision) and _is_checked(item):
-                    status = shown(item, new, self._wanted)
-                    if status != shown(item, old, old_wanted):
-                        yield self._encode(Event(EventType.PUT, item), status)
+            for item, status in changed:
+                if not events or item.mod_revision < revision:
+                    yield self._encode(Event(EventType.PUT, item), status)
             for item in was_kept.values():
                 yield self._encode(Event(EventType.PUT, item), None)
 
@@ -111,14 +110,10 @@ class ServiceEvents:
         scope = self._watched[0], self._newest
         return verdicts.within(*scope) != self._verdicts.within(*scope)
 
-    async def _read(self, revision: int) -> list[KeyValue]:
-        revision = max(revision, self._service.machine.store.compacted_revision)
-        read = RangeRequest(*self._watched, revision=revision, serializable=True)
-        response: RangeResponse = await response_to(self._service.range, read, self._caller)
-        checked = filter(_is_checked, response.kvs)
-        self._newest = max((item.create_revision for item in checked), default=0)
-        return response.kvs
-
-
-def _is_checked(item: KeyValue) -> bool:
-    return registered_status(item.key, item.value) == UNCHECKED
+    async def _step(self, revision: int, new: Verdicts) -> list[tuple[KeyValue, str | None]]:
+        """Update the selection, and return the instances whose status has changed."""
+        # Watchers that last advanced at different times then have equal steps.
+        old = self._verdicts.within(self._watched[0], self._newest)
+        step = Step(self._watched, self._filter, revision, old, new, self._wanted)
+        self._wanted, self._newest, changed = await self._steps.result(step, self._caller)
+        return changed

@@ -43,6 +43,7 @@ from kvstore.member.api.rest.route import (
 from kvstore.member.api.rest.serialize import as_of, closing, opening, revision_of
 from kvstore.member.api.rest.service_events import ServiceEvents
 from kvstore.member.api.rest.service_selection import Filter, Selection
+from kvstore.member.api.rest.service_steps import SharedSteps
 from kvstore.member.api.rest.ttl import put_for
 from kvstore.member.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.member.rpc.context import CallContext
@@ -184,6 +185,7 @@ class RestServices(Handlers):
         self._shared: dict[str | None, SharedEvents] = {}
         """The encoded events by status."""
         self._listings = BodyCache(measure_records)
+        self._steps = SharedSteps(service)
 
     @_read_route(PATH, Services | list[TargetGroup])
     async def get_services(
@@ -215,10 +217,10 @@ class RestServices(Handlers):
         lists_instances = bool(name or as_targets)
         chosen = _filter(query, name, lists_instances=lists_instances) if query.given else _ALL
         if query.watch:
-            events = ServiceEvents(self._service, watched, caller, chosen, self._encode_event)
+            events = self._events(watched, caller, chosen)
             return self._watches.stream(watched, after, caller, events)
         if query.wait:
-            events = ServiceEvents(self._service, watched, caller, chosen, self._encode_event)
+            events = self._events(watched, caller, chosen)
             statuses = events if name else None
             if not await self._watches.changes_within(query.wait, watched, after, caller, statuses):
                 return unchanged(after)
@@ -247,6 +249,11 @@ class RestServices(Handlers):
             raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance", as_of(revision))
         body = _instance(response.kvs[0], verdicts.status_of(response.kvs[0]))
         return HttpResponse(body + b"\n", None, 200, JSON_HEAD + as_of(revision))
+
+    def _events(self, watched: Range, caller: CallContext, chosen: Filter) -> ServiceEvents:
+        return ServiceEvents(
+            self._service, self._steps, watched, caller, chosen, self._encode_event
+        )
 
     def _encode_event(self, change: t.Event, status: str | None) -> bytes:
         if change.kv is not None and not change.kv.mod_revision:

@@ -3,7 +3,9 @@
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, KvError
@@ -14,6 +16,7 @@ from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.discovery.summaries import ServiceSummaries, summarize
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.mvcc.key_index import size_of
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -25,6 +28,8 @@ POLL_SECONDS: Final = 0.2
 CACHED_PAGES_MAX: Final = 128
 CACHED_PAGE_BYTES_MAX: Final = 128 * 1024
 
+T = TypeVar("T")
+
 
 class LookupHandlers:
     """The handlers for the statuses of instances.
@@ -32,6 +37,7 @@ class LookupHandlers:
     Attributes:
         verdicts: Returns the verdicts on a range at a revision.
         states: Returns the current states of registered instances.
+        admit: Authorizes a read.
     """
 
     def __init__(
@@ -48,6 +54,7 @@ class LookupHandlers:
         self._statuses = statuses
         self.verdicts = statuses.verdicts
         self.states = statuses.states
+        self.admit = access.admit
 
     def lookup(
         self, request: t.LookupRequest, caller: CallContext, reply: Reply[t.LookupResponse]
@@ -119,6 +126,17 @@ class LookupHandlers:
     ) -> None:
         """Summarize the services under a prefix, with the permissions of a listing."""
         self._tasks.start(summarize(self._access, self._statuses, request, caller), reply)
+
+    def start_read(
+        self, request: t.RangeRequest, convert: Callable[[list[t.KeyValue]], T]
+    ) -> SharedResult[T]:
+        """Read instances at a revision, or else at the oldest one. It does not authorize."""
+
+        async def work() -> T:
+            revision = max(request.revision, self._access.store.compacted_revision)
+            return convert((await self._access.read(replace(request, revision=revision))).kvs)
+
+        return SharedResult(self._tasks, work())
 
     def subscribe(self, callback: Callable[[object], None]) -> None:
         """Call back periodically, with the same object as long as the verdicts are unchanged."""
