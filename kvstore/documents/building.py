@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import filterfalse
 from typing import Any
 
-from kvstore.documents.layers import EXTENSIONS, Layer, ParsedLayers
+from kvstore.documents.layers import EXTENSIONS, Layer, ParsedLayers, SharedStacks
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.schema_shape import Shape
 
@@ -16,6 +17,7 @@ def assemble(
     format_name: str,
     tick: Callable[[], None],
     validate: Callable[[dict[str, Any]], None] | None = None,
+    shared: SharedStacks | None = None,
 ) -> dict[str, Any]:
     """Return the object to encode in a format.
 
@@ -25,28 +27,34 @@ def assemble(
         format_name: One of ``FORMATS``.
         tick: Called for each step of the work. It may raise to stop it.
         validate: Receives the object that schemas describe, and may raise.
+        shared: The work of other documents with the same ``shape`` and ``validate``.
 
     Raises:
         ValueError: The keys do not form an object. The message quotes no value.
     """
-    parsed = parse_layers(layers, shape, format_name, tick)
+    parsed = parse_layers(layers, shape, format_name, tick, shared)
     document: dict[str, Any] = parsed.document(format_name)
-    if validate is not None:
+    if validate is not None and not parsed.stack.is_valid:
         validate(parsed.document() if format_name in PROPERTY_OF else document)
+        parsed.stack.is_valid = True
     return document
 
 
 def parse_layers(
-    layers: Sequence[Layer], shape: Shape, format_name: str, tick: Callable[[], None]
+    layers: Sequence[Layer],
+    shape: Shape,
+    format_name: str,
+    tick: Callable[[], None],
+    shared: SharedStacks | None = None,
 ) -> ParsedLayers:
     """Parse layers for a format. Raises ``ValueError`` as ``assemble`` does."""
     for prefix, values, _ in layers:
-        for key in values:
+        for key in filterfalse(bytes.isascii, values):
             tick()
-            if not key.isascii() and key.decode(errors="ignore").encode() != key:
+            if key.decode(errors="ignore").encode() != key:
                 name = (prefix + key).decode(errors="backslashreplace")
                 raise ValueError(f"{name!r}: the key is not UTF-8 text")
-    parsed = ParsedLayers(layers, shape, tick, is_flat=format_name in PROPERTY_OF)
+    parsed = ParsedLayers(layers, shape, tick, shared, is_flat=format_name in PROPERTY_OF)
     if not parsed.is_object:
         raise ValueError("the key that equals a prefix must hold a JSON or YAML object")
     return parsed
@@ -99,10 +107,19 @@ class DocumentShape(Shape):
 
     def child(self, name: str) -> Shape:
         """Return the shape of a property."""
-        if not (self._shapes or self._mounts or name.lower().endswith(EXTENSIONS)):
-            # Without schemas, all such properties have the same shape.
-            self._plain = self._plain or DocumentShape([], [], is_free=self._is_free)
-            return self._plain
+        is_named = (self._shapes or self._mounts) and self._mentions(name)
+        if is_named or name.lower().endswith(EXTENSIONS):
+            return self._child(name)
+        # All other properties have the same shape.
+        self._plain = self._plain or self._child(name)
+        return self._plain
+
+    def _mentions(self, name: str) -> bool:
+        if any(each.declares(name) for each in self._shapes):
+            return True
+        return any(path[0] == name for path, _ in self._mounts)
+
+    def _child(self, name: str) -> DocumentShape:
         mounts = [(path[1:], shape) for path, shape in self._mounts if path[0] == name]
         shapes = [each.child(name) for each in self._shapes]
         return DocumentShape(shapes, mounts, name, is_free=self._is_free)

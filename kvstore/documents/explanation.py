@@ -5,7 +5,7 @@ from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from kvstore.documents.building import parse_layers
-from kvstore.documents.layers import Layer, ParsedLayers
+from kvstore.documents.layers import Layer, ParsedLayers, SharedStacks
 from kvstore.documents.merging import ItemProblem, Merge, Setting
 from kvstore.documents.schema_shape import Shape
 from kvstore.util.quoting import counted, escape_bytes, escape_text
@@ -23,10 +23,14 @@ class Explanation(NamedTuple):
 
 
 def explain(
-    layers: Sequence[Layer], shape: Shape, format_name: str, tick: Callable[[], None]
+    layers: Sequence[Layer],
+    shape: Shape,
+    format_name: str,
+    tick: Callable[[], None],
+    shared: SharedStacks | None = None,
 ) -> Explanation:
     """Explain the object that ``assemble`` returns. It takes and raises the same."""
-    parsed = parse_layers(layers, shape, format_name, tick)
+    parsed = parse_layers(layers, shape, format_name, tick, shared)
     merge = parsed.merge(format_name)
     problems = map(_item_warning, merge.item_problems)
     disagreements = _disagreements(parsed) if len(layers) > 1 else ()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
-from functools import cached_property, reduce
-from itertools import accumulate
-from typing import Any, Final, NamedTuple
+from functools import partial, reduce
+from itertools import accumulate, chain
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -87,11 +88,111 @@ class _Entry(NamedTuple):
     hint: Hint
 
 
-class _ParsedLayer(NamedTuple):
-    """A layer's object, and the value of each key by its path, which several keys may share."""
+class TypedLayer:
+    """A layer whose values are parsed.
 
-    document: Any
-    sources: dict[Path, list[tuple[_Entry, Any]]]
+    Attributes:
+        document: Its object.
+        sources: The value of each key by its path, which several keys may share.
+        hints: Its hints, including inherited ones.
+        depends_on_format: Whether a flat format reads a number differently, to keep its digits.
+    """
+
+    def __init__(
+        self,
+        document: Any,
+        sources: dict[Path, list[tuple[_Entry, Any]]],
+        hints: Mapping[bytes, Hint],
+        *,
+        depends_on_format: bool,
+    ) -> None:
+        self.document = document
+        self.sources = sources
+        self.hints = hints
+        self.depends_on_format = depends_on_format
+        self._settings: list[Setting] | None = None
+
+    def settings(self, tick: Callable[[], None]) -> list[Setting]:
+        """Return its leaves."""
+        if self._settings is None:
+            self._settings = _settings_of(self, tick)
+        return self._settings
+
+
+class LayerStack:
+    """A parsed layer on top of the earlier ones, from which it inherits types.
+
+    Documents that begin with the same layers share a stack, on any thread. A derived value is
+    therefore stored only when it is complete, and is never modified.
+
+    Attributes:
+        below: The stack of the earlier layers, or None if this one is empty.
+        layers: The parsed layers, in order.
+        size_bytes: An estimate of the memory of all of them, if the stack is shared.
+        is_valid: Whether their merge is known to satisfy the schemas.
+    """
+
+    def __init__(self, below: LayerStack | None = None, top: TypedLayer | None = None) -> None:
+        self.below = below
+        self.layers: tuple[TypedLayer, ...] = (*below.layers, top) if below and top else ()
+        self.size_bytes = 0
+        self.is_valid = False
+        self._inherited: _InheritedHints | None = None
+        self._outline = b""
+        self._merges: dict[object, Merge] = {}
+
+    def parse(
+        self, layer: Layer, shape: Shape, tick: Callable[[], None], *, is_flat: bool
+    ) -> TypedLayer:
+        """Parse a further layer."""
+        layer = self.hints(tick).applied(layer, tick)
+        earlier = [each.document for each in reversed(self.layers)]
+        return _parse_layer(layer, earlier, shape, tick, is_flat=is_flat)
+
+    def outline(self, tick: Callable[[], None]) -> bytes:
+        """Return a hash of the names, types and hints. ``parse`` depends on no other value."""
+        if self.below is not None and not self._outline:
+            top, digest = self.layers[-1], hashlib.blake2b(self.below.outline(tick))
+            for part in chain(_outline_of(top.document), top.hints.items()):
+                tick()
+                digest.update(ascii(part).encode())
+            self._outline = digest.digest()
+        return self._outline
+
+    def settings(self, tick: Callable[[], None]) -> list[list[Setting]]:
+        """Return the leaves of each layer."""
+        return [layer.settings(tick) for layer in self.layers]
+
+    def merge(self, format_name: str, tick: Callable[[], None]) -> Merge | None:
+        """Return the start of a merge with further layers, unless the stack is empty."""
+        if self.below is None:
+            return None
+        if (rules := PROPERTY_OF.get(format_name)) not in self._merges:
+            start = self.below.merge(format_name, tick)
+            self._merges[rules] = Merge(self.settings(tick), format_name, tick, start=start)
+        return self._merges[rules]
+
+    def hints(self, tick: Callable[[], None]) -> _InheritedHints:
+        """Return the hints that a further layer inherits."""
+        if self.below is None:
+            return _InheritedHints({}, {})
+        if self._inherited is None:
+            self._inherited = self.below.hints(tick).extended(self.layers[-1].hints, tick)
+        return self._inherited
+
+
+class SharedStacks(Protocol):
+    """The stacks that documents with the same shape share."""
+
+    def stack_of(
+        self,
+        layers: tuple[Layer, ...],
+        below: LayerStack,
+        parse: Callable[[], TypedLayer],
+        *,
+        is_flat: bool,
+    ) -> LayerStack:
+        """Return the stack of some layers, of which ``parse`` reads the last."""
 
 
 class ParsedLayers:
@@ -101,6 +202,7 @@ class ParsedLayers:
         layers: The layers, in order.
         shape: Decides which dots in a key nest, and the type of each value before its hint does.
         tick: Called for each step of the work. It may raise to stop it.
+        shared: The stacks that other documents have parsed with the same shape.
         is_flat: Whether the result becomes text, in which a number keeps its digits, as in 1.10.
 
     Raises:
@@ -112,16 +214,24 @@ class ParsedLayers:
         layers: Iterable[Layer],
         shape: Shape,
         tick: Callable[[], None] = lambda: None,
+        shared: SharedStacks | None = None,
         *,
         is_flat: bool = False,
     ) -> None:
         self._shape = shape
         self._tick = tick
         self._merges: dict[object, Merge] = {}
-        self._parsed: list[_ParsedLayer] = []
-        for layer in with_inherited_hints(layers, tick):
-            earlier = [each.document for each in reversed(self._parsed)]
-            self._parsed.append(_parse_layer(layer, earlier, shape, tick, is_flat=is_flat))
+        self._is_shared = shared is not None
+        self.stack = LayerStack()
+        leading: tuple[Layer, ...] = ()
+        for layer in layers:
+            leading += (layer,)
+            parse = partial(self.stack.parse, layer, shape, tick, is_flat=is_flat)
+            if shared is None:
+                self.stack = LayerStack(self.stack, parse())
+            else:
+                self.stack = shared.stack_of(leading, self.stack, parse, is_flat=is_flat)
+        self._parsed = self.stack.layers
 
     @property
     def is_object(self) -> bool:
@@ -136,22 +246,23 @@ class ParsedLayers:
 
     def settings(self, format_name: str) -> list[Setting]:
         """Return the leaves of the merged object."""
-        return list(map(self._retyped, self.merge(format_name).settings()))
+        settings = self.merge(format_name).settings()
+        return [self._retyped(each) if each.is_dotted else each for each in settings]
 
     def merge(self, format_name: str) -> Merge:
         """Return the merge by the rules of a format."""
         if (rules := PROPERTY_OF.get(format_name)) not in self._merges:
-            self._merges[rules] = Merge(self._layer_settings, format_name, self._tick)
+            stack, tick = self.stack, self._tick
+            start = (
+                stack.below.merge(format_name, tick) if self._is_shared and stack.below else None
+            )
+            self._merges[rules] = Merge(stack.settings(tick), format_name, tick, start=start)
         return self._merges[rules]
-
-    @cached_property
-    def _layer_settings(self) -> list[list[Setting]]:
-        return [_settings_of(layer, self._tick) for layer in self._parsed]
 
     def _retyped(self, setting: Setting) -> Setting:
         """Apply the schema of the object into which a name from a properties file has moved."""
         self._tick()
-        if not (setting.is_dotted and isinstance(setting.value, str)):
+        if not isinstance(setting.value, str):
             return setting
         shape = reduce(lambda at, name: at.child(name), setting.path, self._shape)
         if not shape.names_type or "string" in (shape.types or ()):
@@ -162,7 +273,13 @@ class ParsedLayers:
             raise ValueError(f"{_quoted(setting.keys[0])}: {error}") from None
 
 
-def _settings_of(layer: _ParsedLayer, tick: Callable[[], None]) -> list[Setting]:
+def _outline_of(value: Any, name: str = "", depth: int = 0) -> Iterator[object]:
+    yield depth, name, INHERITED_KINDS.get(type(value))
+    for child_name, child in value.items() if isinstance(value, dict) else ():
+        yield from _outline_of(child, child_name, depth + 1)
+
+
+def _settings_of(layer: TypedLayer, tick: Callable[[], None]) -> list[Setting]:
     """Return a layer's leaves. A key overrides the value that a file above it has at its path."""
     is_dotted = any(entry.hint.dotted for each in layer.sources.values() for entry, _ in each)
     settings = []
@@ -188,17 +305,31 @@ def with_inherited_hints(
     layers: Iterable[Layer], tick: Callable[[], None] = lambda: None
 ) -> Iterator[Layer]:
     """Give each override the type and the names of the key that it replaces, unless it has any."""
-    # By dotted name, because an override may have another spelling.
-    kinds: dict[bytes, str] = {}
-    slashes: dict[bytes, tuple[int, ...]] = {}
-    hints: dict[bytes, Hint] = {}
+    inherited = _InheritedHints({}, {})
     for layer in layers:
+        typed = inherited.applied(layer, tick)
+        yield typed
+        inherited = inherited.extended(typed.hints, tick)
+
+
+class _InheritedHints(NamedTuple):
+    """The hints of earlier layers. Kinds are by dotted name, which all spellings share."""
+
+    kinds: dict[bytes, str]
+    slashes: dict[bytes, tuple[int, ...]]
+
+    def extended(self, hints: Mapping[bytes, Hint], tick: Callable[[], None]) -> _InheritedHints:
+        kinds, slashes = dict(self.kinds), dict(self.slashes)
         for key, hint in hints.items():
             tick()
             kinds[dotted_key(key)] = "" if hint.kind == "null" else hint.kind
             slashes[key] = hint.slashes
             if hint.dotted and b"[0]" in key:
                 kinds[dotted_key(key.partition(b"[0]")[0])] = "json"
+        return _InheritedHints(kinds, slashes)
+
+    def applied(self, layer: Layer, tick: Callable[[], None]) -> Layer:
+        kinds, slashes = self
         hints = dict(layer.hints)
         for key in layer.values if kinds else ():
             tick()
@@ -207,7 +338,7 @@ def with_inherited_hints(
                 # A key with a rank comes from a file, which decides where its names end.
                 literal = own.slashes if own.rank else own.slashes or slashes.get(key, ())
                 hints[key] = Hint(own.kind or kind, own.rank, literal, own.dotted)
-        yield layer._replace(hints=hints)
+        return layer._replace(hints=hints)
 
 
 def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
@@ -243,11 +374,12 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
 
 def _parse_layer(
     layer: Layer, earlier: Sequence[Any], shape: Shape, tick: Callable[[], None], *, is_flat: bool
-) -> _ParsedLayer:
+) -> TypedLayer:
     tree = Tree()
     sources: dict[Path, list[tuple[_Entry, Any]]] = {}
     folder: list[str] = []
     above = [shape]
+    depends_on_format = False
     for entry in _ordered_entries(layer, shape, tick):
         tick()
         path, key, data, hint = entry
@@ -260,14 +392,23 @@ def _parse_layer(
             kind = hint.kind or _kind_at(path, tree.holder[""], *earlier)
             own = above[-1].child(path[-1]) if path else shape
             value = read_value(data, kind, own, tick)
-            if is_flat and kind == "number" and msgspec.json.encode(value) != data:
-                value = read_value(data, "", own, tick)
+            if kind == "number" and not _has_text(value, data):
+                depends_on_format = True
+                if is_flat:
+                    value = read_value(data, "", own, tick)
         except ValueError as error:
             raise ValueError(f"{_quoted(key)}: {error}") from None
         if not tree.add(path, value, above):
             raise NestingError(key)
         sources.setdefault(tuple(path), []).append((entry, value))
-    return _ParsedLayer(tree.holder[""], sources)
+    return TypedLayer(tree.holder[""], sources, layer.hints, depends_on_format=depends_on_format)
+
+
+def _has_text(value: Any, data: bytes) -> bool:
+    try:
+        return msgspec.json.encode(value) == data
+    except UnicodeEncodeError:
+        return False
 
 
 def _quoted(key: bytes) -> str:

@@ -26,6 +26,8 @@ NAME_CHARACTERS_MAX: Final = 64 * 1024 * 1024
 """The total length of the dotted names, each of which repeats the names of its parents."""
 _FOLDER_CHARACTERS_MAX: Final = 256
 """Dotted names move only into objects with a name this short, which bounds the work for each."""
+_STEP: Final = 32
+"""The names per tick in the loops where a tick costs more than a name."""
 
 
 class Setting(NamedTuple):
@@ -66,23 +68,6 @@ class ItemProblem(NamedTuple):
     dropped_count: int
 
 
-class _Node:
-    """A name in the merged document. It outlives its setting, so that it keeps its position."""
-
-    __slots__ = ("children", "setting")
-
-    def __init__(self) -> None:
-        self.children: dict[str, _Node] = {}
-        self.setting: Setting | None = None
-
-    def descendants(self, tick: Callable[[], None]) -> Iterator[_Node]:
-        for child in self.children.values():
-            tick()
-            yield child
-            if child.children:
-                yield from child.descendants(tick)
-
-
 def is_heading(value: Any) -> bool:
     """Recognize a value such as the null of ``db:``, which in a flat format yields to ``db.a``."""
     return value is None or isinstance(value, dict)
@@ -96,6 +81,7 @@ class Merge:
         format_name: The format, which decides whether ``maxSize`` overrides ``max-size``.
         tick: Called for each step of the work. It may raise to stop the merge.
         as_written: Keep each override's own spelling, because the result is stored as keys.
+        start: A merge of the first layers by the same rules, whose work need not be repeated.
 
     Attributes:
         item_problems: The overrides of list items that deserve a warning.
@@ -111,19 +97,36 @@ class Merge:
         tick: Callable[[], None] = lambda: None,
         *,
         as_written: bool = False,
+        start: Merge | None = None,
     ) -> None:
         self._is_flat = format_name in PROPERTY_OF
         self._property_of = PROPERTY_OF.get(format_name, list_name)
         self._tick = tick
         self._as_written = as_written
-        self._root = _Node()
-        self._nodes: dict[str, dict[Path, _Node]] = {}
+        self._layers = layers
+        self._settings: dict[Path, Setting] = {}
+        self._children: dict[Path, dict[Path, None]] = {(): {}}
+        """The names in each object. A name outlives its setting, so that it keeps its position."""
+        self._places: dict[str, dict[Path, None]] = {}
         """The places at which each property has been set. A list's items are one property."""
         self._characters = 0
         self._folders = _folders_of(layers, tick)
         self.item_problems: list[ItemProblem] = []
-        for layer in layers:
+        merged_count = 0 if start is None else self._resume(start)
+        for layer in layers[merged_count:]:
             self._add(layer)
+
+    def _resume(self, start: Merge) -> int:
+        """Copy the state of another merge if possible, and return how many layers it covers."""
+        # The names of a properties file also move into the objects of later layers.
+        if start._folders != self._folders and _has_dotted(start._layers):
+            return 0
+        self._settings, self._places = start._settings.copy(), start._places.copy()
+        for path, children in start._children.items():
+            self._tick()
+            self._children[path] = children.copy()
+        self._characters, self.item_problems = start._characters, start.item_problems.copy()
+        return len(start._layers)
 
     def settings(self, yields: Callable[[Any], bool] = is_heading) -> list[Setting]:
         """Return the result in the document's order. No path is below another one.
@@ -132,15 +135,25 @@ class Merge:
             ValueError: One layer has two values for a name that can have only one spelling.
         """
         settings, has_parent_values = [], False
-        for node in self._root.descendants(self._tick):
-            if node.setting is None:
-                continue
-            if node.children and any(each.setting for each in node.descendants(self._tick)):
-                if yields(node.setting.value):
+        for setting in self._below(()):
+            if setting.path in self._children and self._below(setting.path):
+                if yields(setting.value):
                     continue
                 has_parent_values = True
-            settings.append(node.setting)
+            settings.append(setting)
         return _side_by_side(settings, self._tick) if has_parent_values else settings
+
+    def _below(self, parent: Path) -> list[Setting]:
+        """Return the settings below a name, in the document's order."""
+        settings = []
+        for position, path in enumerate(self._children[parent]):
+            if not position % _STEP:
+                self._tick()
+            if setting := self._settings.get(path):
+                settings.append(setting)
+            if path in self._children:
+                settings += self._below(path)
+        return settings
 
     def _add(self, layer: Sequence[Setting]) -> None:
         groups: dict[str, list[Setting]] = {}
@@ -153,17 +166,19 @@ class Merge:
         occupied = _Occupied(layer, self._tick)
         results: dict[Path, tuple[str, Setting]] = {}
         for name, group in groups.items():
-            for path, setting in self._override(self._nodes.get(name, {}), group, occupied):
+            # A copy, because the merge that this one resumes may have the same dictionary.
+            places = self._places[name] = dict(self._places.get(name, {}))
+            for path, setting in self._override(places, group, occupied):
                 results[path] = name, setting
         for setting in layer:
             if setting.path in results:
                 self._insert(*results[setting.path])
 
     def _override(
-        self, nodes: Mapping[Path, _Node], group: list[Setting], occupied: _Occupied
+        self, places: Iterable[Path], group: list[Setting], occupied: _Occupied
     ) -> Iterator[tuple[Path, Setting]]:
         """Remove the earlier values of one property, and yield its new ones by written path."""
-        earlier = [node.setting for node in nodes.values() if node.setting]
+        earlier = [self._settings[path] for path in places if path in self._settings]
         paths = [setting.path for setting in group]
         if earlier and not self._as_written and all(item_steps(each.name) for each in group):
             group, earlier = self._combine_items(group, earlier, occupied)
@@ -171,7 +186,7 @@ class Merge:
         positions = {setting.name: position for position, setting in enumerate(group)}
         replaced: list[list[Setting]] = [[] for _ in group]
         for old in earlier:
-            nodes[old.path].setting = None
+            del self._settings[old.path]
             replaced[positions.get(old.name, 0)].append(old)
         for path, setting, olds in zip(paths, group, replaced, strict=False):
             self._tick()
@@ -228,19 +243,22 @@ class Merge:
 
     def _insert(self, name: str, setting: Setting) -> None:
         self._tick()
-        node, conflicts = self._root, []
+        path: Path = ()
+        conflicts = []
         for step in setting.path:
-            if node.setting:
-                conflicts.append(node)
-            node = node.children.get(step) or node.children.setdefault(step, _Node())
-        if node.children and not self._is_flat and not isinstance(setting.value, dict):
-            conflicts += node.descendants(self._tick)
+            if path in self._settings:
+                conflicts.append(self._settings[path])
+            siblings = self._children.setdefault(path, {})
+            path += (step,)
+            siblings[path] = None
+        if path in self._children and not self._is_flat and not isinstance(setting.value, dict):
+            conflicts += self._below(path)
         if conflicts and not self._is_flat:
-            setting = setting.overriding(each.setting for each in conflicts if each.setting)
+            setting = setting.overriding(conflicts)
             for each in conflicts:
-                each.setting = None
-        node.setting = setting
-        self._nodes.setdefault(name, {})[setting.path] = node
+                del self._settings[each.path]
+        self._settings[path] = setting
+        self._places[name][path] = None
 
 
 class _Occupied:
@@ -269,12 +287,17 @@ class _Occupied:
 def document_of(settings: Iterable[Setting], tick: Callable[[], None] = lambda: None) -> Any:
     """Nest the result of a merge."""
     root: dict[str, Any] = {}
-    for setting in settings:
-        tick()
-        parent = root
-        for name in setting.path[:-1]:
-            parent = parent.setdefault(name, {})
-        parent[setting.path[-1]] = setting.value
+    folder: Path = ()
+    parent = root
+    for position, setting in enumerate(settings):
+        if not position % _STEP:
+            tick()
+        path = setting.path
+        if path[:-1] != folder:
+            folder, parent = path[:-1], root
+            for name in folder:
+                parent = parent.setdefault(name, {})
+        parent[path[-1]] = setting.value
     return root
 
 
@@ -291,10 +314,14 @@ def _items_of(settings: Iterable[Setting]) -> list[Item]:
     return [Item(each.name, each.value, each.is_untyped) for each in settings]
 
 
+def _has_dotted(layers: Sequence[Sequence[Setting]]) -> bool:
+    return any(each.is_dotted for layer in layers for each in layer)
+
+
 def _folders_of(layers: Sequence[Sequence[Setting]], tick: Callable[[], None]) -> dict[str, Path]:
     """Return the objects into which the names of properties files move, by dotted name."""
     folders: dict[str, Path] = {}
-    if len(layers) > 1 and any(each.is_dotted for layer in layers for each in layer):
+    if len(layers) > 1 and _has_dotted(layers):
         for parent in dict.fromkeys(each.path[:-1] for layer in layers for each in layer):
             tick()
             for end in range(1, len(parent) + 1):

@@ -17,6 +17,10 @@ COMMON_FORMATS: Final = ("json", "yaml", "properties")
 others, so that is worth a warning only if someone reads them.
 """
 
+_SMALL_OBJECT_NAMES: Final = 1024
+_SMALL_OBJECT_CHARACTERS: Final = 64 * 1024
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+
 _Tick: TypeAlias = Callable[[], None]
 
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
@@ -61,9 +65,17 @@ def _literal(value: object) -> str:
     return msgspec.json.encode(value).decode()
 
 
+def _is_small(value: dict[str, Any]) -> bool:
+    """Return whether an object can be encoded in one step."""
+    if len(value) > _SMALL_OBJECT_NAMES or not _SCALARS.issuperset(map(type, value.values())):
+        return False
+    strings = [each for each in value.values() if isinstance(each, str)]
+    return sum(map(len, [*value, *strings])) <= _SMALL_OBJECT_CHARACTERS
+
+
 def _json_parts(value: Any) -> Iterator[str]:
     """Encode in small steps, because YAML aliases can expand far beyond the size limit."""
-    if isinstance(value, dict) and value:
+    if isinstance(value, dict) and not _is_small(value):
         for position, (name, child) in enumerate(value.items()):
             yield f"{',' if position else '{'}{_literal(name)}:"
             yield from _json_parts(child)

@@ -42,9 +42,13 @@ def breakages(
     shape: Shape,
     tick: Callable[[], None],
     formats: Collection[str] = FORMATS,
+    document: dict[str, Any] | None = None,
 ) -> list[Breakage]:
-    """Return the problems of the formats that were readable before a change."""
-    failures = _failures(after, shape, tick, formats)
+    """Return the problems of the formats that were readable before a change.
+
+    ``document`` is the ``layer_document`` of ``after``, if the caller has it.
+    """
+    failures = _failures(after, shape, tick, formats, document)
     old = _failures(before, shape, tick, formats) if failures else {}
     results: dict[str, Breakage] = {}
     for name, error in failures.items():
@@ -66,11 +70,11 @@ def new_repeat(before: Layer, after: Layer, shape: Shape, tick: Callable[[], Non
 
 
 def new_similar_names(
-    before: Layer, after: Layer, shape: Shape, tick: Callable[[], None]
+    before: Layer, after: dict[str, Any], shape: Shape, tick: Callable[[], None]
 ) -> list[str]:
     """Return the relative keys that Spring can no longer tell apart after a change."""
-    similar = _similar(after, shape, tick)
-    stored = _similar(before, shape, tick) if similar else set()
+    similar = _similar(after, tick)
+    stored = _similar(layer_document(before, shape, tick), tick) if similar else set()
     return sorted("/".join(path) for path in similar - stored)
 
 
@@ -101,12 +105,16 @@ def _keeps_text(value: Any, data: bytes) -> bool:
 
 
 def _failures(
-    layer: Layer, shape: Shape, tick: Callable[[], None], formats: Collection[str]
+    layer: Layer,
+    shape: Shape,
+    tick: Callable[[], None],
+    formats: Collection[str],
+    document: dict[str, Any] | None = None,
 ) -> dict[str, ValueError]:
     """Return the reason why each failing format fails."""
     try:
         # The formats of a single layer differ only in their encoding.
-        document = assemble([layer], shape, "properties", tick)
+        document = document or assemble([layer], shape, "properties", tick)
     except ValueError as error:
         return dict.fromkeys(FORMATS, copy_of(error))
     failures = {}
@@ -122,7 +130,7 @@ def _repeats(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[tuple
     """Describe each dotted name that two values have, by that name and whether they are equal."""
     owners, repeats, size = Owners(), {}, 0
     first_values: dict[str, Any] = {}
-    for path, value in _leaves(_document(layer, shape, tick), (), tick):
+    for path, value in _leaves(layer_document(layer, shape, tick), (), tick):
         name = dotted_name(path)
         first_value = first_values.setdefault(name, value)
         if collision := owners.claim(name, path):
@@ -133,9 +141,9 @@ def _repeats(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[tuple
     return repeats
 
 
-def _similar(layer: Layer, shape: Shape, tick: Callable[[], None]) -> set[Path]:
+def _similar(document: dict[str, Any], tick: Callable[[], None]) -> set[Path]:
     paths, size = [], 0
-    for path, _ in values_by_path(_document(layer, shape, tick)):
+    for path, _ in values_by_path(document):
         tick()
         paths.append(path)
         size += sum(map(len, path))
@@ -144,7 +152,7 @@ def _similar(layer: Layer, shape: Shape, tick: Callable[[], None]) -> set[Path]:
     return set(similar_paths(paths))
 
 
-def _document(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[str, Any]:
+def layer_document(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[str, Any]:
     """Return a layer's object, which is empty if its keys form none."""
     try:
         return assemble([layer], shape, "properties", tick)

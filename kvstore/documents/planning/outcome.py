@@ -16,6 +16,7 @@ from kvstore.documents.readability import (
     Breakage,
     breakages,
     converted_strings,
+    layer_document,
     new_repeat,
     new_similar_names,
 )
@@ -70,9 +71,10 @@ def check_outcome(
         lookalikes = lookalike_warnings(before, after, shape, tick, quoted)
         if not (is_file or before.hints):
             return lookalikes
-        broken = breakages(before, after, shape, tick)
+        document = layer_document(after, shape, tick)
+        broken = breakages(before, after, shape, tick, document=document)
         repeat = new_repeat(before, after, shape, tick) if broken and is_file else ""
-        similar = new_similar_names(before, after, shape, tick) if is_file else []
+        similar = new_similar_names(before, document, shape, tick) if is_file else []
         for name, kind in converted_strings(after._replace(values=written), shape, tick):
             converted[kind].append(escape_bytes(prefix + name))
     except _TooLargeError:

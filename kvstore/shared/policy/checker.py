@@ -9,6 +9,7 @@ from kvstore.shared.policy.missing import already_missing
 from kvstore.shared.policy.scope import ParsedLayer, PrefixValues, is_folder
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.shared.policy.workers import SLOW_SECONDS, Step, Workers
+from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.types import Policy, Violation
 
 if TYPE_CHECKING:
@@ -26,6 +27,11 @@ PREFIX_SECONDS: Final = 5.0
 
 _BATCH: Final = 256
 _CACHED_MAX: Final = 1024
+READINGS_MAX: Final = 8192
+READING_BYTES_MAX: Final = 512
+"""How many keys' parsed values are kept, and the largest key and value among them."""
+CHECKED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The memory for the layers that are known to satisfy the rules that span keys."""
 
 
 class Value(NamedTuple):
@@ -93,6 +99,9 @@ class Checker:
         self._workers = workers
         self._formats = formats
         self._validators: dict[Policy, PolicyValidator] = {}
+        self._readings: dict[bytes, tuple[Value, Any]] = {}
+        """The last value of each key and its reading. A change leaves most of a prefix the same."""
+        self._valid: ResultCache[bool] = ResultCache(CHECKED_BYTES_MAX)
 
     async def check_policy(self, client: Hashable, policy: Policy) -> list[str]:
         """Check that a new policy's schema is valid, and return the warnings about it.
@@ -126,7 +135,22 @@ class Checker:
     async def check_layers(
         self, client: Hashable, policy: Policy, layers: Sequence[PrefixValues]
     ) -> list[Violation]:
-        """Check the rules that span keys, on layers that are merged in order."""
+        """Check the rules that span keys, on layers that are merged in order.
+
+        A write and then its readers check the same values, so a success is remembered.
+        """
+        source = [(each.own, each.hints, each.nested, each.is_inherited) for each in layers]
+        if self._valid.get(policy, source):
+            return []
+        violations = await self._check_layers(client, policy, layers)
+        if not violations:
+            size_bytes = len(policy.schema) + sum(each.size_bytes for each in layers)
+            self._valid.put(policy, source, result=True, size_bytes=size_bytes)
+        return violations
+
+    async def _check_layers(
+        self, client: Hashable, policy: Policy, layers: Sequence[PrefixValues]
+    ) -> list[Violation]:
         values = [
             Value(policy, key, data, layer.hints.get(key, ""))
             for layer in layers
@@ -182,9 +206,18 @@ class Checker:
         return violations
 
     def _read(self, value: Value, limit: TimeLimit) -> Any:
-        return self.validator(value.policy, limit).read_value(
-            value.key, value.data, limit, value.hint
-        )
+        policy, key, data, hint, _ = value
+        known, reading = self._readings.get(key, (None, None))
+        if known == value:
+            return reading
+        reading = self.validator(policy, limit).read_value(key, data, limit, hint)
+        is_small = len(key) + len(data) + len(hint) <= READING_BYTES_MAX
+        # A short YAML text can expand to a large object.
+        if is_small and not isinstance(reading, dict | list):
+            if len(self._readings) >= READINGS_MAX:
+                self._readings.clear()
+            self._readings[key] = value, reading
+        return reading
 
     def validator(self, policy: Policy, limit: TimeLimit) -> "PolicyValidator":
         """Return a policy's validator, compiling it on first use."""
@@ -207,6 +240,7 @@ class Checker:
             raise ErrorKind.INVALID_POLICY.detailed(f"invalid schema: {reason}") from None
         if len(self._validators) >= _CACHED_MAX:
             self._validators.clear()
+            self._readings.clear()
         self._validators[policy] = validator
         return validator
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from kvstore.documents.building import DocumentShape, assemble
@@ -12,6 +14,7 @@ from kvstore.documents.explanation import Explanation, explain
 from kvstore.documents.layers import Layer
 from kvstore.documents.output import encode_document
 from kvstore.documents.schema_shape import Shape
+from kvstore.shared.policy.layer_cache import CachedStacks, LayerCache
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
 
@@ -55,6 +58,7 @@ def build_document(
     format_name: str,
     validator_of: Callable[[Policy], PolicyValidator],
     limit: TimeLimit,
+    cache: LayerCache | None = None,
     *,
     has_secrets: bool,
 ) -> bytes:
@@ -66,6 +70,7 @@ def build_document(
         format_name: One of ``FORMATS``.
         validator_of: Compiles a policy.
         limit: Limits the time.
+        cache: Shares the parsed layers with other documents.
         has_secrets: Whether violations must not quote values.
 
     Raises:
@@ -88,8 +93,10 @@ def build_document(
         if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
             raise InvalidDocument(violations)
 
-    shape = _shape(mounts, validator_of)
-    document = assemble(layers, shape, format_name, limit.tick, validate if mounts else None)
+    shape, shared = _shape(mounts, validator_of), _shared(cache, mounts, limit)
+    document = assemble(
+        layers, shape, format_name, limit.tick, validate if mounts else None, shared
+    )
     return encode_document(document, format_name, limit.tick)
 
 
@@ -99,10 +106,12 @@ def explain_document(
     format_name: str,
     validator_of: Callable[[Policy], PolicyValidator],
     limit: TimeLimit,
+    cache: LayerCache | None = None,
 ) -> Explanation:
     """Like ``build_document``, but return the settings, even if they violate a schema."""
-    mounts = (at for each in layers for at in _mounts(each.prefix, policies, validator_of, limit))
-    return explain(layers, _shape(mounts, validator_of), format_name, limit.tick)
+    mounts = [at for each in layers for at in _mounts(each.prefix, policies, validator_of, limit)]
+    shape, shared = _shape(mounts, validator_of), _shared(cache, mounts, limit)
+    return explain(layers, shape, format_name, limit.tick, shared)
 
 
 def document_shape(
@@ -113,6 +122,14 @@ def document_shape(
 ) -> Shape:
     """Return the types that some policies' schemas give the document of one prefix."""
     return _shape(_mounts(prefix, policies, validator_of, limit), validator_of)
+
+
+def _shared(
+    cache: LayerCache | None, mounts: list[_Mount], limit: TimeLimit
+) -> CachedStacks | None:
+    if cache is None:
+        return None
+    return CachedStacks(cache, hashlib.blake2b(msgspec.msgpack.encode(mounts)).digest(), limit.tick)
 
 
 def _shape(mounts: Iterable[_Mount], validator_of: Callable[[Policy], PolicyValidator]) -> Shape:

@@ -1,9 +1,11 @@
 """The keys that a policy's schema describes: all but locks, folders and nested policies."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvstore.types import Policy
+
+_KEY_OVERHEAD_BYTES: Final = 200
 
 
 def is_folder(key: bytes, value: bytes, hint: str) -> bool:
@@ -19,6 +21,7 @@ class PrefixValues:
         hints: The hints of those that have one.
         nested: The keys and prefixes under longer policies, which only count as present.
         is_inherited: Whether the values come from another layer, which the policy does not govern.
+        size_bytes: An estimate of their memory.
     """
 
     def __init__(self, policy: Policy, *, is_inherited: bool = False) -> None:
@@ -27,6 +30,7 @@ class PrefixValues:
         self.own: dict[bytes, bytes] = {}
         self.hints: dict[bytes, str] = {}
         self.nested: dict[bytes, None] = {}
+        self.size_bytes = 0
 
     def add(self, key: bytes, value: bytes, owner: Policy | None, hint: str = "") -> None:
         """Add a key with the policy that matches it. Keys outside the prefix are ignored."""
@@ -36,6 +40,7 @@ class PrefixValues:
             or is_folder(key, value, hint)
         ):
             return
+        self.size_bytes += _KEY_OVERHEAD_BYTES + len(key) + len(value) + len(hint)
         if owner.prefix == self._prefix:
             self.own[key] = value
             if hint:

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from itertools import product
 from typing import Any
 
 import javaproperties
@@ -17,6 +18,7 @@ from kvstore.documents.merging import values_by_path
 from kvstore.documents.output import FORMATS, encode_document
 from kvstore.documents.parsing.reader import read_file
 from kvstore.documents.schema_shape import Shape
+from kvstore.shared.policy.layer_cache import CachedStacks, LayerCache
 from kvstore.tools.programs.environment import flat_keys, variables_of
 
 NAMES = st.sampled_from(["a", "b", "a.b", "x-y", "xY", "x_y", "a[0]", "a[1]", "a[1].b", "a[3]"])
@@ -176,3 +178,36 @@ def test_names_and_warnings_are_limited(monkeypatch):
 def test_plain_put_over_the_items_of_a_properties_file_is_a_list():
     layers = [*layers_of(("properties", {"ids": [1, 2]})), Layer(b"1/", {b"ids": b"[3]"}, {})]
     assert document(layers) == {"ids": [3]}
+
+
+@settings(max_examples=100)
+@given(FILES)
+@example([("properties", {"a.b": 1}), ("json", {"a": {"c": 2}}), ("json", {"a.b": 3})])
+def test_documents_that_share_layers_equal_fresh_ones(files):
+    def result(layers, name, shared):
+        try:
+            return repr(explanation.explain(layers, DocumentShape.of(), name, lambda: None, shared))
+        except ValueError as error:
+            return str(error)
+
+    base, *others = readable_layers(files)
+    shared = CachedStacks(LayerCache(1 << 20), b"", lambda: None)
+    for own, name in product((others, others[::-1], others[:1], []), ("json", "env")):
+        assert result([base, *own], name, shared) == result([base, *own], name, None)
+
+
+def test_shared_layer_counts_with_its_expanded_size():
+    cache = LayerCache(1 << 20)
+    layers = layers_of(("whole", {"n" * 10_000: dict.fromkeys(range(200), 1)}))
+    shared = CachedStacks(cache, b"", lambda: None)
+    assert assemble(layers, DocumentShape.of(), "json", lambda: None, shared=shared)
+    assert cache.stacks.size_bytes == cache.layers.size_bytes == 0
+
+
+@pytest.mark.parametrize("storage", ["json", "whole"])
+def test_shared_override_follows_the_type_in_an_earlier_layer(storage):
+    shared = CachedStacks(LayerCache(), b"", lambda: None)
+    for earlier, expected in ((1, 5), (2, 5), ("x", "5"), ({"b": 1}, "5"), (3, 5)):
+        layers = [*layers_of((storage, {"a": earlier})), Layer(b"own/", {b"a": b"5"}, {})]
+        result = assemble(layers, DocumentShape.of(), "json", lambda: None, shared=shared)
+        assert result == {"a": expected}

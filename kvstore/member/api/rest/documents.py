@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import AsyncGenerator, Hashable, Iterator, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from itertools import chain
 from typing import Final, TypeAlias
 from urllib.parse import quote
@@ -18,7 +18,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
 from kvstore.member.api.json.encode import SLICE_BYTES
 from kvstore.member.api.response import HttpResponse
-from kvstore.member.api.rest.body_cache import BodyCache
+from kvstore.member.api.rest.body_cache import ENTRIES_MAX, BodyCache
 from kvstore.member.api.rest.errors import CORS, NO_SNIFF, RestError, error_fields, rest_error
 from kvstore.member.api.rest.preconditions import opaque_tags
 from kvstore.member.api.rest.query import Syntax
@@ -30,6 +30,7 @@ from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.documents import Document
 from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.service import Service
+from kvstore.member.rpc.spanning_rules import policies_of
 from kvstore.util.cycles import copy_of
 
 CACHE_BYTES_MAX: Final = 3 * DOCUMENT_BYTES_MAX
@@ -84,6 +85,7 @@ class RestDocuments:
         """Names by the hash of their credential. Verifying it again would slow a read by 5%."""
         self._cache: BodyCache[object] = BodyCache(lambda _: (0, 0), CACHE_BYTES_MAX)
         self._building: dict[Hashable, SharedResult[Document]] = {}
+        self._policies = lru_cache(ENTRIES_MAX)(partial(_current_policies, service))
 
     async def get(
         self,
@@ -197,7 +199,8 @@ class RestDocuments:
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         prefixes = tuple(read.reporter.prefixes)
         name = (format_name, as_json, view.rollout, prefixes)
-        source: list[object] = [view.digest, self._service.machine.policies.revision]
+        policies = self._policies(prefixes, self._service.machine.policies.revision)
+        source: list[object] = [view.digest, policies]
         document: Document | None
         if is_required and (empty := _empty_prefixes(view)):
             problem = KvError(Code.FAILED_PRECONDITION, describe_empty_layers(empty))
@@ -258,6 +261,13 @@ class RestDocuments:
         if isinstance(result, Document):
             size_bytes = _PROBLEM_BYTES if result.problem else len(result.body)
             self._cache.put(name, source, result, size_bytes)
+
+
+def _current_policies(
+    service: Service, prefixes: tuple[bytes, ...], _policy_revision: int
+) -> tuple[t.Policy, ...]:
+    """Return the policies that a document depends on. The revision is only a cache key."""
+    return tuple(policies_of(service.handlers.backend, prefixes, None))
 
 
 def _is_known(document: Document, tags: list[str] | None) -> bool:

@@ -27,6 +27,7 @@ from kvstore.member.rpc.rollouts.snapshot import (
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.spanning_rules import range_of
 from kvstore.shared.policy.checker import ViolationError, key_text
+from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.history import version_at
@@ -39,7 +40,11 @@ SELECTIONS_MAX: Final = 64
 CHECK_SECONDS_MAX: Final = 2.0
 """A check starts on no further combination after this long."""
 
+SHARED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The memory in which a check keeps values for the other formats of the same layers."""
+
 _STEP: Final = 64
+_ITEM_BYTES: Final = 200
 
 ViewViolations: TypeAlias = Callable[..., Awaitable[list[t.Violation]]]
 """A ``FindViolations`` that also takes a ``proposed`` policy."""
@@ -74,6 +79,7 @@ class ReaderCheck:
         auth = access.backend.machine.auth
         self._visibility = Visibility(read_coverage(auth, identity))
         self._overrides = OverrideCheck(documents, self._visibility, self._client, self._puts)
+        self._outcomes: ResultCache[tuple[Snapshot, Values]] = ResultCache(SHARED_BYTES_MAX)
         self._may_write = (
             not auth.enabled
             or auth.is_root(identity.user)
@@ -145,11 +151,8 @@ class ReaderCheck:
     async def _effect(self, reader: t.ConfigReader) -> str:
         """Describe what the writes do to a reader, if it is harmful."""
         may_read = self._visibility.may_read(reader.prefixes)
-        snapshot = Snapshot(self._access, reader.prefixes)
         try:
-            await snapshot.load_keys()
-            changes = await self._access.sliced(partial(self._changes, snapshot))
-            after = await self._values(snapshot, changes, self._hints, self._policy)
+            snapshot, after = await self._outcome(tuple(reader.prefixes))
             problem, empty = await self._problem(reader, after, self._policy), _empty_layers(after)
             surprises = [] if problem else await self._merge_warnings(reader, after)
             overrides = await self._overrides.find(after.layers, reader.format)
@@ -181,6 +184,18 @@ class ReaderCheck:
         new = [each for each in surprises if each not in known]
         effects = _describe_merge(new, may_read=may_read), describe_overrides(earlier, overrides)
         return "; ".join(filter(None, effects))
+
+    async def _outcome(self, prefixes: tuple[bytes, ...]) -> tuple[Snapshot, Values]:
+        """Return the stored keys of some layers, and their values after the change."""
+        if known := self._outcomes.get(prefixes, None):
+            return known
+        snapshot = Snapshot(self._access, prefixes)
+        await snapshot.load_keys()
+        changes = await self._access.sliced(partial(self._changes, snapshot))
+        after = await self._values(snapshot, changes, self._hints, self._policy)
+        size_bytes = _ITEM_BYTES * sum(len(layer.items) for layer in after.layers)
+        self._outcomes.put(prefixes, None, (snapshot, after), snapshot.size_bytes + size_bytes)
+        return snapshot, after
 
     async def _merge_warnings(self, reader: t.ConfigReader, values: Values) -> list[str]:
         """Describe the overrides that drop list items, or that apply in some formats only."""

@@ -15,6 +15,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
 from kvstore.member.rpc.rollout_records import StoredRollout, overlaps, rollout_in
+from kvstore.member.rpc.rollouts.stored_layers import StoredLayers
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.command_formats import FORMAT_WITH_POLICIES
@@ -43,6 +44,7 @@ class SystemAccess:
 
     def __init__(self, backend: Backend, leases: LeaseManager, versions: VersionNegotiator) -> None:
         self.backend = backend
+        self.layers = StoredLayers()
         self._leases = leases
         self._versions = versions
 

@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -24,10 +24,16 @@ from kvstore.shared.policy.document import (
     build_document,
     explain_document,
 )
+from kvstore.shared.policy.layer_cache import LayerCache
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.util.cycles import copy_of
 
 T = TypeVar("T")
+
+DECODED_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The memory for the layers that documents share, before they are parsed."""
+_ITEM_BYTES: Final = 400
 
 
 class Document(NamedTuple):
@@ -45,6 +51,8 @@ class Documents:
         self._backend = access.backend
         self._checker = checker
         self._tasks = tasks
+        self._layers: ResultCache[Layer] = ResultCache(DECODED_BYTES_MAX)
+        self._parsed = LayerCache()
 
     def start(
         self,
@@ -85,8 +93,10 @@ class Documents:
 
         def work(limit: TimeLimit) -> Explanation:
             validator_of = partial(self._checker.validator, limit=limit)
-            decoded = _decoded(layers, limit)
-            return explain_document(decoded, policies, format_name, validator_of, limit)
+            decoded = [self._decoded(each, limit) for each in layers]
+            return explain_document(
+                decoded, policies, format_name, validator_of, limit, self._parsed
+            )
 
         return await self.compute(work, format_name, client)
 
@@ -116,12 +126,18 @@ class Documents:
         *,
         as_json: bool,
     ) -> Document:
-        layers = _decoded(view.layers, limit)
+        layers = [self._decoded(each, limit) for each in view.layers]
         has_secrets = any(item.secret for layer in view.layers for item in layer.items)
         validator_of = partial(self._checker.validator, limit=limit)
         try:
             body = build_document(
-                layers, policies, format_name, validator_of, limit, has_secrets=has_secrets
+                layers,
+                policies,
+                format_name,
+                validator_of,
+                limit,
+                self._parsed,
+                has_secrets=has_secrets,
             )
         except InvalidDocument as error:
             return Document(problem=ViolationError(error.violations))
@@ -132,18 +148,19 @@ class Documents:
             body = body[:-1] if format_name == "json" else msgspec.json.encode(body.decode())
         return Document(body, digest)
 
-
-def _decoded(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Layer]:
-    decoded = []
-    for layer in layers:
-        values, hints = {}, {}
+    def _decoded(self, layer: t.ConfigLayer, limit: TimeLimit) -> Layer:
+        if (decoded := self._layers.get(layer.prefix, layer)) is not None:
+            return decoded
+        values, hints, size_bytes = {}, {}, len(layer.prefix)
         for item in layer.items:
             limit.tick()
+            size_bytes += _ITEM_BYTES + len(item.key) + len(item.value) + len(item.hint)
             values[item.key] = item.value
             if item.hint:
                 hints[item.key] = item.hint
-        decoded.append(Layer.of(layer.prefix, values, hints, limit.tick))
-    return decoded
+        decoded = Layer.of(layer.prefix, values, hints, limit.tick)
+        self._layers.put(layer.prefix, layer, decoded, size_bytes)
+        return decoded
 
 
 def _failure(format_name: str, reason: str) -> Document:

@@ -12,6 +12,7 @@ from kvstore.documents.type_markers import view_markers
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.rollout_records import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.stored_layers import LayerView, StoredLayer
 from kvstore.shared.policy.checker import checks_values
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
@@ -110,14 +111,15 @@ class Snapshot:
     """The stable values and the rollouts of some prefixes, at the revision of its creation.
 
     Attributes:
+        size_bytes: The size of the stored keys and values.
         conflicted: The rollouts whose candidates are omitted because of a conflicting write.
     """
 
     def __init__(self, access: SystemAccess, prefixes: Sequence[bytes]) -> None:
         self._access = access
         self._prefixes = list(prefixes)
-        self._records: list[list[t.KeyValue]] = []
-        self._hints: dict[bytes, str] = {}
+        self._layers: list[StoredLayer] = []
+        self.size_bytes = 0
         self.revision = access.store.revision
         self.rollouts: list[ActiveRollout] = []
         self.conflicted: list[StoredRollout] = []
@@ -135,20 +137,24 @@ class Snapshot:
             KvError: They are too large, or their revision was compacted in the meantime.
         """
         access = self._access
-        size = 0
         for prefix in self._prefixes:
-            records: list[t.KeyValue] = []
-            for start, end in ranges_of(prefix):
-                request = t.RangeRequest(start, end, revision=self.revision)
-                records += (await access.read(request)).kvs
-            size += sum(len(record.key) + len(record.value) for record in records)
-            if size > access.backend.config.response_bytes_max:
+            layer = access.layers.at(prefix, self.revision) or await self._read(prefix)
+            self._layers.append(layer)
+            self.size_bytes += layer.size_bytes
+            if self.size_bytes > access.backend.config.response_bytes_max:
                 raise ErrorKind.RESPONSE_TOO_LARGE.error()
-            self._records.append(records)
-        if access.store.hints.size_bytes:
-            await access.sliced(self._read_hints)
-        # A compaction in the meantime would have dropped hints.
+            async with layer.lock:
+                if layer.hints is None:
+                    layer.hints = await access.sliced(partial(self._read_hints, layer.records))
+        # The rollouts and the rules that span keys are read at the same revision.
         access.store.readable(self.revision)
+
+    async def _read(self, prefix: bytes) -> StoredLayer:
+        records: list[t.KeyValue] = []
+        for start, end in ranges_of(prefix):
+            request = t.RangeRequest(start, end, revision=self.revision)
+            records += (await self._access.read(request)).kvs
+        return self._access.layers.of(prefix, records, self.revision)
 
     def stored_keys(self) -> Iterator[bytes]:
         """Yield the keys of each layer."""
@@ -156,15 +162,18 @@ class Snapshot:
 
     def stored_records(self) -> Iterator[t.KeyValue]:
         """Yield the records of each layer."""
-        return (record for records in self._records for record in records)
+        return (record for layer in self._layers for record in layer.records)
 
-    def _read_hints(self, budget: Budget) -> Sliced[None]:
-        for records in self._records:
-            for count, record in enumerate(records, 1):
-                if hint := self._access.store.hints.of(record):
-                    self._hints[record.key] = hint
-                if not count % _STEP and budget.spent():
-                    yield
+    def _read_hints(self, records: list[t.KeyValue], budget: Budget) -> Sliced[dict[bytes, str]]:
+        hints = {}
+        for count, record in enumerate(records if self._access.store.hints.size_bytes else (), 1):
+            if hint := self._access.store.hints.of(record):
+                hints[record.key] = hint
+            if not count % _STEP and budget.spent():
+                yield
+        # A compaction in the meantime would have dropped hints.
+        self._access.store.readable(self.revision)
+        return hints
 
     def _add(self, stored: StoredRollout, tripwire: Tripwire) -> None:
         store, rollout = self._access.store, stored.rollout
@@ -191,49 +200,61 @@ class Snapshot:
         changes = {key: value for each in rollouts for key, value in each.changes.items()}
         hints = {key: hint for each in rollouts for key, hint in each.hints.items()}
         violations = await check(self._prefixes, changes, hints, self.revision)
-        merge = partial(
-            self._merge, changes, self._hints | hints, violations, as_markers=as_markers
-        )
-        return await self._access.sliced(merge)
+        digest = hashlib.blake2b(encode(violations), digest_size=16)
+        layers = []
+        for stored in self._layers:
+            own = {key: value for key, value in changes.items() if key.startswith(stored.prefix)}
+            build = partial(self._view, stored, own, hints, digest, as_markers=as_markers)
+            if own or any(key.startswith(stored.prefix) for key in hints):
+                view = await self._access.sliced(build)
+            else:
+                async with stored.lock:
+                    inputs = digest.digest(), self._access.backend.machine.policies.revision
+                    if as_markers not in stored.views or stored.views[as_markers][0] != inputs:
+                        stored.views[as_markers] = inputs, await self._access.sliced(build)
+                    _, view = stored.views[as_markers]
+            layers.append(view.layer)
+            digest = view.digest
+        return Values(digest.hexdigest(), layers, violations)
 
-    def _merge(
+    def _view(
         self,
+        stored: StoredLayer,
         changes: Changes,
-        hints: Mapping[bytes, str],
-        violations: list[t.Violation],
+        new_hints: dict[bytes, str],
+        earlier: hashlib.blake2b,
         budget: Budget,
         *,
         as_markers: bool,
-    ) -> Sliced[Values]:
+    ) -> Sliced[LayerView]:
+        """Apply changes to a layer, and continue the hash of the earlier layers with it."""
+        assert stored.hints is not None, "the keys are loaded"
         policies = self._access.backend.machine.policies
-        digest = hashlib.blake2b(encode(violations), digest_size=16)
-        layers = []
-        for prefix, records in zip(self._prefixes, self._records, strict=True):
-            values: Changes = {
-                record.key: record.value
-                for record in records
-                # Locks and elections are exempt from validation, so instances must not get them.
-                if not is_lock_key(record.key, record.lease)
-                or not checks_values(policies.match(record.key))
-            }
-            values |= {key: value for key, value in changes.items() if key.startswith(prefix)}
-            if as_markers and hints:
-                values |= yield from _markers(prefix, values, hints, budget)
-            layer = t.ConfigLayer(prefix)
-            digest.update(b"layer")
-            for count, key in enumerate(sorted(values), 1):
-                if (value := values[key]) is not None:
-                    item = t.ConfigItem(key[len(prefix) :], value, policies.is_secret(key))
-                    digest.update(b"%d %d %d " % (len(key), len(value), item.secret) + key)
-                    digest.update(value)
-                    if not as_markers and (hint := hints.get(key)):
-                        item.hint = hint
-                        digest.update(b"hint %b " % hint.encode())
-                    layer.items.append(item)
-                if (not count % _STEP or len(value or b"") > _LARGE_BYTES) and budget.spent():
-                    yield
-            layers.append(layer)
-        return Values(digest.hexdigest(), layers, violations)
+        prefix, hints = stored.prefix, stored.hints | new_hints
+        values: Changes = {
+            record.key: record.value
+            for record in stored.records
+            # Locks and elections are exempt from validation, so instances must not get them.
+            if not is_lock_key(record.key, record.lease)
+            or not checks_values(policies.match(record.key))
+        }
+        values |= changes
+        if as_markers and hints:
+            values |= yield from _markers(prefix, values, hints, budget)
+        layer, digest = t.ConfigLayer(prefix), earlier.copy()
+        digest.update(b"layer")
+        for count, key in enumerate(sorted(values), 1):
+            if (value := values[key]) is not None:
+                item = t.ConfigItem(key[len(prefix) :], value, policies.is_secret(key))
+                digest.update(b"%d %d %d " % (len(key), len(value), item.secret) + key)
+                digest.update(value)
+                if not as_markers and (hint := hints.get(key)):
+                    item.hint = hint
+                    digest.update(b"hint %b " % hint.encode())
+                layer.items.append(item)
+            if (not count % _STEP or len(value or b"") > _LARGE_BYTES) and budget.spent():
+                yield
+        return LayerView(layer, digest)
 
 
 def _markers(

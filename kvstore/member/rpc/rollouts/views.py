@@ -16,6 +16,7 @@ from kvstore.member.rpc.rollouts.snapshot import (
     Tripwire,
     Values,
 )
+from kvstore.member.rpc.spanning_rules import policies_of
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.member.rpc.watch import WatchHandlers
 from kvstore.store.watch.hub import WatchHub
@@ -76,6 +77,8 @@ class SharedView:
         self._prefixes = prefixes
         self._values: dict[tuple[object, ...], SharedResult[Values]] = {}
         self._policy_revision = 0
+        self._policies: list[t.Policy] | None = []
+        """The policies that the values depend on, or None if they changed during the work."""
         self._loop = views.access.backend.loop
         self.waits: dict[Wait, None] = {}
         self._expires_at = 0.0
@@ -99,22 +102,33 @@ class SharedView:
         """Return the values for the canaries of some rollouts, computing them only once."""
         policy_revision = self._views.access.backend.machine.policies.revision
         if policy_revision != self._policy_revision:
-            self._policy_revision = policy_revision
-            self._values.clear()
+            policies = self._current_policies()
+            if policies != self._policies or not all(it.is_done for it in self._values.values()):
+                self._values.clear()
+            self._policy_revision, self._policies = policy_revision, policies
         ids = (as_markers, *[rollout.id for rollout in rollouts]) if rollouts else (as_markers,)
         if ids not in self._values:
             work = self._compute(rollouts, as_markers=as_markers)
             self._values[ids] = SharedResult(self._views.tasks, work)
         return self._values[ids]
 
+    def _current_policies(self) -> list[t.Policy]:
+        backend = self._views.access.backend
+        # A schema's rules span all of its keys, including those outside the layers.
+        spans = [each.prefix for each in policies_of(backend, self._prefixes, None) if each.schema]
+        return policies_of(backend, (*self._prefixes, *spans), None)
+
     async def _compute(self, rollouts: list[ActiveRollout], *, as_markers: bool) -> Values:
         try:
-            return await self.snapshot.values(
+            values = await self.snapshot.values(
                 rollouts, self._views.find_violations, as_markers=as_markers
             )
         except BaseException:
             self.tripwire.trip()
             raise
+        if self._views.access.backend.machine.policies.revision != self._policy_revision:
+            self._policies = None
+        return values
 
     def keep(self, seconds: float = IDLE_SECONDS) -> None:
         """Keep the snapshot for at least some time from now, unless it becomes outdated."""
