@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from bench import grpc_load, load, rest_load, rounds
+from bench import grpc_load, load, rest_load, rounds, shared_layer
 from bench.consul import Consul
 from bench.disk import DiskWaiter, sync_seconds
 from bench.figures import Goal, Section, Table
@@ -159,6 +159,7 @@ def measure(options: Options, base_dir: Path) -> Section:
             goals += rounds.goals(results, ("kvstore", other), where)
             text += [where + note for note in rounds.moved(results)]
     changes = min(options.rounds, CHANGES_MAX)
+    tables.append(_shared_layer(options, changes, base_dir))
     waits = {title: _wait(title, clients, changes, base_dir) for title in WAITS}
     return Section(
         part="rest",
@@ -255,6 +256,15 @@ def _wait(title: str, clients: int, changes: int, base_dir: Path) -> list[Notifi
             results.append(_notify(system, follower, WAITS[title], clients, idle_bytes))
             say(f"{title}: {clients:,} clients notified in {results[-1].seconds:.2f} s")
         return results
+
+
+def _shared_layer(options: Options, changes: int, base_dir: Path) -> Table:
+    services = shared_layer.QUICK_SERVICES if options.quick else shared_layer.SERVICES
+    say(f"changing a layer that {services} services share")
+    with running(ours(free_first_port()), base_dir) as system:
+        follower = (system.leader() + 1) % len(system.pids)
+        url, pid = system.urls[follower], system.pids[follower]
+        return shared_layer.table(shared_layer.measure(url, pid, services, changes), services)
 
 
 def _notify(
