@@ -79,3 +79,9 @@ def test_edited_unit_is_kept(root: Path) -> None:
     (root / "etc/systemd/system/kvstore-backup.service").write_text("edited\n")
     assert "warning: kept your edited" in shell(root, "deploy/systemd/install.sh v2")
     assert installed(root) == ["2", "edited", "unit 2"]
+
+
+def test_release_can_be_named_by_its_path(root: Path) -> None:
+    shell(root, "deploy/systemd/install.sh v2")
+    original = root / "opt/kvstore/releases/original"
+    assert f"Switched to {original}." in shell(root, f"deploy/systemd/install.sh {original}/")

@@ -67,7 +67,8 @@ previous=$(readlink "$link" || true)
 previous=${previous%/bin/kvstore}
 extras=${2-$(cat "$previous/extras" 2>/dev/null || true)}
 
-name=$ref
+name=${ref#"$home"/releases/}
+name=${name%/}
 if [ $# -gt 1 ] || [ ! -d "$home/releases/$name/systemd" ]; then
   git cat-file -e "$ref^{commit}" 2>/dev/null || git fetch --tags
   commit=$(git rev-parse --quiet --verify --short=12 "$ref^{commit}") || {
