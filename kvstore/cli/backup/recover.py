@@ -49,6 +49,7 @@ from kvstore.member.node.backup.quorum_recovery import (
 )
 from kvstore.member.node.backup.restore import check_unused, restore_state
 from kvstore.member.node.backup.seed import BUMP_REVISION, clock_revision, with_former_voters
+from kvstore.member.node.storage.archive import is_of_former_cluster
 from kvstore.member.node.storage.bootstrap import layout
 from kvstore.shared.http.addresses import is_https
 from kvstore.store.apply import StateMachine
@@ -187,7 +188,7 @@ def _recover_survivor(
         print_next_steps(config)
         return
     if bump_revision is None:
-        bump_revision = _default_bump(config, backup.machine.store.revision)
+        bump_revision = _default_bump(survivor, config, backup.machine.store.revision)
     own = own_member(survivor, backup.machine)
     has_tls = any(map(is_https, (*own.peerURLs, *own.clientURLs)))
     rng = random.Random(secrets.randbits(64))
@@ -214,13 +215,21 @@ def _recover_survivor(
         )
 
 
-def _default_bump(config: ServerConfig, revision: int) -> int:
+def _default_bump(survivor: Survivor, config: ServerConfig, revision: int) -> int:
     """Return the bump for a survivor, which must not overtake the revision of a later restore."""
     headroom = clock_revision(datetime.now(UTC).timestamp()) - revision
+    # The restore that archived this data has since shown clients the clock's revision.
+    undoes_restore = is_of_former_cluster(os.path.abspath(survivor.where.member))
     # Members that are recovered separately must all get the same revision.
     if headroom <= 0 or len(config.initial_cluster) > 1:
+        if undoes_restore:
+            print(
+                "warning: this data is from before a restore, so the revision may go back. Use "
+                "--keep-members, or a --bump-revision beyond the restored cluster's revision",
+                file=sys.stderr,
+            )
         return BUMP_REVISION
-    return min(headroom, BUMP_REVISION)
+    return headroom if undoes_restore else min(headroom, BUMP_REVISION)
 
 
 def _report_members(client: Client) -> None:

@@ -232,3 +232,14 @@ def test_directory_without_data_is_pointed_out(run, survivor_dir: SurvivorFactor
         join = ["recover", "--join=http://b:2380", f"--data-dir={directory}"]
         for command in (from_backup(directory), join):
             assert ("check --data-dir" in run(*command, "--dry-run")[2]) == (directory != used)
+
+
+def test_recovering_an_archive_does_not_lower_the_revision(
+    run, survivor_dir: SurvivorFactory, tmp_path: Path
+):
+    directory = survivor_dir("n1")
+    restored = restored_revision(run(*from_backup(directory), "--yes")[1])
+    undo = ("recover", f"{directory}/before-restore-1/", "--yes")
+    assert restored_revision(run(*undo, f"--data-dir={tmp_path}/alone")[1]) > restored
+    err = run(*undo, f"--data-dir={tmp_path}/one-of-three", f"--initial-cluster={MEMBERS}")[2]
+    assert "the revision may go back" in err

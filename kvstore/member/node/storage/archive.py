@@ -64,6 +64,11 @@ def former_clusters(disk: Disk, data_dir: str) -> list[str]:
     return [f"{_RESTORE_PREFIX}{number}" for number in _numbers(disk, data_dir, _RESTORE_PREFIX)]
 
 
+def is_of_former_cluster(member_directory: str) -> bool:
+    """Return whether a member directory is in a restore's archive."""
+    return os.path.basename(os.path.dirname(member_directory)).startswith(_RESTORE_PREFIX)
+
+
 def member_directories(disk: Disk, data_dir: str) -> list[str]:
     """Return the paths of the active and all archived member directories, newest first."""
     former = [os.path.join(data_dir, name) for name in reversed(former_clusters(disk, data_dir))]
