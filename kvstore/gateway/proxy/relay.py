@@ -27,8 +27,9 @@ from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
 from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
 from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.gateway.telemetry.waits import Wait
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
-from kvstore.shared.http.client import UPLOAD_CUT, ClientConnection
+from kvstore.shared.http.client import ClientConnection, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.shared.tracing.propagation import formats_of, lines, passed_through
@@ -531,14 +532,16 @@ class Relay:
 
     # --- Completion -------------------------------------------------------------------------------
 
-    def on_lost(self, reason: str, *, response_started: bool, unread: bytes | None = None) -> None:
+    def on_lost(
+        self, reason: str | UploadCutError, *, response_started: bool, unread: bytes | None = None
+    ) -> None:
         """Retry or fail the request after the instance's connection closed early."""
         was_kept_alive = self._attempts.was_idle and isinstance(self._server, ClientConnection)
         self._server = None
         self._cancel_task()
         decision = self._decision
         assert decision is not None, "a request is routed before it is sent"
-        if reason is UPLOAD_CUT:
+        if isinstance(reason, UploadCutError):
             # Any client can cause this, by sending a large body to an endpoint that ignores it.
             title = f"Service {decision.service} did not read the whole request"
             self._attempts.failure = GatewayError(502, title, f"The instance {reason}.")
@@ -546,7 +549,7 @@ class Relay:
         else:
             self._attempts.fail(f"Service {decision.service} did not respond", reason)
         if self.status:
-            self._cause = reason
+            self._cause = str(reason)
             self._abort("backend_lost")
             return
         if unread is not None:
@@ -571,7 +574,7 @@ class Relay:
     def on_client_lost(self) -> None:
         """Abort the request because the client disconnected."""
         if wait := self.wait(self._dispatcher.now()):
-            self._attempts.abandon(wait[2])
+            self._attempts.abandon(wait.seconds)
         server, self._server = self._server, None
         if server is not None:
             self._attempts.disconnect(server)
@@ -588,11 +591,11 @@ class Relay:
             return "websocket" if isinstance(self._stream, Frames) else "events"
         return "grpc" if self.status and self.request.is_grpc else ""
 
-    def wait(self, now: float) -> tuple[str, str, float] | None:
+    def wait(self, now: float) -> Wait | None:
         """Return the service and instance that owe a response, and for how many seconds."""
         if self.status or self._server is None or self.client.is_awaited or self._may_be_silent:
             return None
-        return self.service, self._attempts.instance, now - self.last_activity
+        return Wait(self.service, self._attempts.instance, now - self.last_activity)
 
     @property
     def _may_be_silent(self) -> bool:

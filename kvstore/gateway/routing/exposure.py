@@ -1,4 +1,10 @@
-"""Warnings about the services that deleting or changing a route with ``allow`` would expose."""
+"""Warnings about the services that deleting or changing a route with ``allow`` would expose.
+
+A route with ``allow`` is *protected*, and any other is *open*. A change exposes a service if
+clients can then call it by name, or if an open route takes over a protected route's requests. For
+example, if a protected ``/admin`` and an open ``/`` both lead to ``shop``, deleting the first lets
+anyone request ``/admin``. To detect a takeover, we route sample requests through both tables.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +16,8 @@ from kvstore.gateway.routing.routes import GatewayRoute, Routes
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 
-_UNNAMED = b"?"
-"""Stands for a host label, path segment or method that no route can name."""
+_PLACEHOLDER = b"?"
+"""A host label, path segment or method that no route can name."""
 
 
 def deletion_warnings(table: RoutingTable, names: Collection[str]) -> list[str]:
@@ -22,51 +28,75 @@ def deletion_warnings(table: RoutingTable, names: Collection[str]) -> list[str]:
 def exposure_warnings(
     table: RoutingTable, changes: Mapping[str, GatewayRoute | None]
 ) -> Iterator[str]:
-    """Describe what changes to routes expose. None deletes a route."""
-    verbs = {name: "changing" if new else "deleting" for name, new in changes.items()}
+    """Describe the services that changes expose. ``changes`` maps a deleted route to None."""
+    before = table.routes
+    protected: list[GatewayRoute] = []
     for name, new in changes.items():
-        is_open = new is None or not new.policy.rules
-        if is_open and name in table.invalid and "allow" in table.invalid[name].words:
+        old = before.by_name.get(name)
+        if old is not None and old.policy.rules:
+            protected.append(old)
+        stays_protected = new is not None and bool(new.policy.rules)
+        if not stays_protected and name in table.invalid and "allow" in table.invalid[name].words:
             yield (
-                f"route {name} is invalid but has allow; {verbs[name]} it may let any client call "
+                f"route {name} is invalid but has allow; {_verb(new)} it may let any client call "
                 "its service"
             )
-    before = table.routes
-    routes = [before.by_name[name] for name in changes if name in before.by_name]
-    protected = [route for route in routes if route.policy.rules]
     if not protected:
         return
+
     after = table.with_routes(changes).routes
-    open_routes: dict[str, list[GatewayRoute]] = {}
-    for other in after.by_name.values():
-        for service in () if other.policy.rules else other.services:
-            open_routes.setdefault(service, []).append(other)
+    open_routes = _open_routes_by_service(after)
     for route in protected:
+        verb = _verb(changes[route.name])
         for service in dict.fromkeys(target.service for target in route.targets):
-            exposes = f"{verbs[route.name]} route {route.name} exposes service {service}"
+            summary = f"{verb} route {route.name} exposes service {service}"
             if service not in after.closed:
-                yield f"{exposes}: any client can then call it by name, except on --listen-public"
-            for other in open_routes.get(service, ()):
-                if _takes_over(other, route, before, after):
+                yield f"{summary}: any client can then call it by name, except on --listen-public"
+            for open_route in open_routes.get(service, ()):
+                if _takes_over(open_route, route, before, after):
                     yield (
-                        f"{exposes}: any client can then reach it through route {other.name}, "
+                        f"{summary}: any client can then reach it through route {open_route.name}, "
                         "which has no allow"
                     )
 
 
-def _takes_over(other: GatewayRoute, deleted: GatewayRoute, before: Routes, after: Routes) -> bool:
+def _verb(new: GatewayRoute | None) -> str:
+    return "deleting" if new is None else "changing"
+
+
+def _open_routes_by_service(routes: Routes) -> dict[str, list[GatewayRoute]]:
+    by_service: dict[str, list[GatewayRoute]] = {}
+    for route in routes.by_name.values():
+        if not route.policy.rules:
+            for service in route.services:
+                by_service.setdefault(service, []).append(route)
+    return by_service
+
+
+def _takes_over(
+    open_route: GatewayRoute, protected: GatewayRoute, before: Routes, after: Routes
+) -> bool:
+    """Return whether the change moves any request from the protected route to the open one."""
     return any(
-        before.find(*request) is deleted and after.find(*request) is other
-        for request in _common_requests(deleted.conditions, other.conditions)
+        before.find(host, path, head) is protected and after.find(host, path, head) is open_route
+        for host, path, head in _sample_requests(protected.conditions, open_route.conditions)
     )
 
 
-def _common_requests(
-    one: Conditions, other: Conditions
+def _sample_requests(
+    first: Conditions, second: Conditions
 ) -> Iterator[tuple[bytes, list[bytes], RequestHead]]:
-    """Yield the least specific requests that could match both conditions."""
-    hosts = [host.replace(b"*", _UNNAMED) for host in (*one.hosts, *other.hosts)] or [_UNNAMED]
-    parts = [a or b or _UNNAMED for a, b in zip_longest(one.path.parts, other.path.parts)]
-    methods = sorted(one.methods | other.methods) or [_UNNAMED]
-    for host, path, method in product(hosts, (parts, [*parts, _UNNAMED]), methods):
-        yield host, path, RequestHead(method, b"/", one.headers + other.headers)
+    """Yield the host, path and head of the least specific requests that could match both.
+
+    A placeholder fills whatever both leave open, so that a more specific route cannot match by
+    accident. For example, the host ``*.example.org`` becomes ``?.example.org``.
+    """
+    host_patterns = [*first.hosts, *second.hosts] or [b"*"]
+    hosts = [pattern.replace(b"*", _PLACEHOLDER) for pattern in host_patterns]
+    segment_pairs = zip_longest(first.path.parts, second.path.parts)
+    segments = [left or right or _PLACEHOLDER for left, right in segment_pairs]
+    # A third route may take the exact path, but not the paths below it.
+    paths = (segments, [*segments, _PLACEHOLDER])
+    methods = sorted(first.methods | second.methods) or [_PLACEHOLDER]
+    for host, path, method in product(hosts, paths, methods):
+        yield host, path, RequestHead(method, b"/", first.headers + second.headers)

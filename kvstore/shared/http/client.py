@@ -40,8 +40,6 @@ _CONTINUE: Final = 100
 _FINAL: Final = 200
 _SERVER_ERROR: Final = 500
 SUCCESSES: Final = range(200, 300)
-UPLOAD_CUT: Final = "reported success, but closed before the upload was complete"
-"""The ``reason`` of ``on_lost`` after an early success. Receivers compare it by identity."""
 _READ_BYTES: Final = 64 * 1024
 _BEGIN: Final = b"HTTP/1."
 _TLS_ALERT: Final = b"\x15\x03"
@@ -49,6 +47,13 @@ _TLS_ALERT: Final = b"\x15\x03"
 
 TlsOptions: TypeAlias = Callable[[str], Awaitable[tuple[ssl.SSLContext, str]]]
 """Returns the TLS context and the server name for an ALPN protocol."""
+
+
+class UploadCutError(Exception):
+    """The server sent a successful response, but closed before it had the whole request body."""
+
+    def __init__(self) -> None:
+        super().__init__("reported success, but closed before the upload was complete")
 
 
 class ResponseReceiver(Protocol):
@@ -60,7 +65,9 @@ class ResponseReceiver(Protocol):
     def on_response_body(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Receive body data. The last call may carry trailers, as HTTP/1 header lines."""
 
-    def on_lost(self, reason: str, *, response_started: bool, unread: bytes | None = None) -> None:
+    def on_lost(
+        self, reason: str | UploadCutError, *, response_started: bool, unread: bytes | None = None
+    ) -> None:
         """Handle a connection that closed before the response was complete.
 
         Args:
@@ -174,7 +181,7 @@ class ClientConnection(asyncio.Protocol):
         if self._held is not None:
             (waiting, ending), self._held = self._held, None
             if self._keeps_alive:
-                waiting.on_lost(UPLOAD_CUT, response_started=True)
+                waiting.on_lost(UploadCutError(), response_started=True)
             else:
                 # It announced the close, so it does not want the rest (RFC 9112 §9.5).
                 ending()

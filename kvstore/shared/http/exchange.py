@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from kvstore.shared.http.client import ClientConnection, Pool
+from kvstore.shared.http.client import ClientConnection, Pool, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error
 from kvstore.shared.http.h2.client import ClientStream, Http2Pool
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
@@ -102,9 +102,11 @@ class _Response:
         if is_last:
             self._end(None)
 
-    def on_lost(self, reason: str, *, response_started: bool, unread: bytes | None = None) -> None:
+    def on_lost(
+        self, reason: str | UploadCutError, *, response_started: bool, unread: bytes | None = None
+    ) -> None:
         del response_started, unread
-        self._end(reason)
+        self._end(str(reason))
 
     def on_server_slow(self, *, is_slow: bool) -> None:
         """Ignore backpressure, since the request is tiny."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kvstore.resolver import RESOLVER
-from kvstore.shared.http.client import SUCCESSES, UPLOAD_CUT, pass_interim, peer_ip
+from kvstore.shared.http.client import SUCCESSES, UploadCutError, pass_interim, peer_ip
 from kvstore.shared.http.h2.client_connection import ClientHttp2
 from kvstore.shared.http.h2.connection import Stream
 from kvstore.shared.http.h2.frames import ErrorCode
@@ -126,7 +126,7 @@ class ClientStream(PipedStream):
             if self.id == self._link.connection.declined:
                 held()
             else:
-                receiver.on_lost(UPLOAD_CUT, response_started=True)
+                receiver.on_lost(UploadCutError(), response_started=True)
             return
         is_unread = self.id in self._link.connection.unprocessed and self._response is None
         has_all = self._sent_bytes <= SENT_BYTES_MAX

@@ -7,6 +7,7 @@ from typing import Any
 
 from hpack import Decoder, Encoder
 
+from kvstore.shared.http.client import UploadCutError
 from kvstore.shared.http.h2.client import ClientProtocol, ClientStream, Http2Pool
 from kvstore.shared.http.h2.frames import END_HEADERS, HEADERS, PREFACE, SETTINGS, frame
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
@@ -80,10 +81,12 @@ class Asker:
         self.trailers = trailers
         self.is_done = is_last
 
-    def on_lost(self, reason: str, *, response_started: bool, unread: bytes | None = None) -> None:
+    def on_lost(
+        self, reason: str | UploadCutError, *, response_started: bool, unread: bytes | None = None
+    ) -> None:
         assert not self.is_done
         assert self.lost is None
-        self.lost = (reason, response_started, unread)
+        self.lost = (str(reason), response_started, unread)
 
     def on_server_slow(self, *, is_slow: bool) -> None:
         self.slow.append(is_slow)
