@@ -44,19 +44,19 @@ class Event(enum.Enum):
     """The news about a canary in one observation: first from its report, then from its health."""
 
     LOADS = enum.auto()
-    """It does not run the candidates."""
+    """The canary has not loaded the candidates yet. The time counts toward the timeout."""
     WAITS = enum.auto()
-    """It cannot run them before its turn, or before it has a new worker."""
+    """The canary waits for its turn to restart, or for a new worker. The timeout is paused."""
     RUNS = enum.auto()
     RUNS_UNJUDGED = enum.auto()
-    """It runs them, in a rollout that ignores health."""
+    """The canary runs the candidates, in a rollout that ignores health."""
     EXITS = enum.auto()
-    """Its report is gone after a planned exit."""
+    """The canary's report is gone after a planned exit."""
     DISAPPEARS = enum.auto()
     AWAITS_CHECK = enum.auto()
-    """It has a problem, and has not passed a health check since it started."""
+    """The canary has a problem, and has not passed a health check since it started."""
     PASSES = enum.auto()
-    """It has no problem that is new with the change."""
+    """The canary has no problem that is new with the change."""
     FAILS = enum.auto()
 
 
@@ -143,28 +143,28 @@ class CanaryState:
         self._earlier_exits = {process for each in earlier_exits for process in each.processes}
         """The processes whose errors preceded the change, and so do not count."""
         self._processes: set[str] | None = None
-        """The processes that its next report must list, or None until it has had one."""
+        """The processes that ``on_report`` expects, or None until the canary has had a process."""
         self._is_stopping = False
-        """Whether its main process has made a planned exit. This is never reset."""
+        """Whether the canary's main process has made a planned exit. This is never reset."""
         self._has_deregistered = False
-        """Whether it has left the registry in this turn, so that a registration is the new one."""
+        """Whether the old process has deregistered, so that any registration is the new one's."""
         self._changed_at = math.inf
         """When requests began to reach the candidates, which precedes a restart's report."""
         self._has_passed = False
-        """Whether it has passed a health check since its last restart."""
+        """Whether the canary has passed a health check since its last restart."""
         self._was_failing = record.before is not None and record.before.is_failing
-        """Whether it has been unhealthy since before the change, which is then not to blame."""
+        """Whether the canary has failed since before the change, which ``_symptom`` excuses."""
         earlier = record.before or record.leftover
         self._passed_own_check = earlier is not None and earlier.passes_own_check
-        """Whether it passed its own check without the change, and so must pass it again."""
+        """Whether the canary passed its own check before the change, and so must pass it again."""
         self._is_ejection_excused = False
-        """Whether its current ejection has had another explanation than the change."""
+        """Whether ``_is_to_blame`` has found another cause for the canary's current ejection."""
         self._unconfirmed_seconds = 0.0
-        """How long the step has waited for its confirmation, except in QUEUED."""
+        """How long the step has waited for the canary's confirmation, except in QUEUED."""
         self._unhealthy_seconds = 0.0
-        """Its time in STARTING, and then its total time in FAILING, while nothing excused it."""
+        """The canary's unexcused time in STARTING, and then in FAILING, for ``judge_health``."""
         self._shared_seconds = 0.0
-        """Its total time in those phases while stable instances failed too."""
+        """The canary's total time in STARTING and FAILING while stable instances failed too."""
 
     def _on(self, event: Event) -> None:
         self.phase = TRANSITIONS[self.phase][event]
@@ -218,7 +218,9 @@ class CanaryState:
         was_missing = self.phase is Phase.MISSING
         self._on(Event.DISAPPEARS)
         if has_namesake:
+            # For example, a supervisor has restarted the canary after a crash.
             return Finding(Harm.RESTARTED, [self.record.name])
+        # After a cluster outage, a live canary may lack a report because its lease expired.
         if was_missing and not tick.is_recovering:
             return Finding(Harm.DIED, [self.record.name])
         return None
@@ -294,6 +296,7 @@ class CanaryState:
             self.serving_since = math.inf
             limit = math.inf if tick.is_recovering else timing.first_pass_seconds(tick.rollout)
         if peers is Peers.FAILING:
+            # For example, a database that all instances use is down.
             return self._await_peers(tick)
         self._unhealthy_seconds += tick.seconds
         cause = symptom if self._unhealthy_seconds >= limit else Doubt.UNHEALTHY

@@ -2,14 +2,19 @@
 
 Steps count per *group*: the instances that have the same prefixes and the same registered service,
 if any. A *service* is always a name under ``services/``.
+
+For example, with the steps ``1,50%``, ten instances of ``shop`` and three of ``mail``, the first
+step chooses one of each. The second adds four of ``shop`` and one of ``mail``.
 """
 
 from __future__ import annotations
 
 import hashlib
+import math
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,38 +26,62 @@ IN_FLIGHT_MS: Final = 30_000
 """How long after a rollback such failures may still be on their way into the counts."""
 
 
-def choose(rollout: t.Rollout, step: int, status: t.RolloutStatusResponse) -> list[t.Canary]:
-    """Return the canaries to add for a step.
+class _Group(NamedTuple):
+    """The instances that a step counts together.
 
-    A group that has no canary yet gets only as many as the first step allows.
+    Attributes:
+        canary_count: The number of its canaries, including those whose report is missing.
+        eligible: The instances that can still become canaries, in order of preference.
     """
+
+    id: str
+    canary_count: int
+    eligible: list[t.InstanceReport]
+
+    def shortfall(self, rollout: t.Rollout, step: int) -> int:
+        """Return how many more canaries the group needs for a step, which counts from 1."""
+        # A group that appears during a later step still starts small.
+        size = rollout.steps[step - 1] if self.canary_count else rollout.steps[0]
+        target = _canary_target(size, self.canary_count + len(self.eligible))
+        return max(target - self.canary_count, 0)
+
+
+def choose(rollout: t.Rollout, step: int, status: t.RolloutStatusResponse) -> list[t.Canary]:
+    """Return the canaries to add for a step."""
     added: list[t.Canary] = []
-    for group, (chosen, others) in _groups(rollout, status).items():
-        count = _size(rollout.steps[step - 1 if chosen else 0], chosen + len(others))
-        added += [
-            _canary(each, group, rollout, status) for each in others[: max(count - chosen, 0)]
-        ]
+    for group in _groups(rollout, status):
+        count = group.shortfall(rollout, step)
+        added += [_canary(each, group.id, rollout, status) for each in group.eligible[:count]]
     return added
 
 
 def newcomers(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[t.Canary]:
     """Return the first canaries of the groups that have none, because they appeared late."""
-    tried = {group for group, (chosen, _) in _groups(rollout, status).items() if chosen}
-    return [each for each in choose(rollout, 1, status) if each.group not in tried]
+    covered = {group.id for group in _groups(rollout, status) if group.canary_count}
+    return [canary for canary in choose(rollout, 1, status) if canary.group not in covered]
 
 
 def replacements(
     rollout: t.Rollout, exited: Sequence[t.Canary], status: t.RolloutStatusResponse
 ) -> list[t.Canary]:
-    """Return the instances that take the places of canaries, each within its own group."""
-    lost = Counter(canary.group for canary in exited)
-    vacancies = len(rollout.exited) - sum(canary.is_replacement for canary in rollout.canaries)
+    """Return the instances that replace canaries, each within its own group.
+
+    ``exited`` has the canaries that have just exited. A *vacancy* is any exit in the rollout's
+    record that has no replacement, for example because its successor had not started yet.
+    """
+    exits_by_group = Counter(canary.group for canary in exited)
+    replaced = sum(canary.is_replacement for canary in rollout.canaries)
+    vacancies = max(len(rollout.exited) - replaced, 0)
     added: list[t.Canary] = []
-    for group, (chosen, others) in _groups(rollout, status).items():
-        size = _size(rollout.steps[rollout.step - 1 if chosen else 0], chosen + len(others))
-        count = max(lost[group], min(size - chosen, vacancies - len(added)), not chosen)
-        added += [_canary(each, group, rollout, status) for each in others[:count]]
-    for canary in added[: max(vacancies, 0)]:
+    for group in _groups(rollout, status):
+        # The record does not name a vacancy's group, so any group that is short may fill it.
+        count = min(group.shortfall(rollout, rollout.step), vacancies - len(added))
+        # A new exit is always replaced, and no group remains without a canary.
+        count = max(count, exits_by_group[group.id])
+        if not group.canary_count:
+            count = max(count, 1)
+        added += [_canary(each, group.id, rollout, status) for each in group.eligible[:count]]
+    for canary in added[:vacancies]:
         canary.is_replacement = True
     return added
 
@@ -61,75 +90,104 @@ def was_exposed(
     instance: t.InstanceReport, rollout: t.Rollout, status: t.RolloutStatusResponse, within_ms: int
 ) -> bool:
     """Return whether an instance has candidates, or recently had some that were withdrawn."""
-    return bool(instance.rollout) or any(
-        instance.name in each.exposed or not each.exposed
-        for each in status.rollouts
-        if each.is_withdrawn and each.step and rollout.time - each.time < within_ms
-    )
+    if instance.rollout:
+        return True
+    withdrawn = (other for other in status.rollouts if other.is_withdrawn and other.step)
+    recent = (other for other in withdrawn if rollout.time - other.time < within_ms)
+    # A record that names no instances may have exposed any of them.
+    return any(instance.name in other.exposed or not other.exposed for other in recent)
 
 
-def _groups(
-    rollout: t.Rollout, status: t.RolloutStatusResponse
-) -> dict[str, tuple[int, list[t.InstanceReport]]]:
-    """Return each group's number of canaries, and its other instances in the order of choice.
+def _groups(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[_Group]:
+    """Divide the instances that read the changed keys into groups."""
+    affected = [instance for instance in status.instances if instance.affected]
+    group_ids = _group_ids(rollout, affected)
+    # Prefer a canary's current group, because version 0.5.0 recorded different IDs.
+    canary_counts = Counter(group_ids.get(canary.id, canary.group) for canary in rollout.canaries)
+    canary_ids = {canary.id for canary in rollout.canaries}
+    uncovered_keys = _uncovered_keys(rollout, affected)
+
+    groups: dict[str, _Group] = {}
+    for instance in sorted(affected, key=partial(_preference, rollout)):
+        group_id = group_ids[instance.id]
+        if group_id not in groups:
+            groups[group_id] = _Group(group_id, canary_counts[group_id], eligible=[])
+        # An instance that has not started may be in a crash loop, and then confirms nothing.
+        # Choose it only if no started instance can test one of its keys.
+        is_needed = any(key.startswith(tuple(instance.prefixes)) for key in uncovered_keys)
+        if instance.id not in canary_ids and (instance.applied_revision or is_needed):
+            groups[group_id].eligible.append(instance)
+    return list(groups.values())
+
+
+def _uncovered_keys(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> list[bytes]:
+    """Return the changed keys that no started instance reads."""
+    started = [instance for instance in instances if instance.applied_revision]
+    prefixes = tuple({prefix for instance in started for prefix in instance.prefixes})
+    return [change.key for change in rollout.changes if not change.key.startswith(prefixes)]
+
+
+def _preference(rollout: t.Rollout, instance: t.InstanceReport) -> tuple[bool, bool, float, bytes]:
+    """Return an instance's sort key.
 
     Healthy instances come first, so that a failure can be attributed to the change. The order is
     otherwise random for each rollout, so that one instance does not always take the risk.
     """
-    affected = [each for each in status.instances if each.affected]
-    sizes = Counter((each.service, *each.prefixes) for each in affected)
-    known = {canary.group for canary in rollout.canaries}
-    names = {
-        each.id: _group_of(each, sizes[each.service, *each.prefixes], known) for each in affected
-    }
-    chosen = Counter(names.get(canary.id, canary.group) for canary in rollout.canaries)
-    taken = {canary.id for canary in rollout.canaries}
-    # An instance that has not started cannot confirm anything, and may be in a crash loop.
-    started = {tuple(each.prefixes) for each in affected if each.applied_revision}
-    tried = {c.key for c in rollout.changes if any(map(c.key.startswith, started))}
-    untried = [change.key for change in rollout.changes if change.key not in tried]
-    affected.sort(
-        key=lambda each: (
-            bool(each.error or each.rollout) or not each.revision or each.recycling,
-            each.health is not None and each.health.state != t.HEALTH_PASSING,
-            each.health.failures / max(each.health.requests, 1) if each.health else 0,
-            hashlib.blake2b(f"{rollout.id} {each.id}".encode()).digest(),
-        )
-    )
-    groups: dict[str, tuple[int, list[t.InstanceReport]]] = {}
-    for each in affected:
-        _, others = groups.setdefault(names[each.id], (chosen[names[each.id]], []))
-        is_needed = any(key.startswith(tuple(each.prefixes)) for key in untried)
-        if each.id not in taken and (each.applied_revision or is_needed):
-            others.append(each)
-    return groups
+    health = instance.health
+    is_starting = not instance.revision or instance.recycling
+    is_unsettled = is_starting or bool(instance.error or instance.rollout)
+    is_unhealthy = health is not None and health.state != t.HEALTH_PASSING
+    failure_rate = health.failures / max(health.requests, 1) if health else 0
+    tiebreaker = hashlib.blake2b(f"{rollout.id} {instance.id}".encode()).digest()
+    return is_unsettled, is_unhealthy, failure_rate, tiebreaker
 
 
-def _group_of(instance: t.InstanceReport, peers: int, known: set[str]) -> str:
-    """Identify a group, ignoring a last prefix that is only a host's own layer."""
-    kind = instance.program or instance.service
-    names: list[object] = [instance.prefixes, (instance.prefixes[:-1], kind)]
-    if instance.service:
-        names = [(each, instance.service) for each in names]
-    whole, base = (hashlib.blake2b(repr(e).encode(), digest_size=4).hexdigest() for e in names)
-    # An instance whose only peer is a missing canary has not become a new group.
-    return base if kind and peers == 1 and whole not in known else whole
+def _group_ids(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> dict[str, str]:
+    """Map each instance's ID to its group's ID.
+
+    Instances of one program that differ only in a last, per-host prefix form one group. For
+    example, ``shop/`` + ``hosts/a/`` and ``shop/`` + ``hosts/b/``. The last prefix counts as
+    per-host if no other instance of the service has the same prefixes.
+    """
+    sizes = Counter((instance.service, *instance.prefixes) for instance in instances)
+    recorded_ids = {canary.group for canary in rollout.canaries}
+    group_ids: dict[str, str] = {}
+    for instance in instances:
+        group_id = _hash_group(instance.prefixes, instance.service)
+        program = instance.program or instance.service
+        is_alone = sizes[instance.service, *instance.prefixes] == 1
+        # An instance whose only peer is a missing canary stays in that canary's group.
+        if program and is_alone and group_id not in recorded_ids:
+            group_id = _hash_group((instance.prefixes[:-1], program), instance.service)
+        group_ids[instance.id] = group_id
+    return group_ids
 
 
-def _size(step: str, instances: int) -> int:
-    return -(-int(step[:-1]) * instances // 100) if step.endswith("%") else int(step)
+def _hash_group(identity: object, service: str) -> str:
+    """Compute a group's ID. Rollout records store it, so the hashed text must not change."""
+    text = repr((identity, service)) if service else repr(identity)
+    return hashlib.blake2b(text.encode(), digest_size=4).hexdigest()
+
+
+def _canary_target(size: str, instances: int) -> int:
+    """Convert a step's size, such as ``2`` or ``25%``, to a number of canaries."""
+    if size.endswith("%"):
+        return math.ceil(int(size.removesuffix("%")) * instances / 100)
+    return int(size)
 
 
 def _canary(
     instance: t.InstanceReport, group: str, rollout: t.Rollout, status: t.RolloutStatusResponse
 ) -> t.Canary:
+    """Create a canary's record, with its health from before the change."""
     canary = t.Canary(instance.id, instance.name, service=group, registration=instance.registration)
     if instance.health is None:
         return canary
     health = replace(instance.health, traffic=None, earlier_traffic=None, last_traffic=[])
     has_failures = health.is_failing or health.failures
-    # Failures under the candidates of another rollout excuse nothing.
-    if was_exposed(instance, rollout, status, LEFTOVER_MS if has_failures else IN_FLIGHT_MS):
+    within_ms = LEFTOVER_MS if has_failures else IN_FLIGHT_MS
+    if was_exposed(instance, rollout, status, within_ms):
+        # When a bad change is retried, the first attempt's failures must not excuse the second's.
         canary.leftover = health
     elif has_failures or health.passes_own_check:
         canary.before = health
