@@ -1,4 +1,19 @@
-"""A client's watch stream. Responses are pulled, so a slow client cannot build a backlog."""
+"""A client's watch stream. Responses are pulled, so a slow client cannot build a backlog.
+
+The hub adds new events to each matching watcher, and puts that watcher in its stream's queue. When
+the connection can send, it calls ``take``, which works in this order:
+
+1. Send the *outbox*: responses that are already built.
+2. Start a *reread*, if the hub skipped revisions instead of matching them. For example, if a
+   snapshot moves the store from revision 10 to 50, synced watchers must read 11 to 50 from the log.
+3. Queue the idle watchers that are due a progress notification.
+4. Serve the queue round-robin. A watcher gets its pending events, one block of the log if it lags,
+   or its progress notification. ``Watcher`` describes the synced and lagging states.
+5. Respond to a progress request, once the outbox and the queue are empty.
+
+A stream may have 100,000 watchers, so steps 2 to 4 stop when the time budget is spent, and resume
+in the next call.
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -77,17 +92,17 @@ class WatchStream:
     """
 
     __slots__ = (
-        "_compacted",
+        "_compacted_count",
         "_hub",
         "_next_id",
-        "_notified",
         "_outbox",
         "_progress_left",
         "_progress_requested",
+        "_progress_subscribers",
         "_reread_from",
         "_reread_left",
         "_reread_to",
-        "_start_max",
+        "_start_revision_max",
         "_watchers",
         "announced",
         "closed",
@@ -99,20 +114,30 @@ class WatchStream:
         self._hub = hub
         self.on_ready = on_ready
         self.announced = False
+        """Whether ``on_ready`` has been called since the last ``take``. The hub also sets this."""
         self._watchers: dict[int, Watcher] = {}
+        """The watchers by ID. One that compaction closed remains until the client cancels it."""
+        self._compacted_count = 0
+        """The number of closed watchers in ``_watchers``. A progress response needs an open one."""
         self._next_id = 0
-        # Control responses and remaining fragments, which are sent before anything else.
         self._outbox: deque[WatchResponse] = deque()
-        # Watchers that have pending events, a progress notification or a backlog to read.
+        """Control responses and remaining fragments, which ``take`` sends before anything else."""
         self.queue: deque[Watcher] = deque()
-        self._progress_requested = False
-        self._reread_from = self._reread_to = 0
-        # Watchers yet to be checked for a reread or a progress notification.
+        """The watchers that ``take`` must serve, each at most once. The hub also appends to it."""
+        self._reread_from = 0
+        """The first revision that the hub skipped, or 0 if no reread is pending."""
+        self._reread_to = 0
+        """The last revision that the hub skipped."""
         self._reread_left: list[Watcher] = []
+        """The watchers that ``_start_reread`` has yet to check for skipped revisions."""
+        self._progress_subscribers: dict[Watcher, None] = {}
+        """The open watchers that asked for periodic progress notifications, as an ordered set."""
         self._progress_left: list[Watcher] = []
-        self._start_max = 0
-        self._compacted = 0
-        self._notified: dict[Watcher, None] = {}
+        """The subscribers that ``_queue_idle_watchers`` has yet to check since the last tick."""
+        self._progress_requested = False
+        """Whether the client awaits a progress response for the whole stream."""
+        self._start_revision_max = 0
+        """An upper bound on open watchers' start revisions, to spare ``_send_progress`` a scan."""
         self.closed = False
 
     def __len__(self) -> int:
@@ -192,7 +217,8 @@ class WatchStream:
         watchers = self._watchers
         count = min(count, len(watchers))
         for _ in range(count):
-            self._close_watcher(watchers.popitem()[1])
+            _, watcher = watchers.popitem()
+            self._close_watcher(watcher)
         if not watchers:
             self.queue.clear()
             self._reread_left, self._progress_left = [], []
@@ -205,12 +231,12 @@ class WatchStream:
         if reason:
             self.reject(reason)
             return
-        watcher = Watcher(self, request.watch_id or self._free_id(), request)
+        watcher = Watcher(self, request.watch_id or self._allocate_id(), request)
         self._watchers[watcher.id] = watcher
-        self._start_max = max(self._start_max, watcher.start_revision)
+        self._start_revision_max = max(self._start_revision_max, watcher.start_revision)
         self._hub.add_watcher(watcher)
         if request.progress_notify:
-            self._notified[watcher] = None
+            self._progress_subscribers[watcher] = None
         self._outbox.append(WatchResponse(header, watcher.id, created=True))
         if request.start_revision == 0 or request.start_revision > revision:
             watcher.sync(request.start_revision or revision + 1)
@@ -234,7 +260,7 @@ class WatchStream:
             return TOO_MANY_WATCHERS
         return ""
 
-    def _free_id(self) -> int:
+    def _allocate_id(self) -> int:
         while self._next_id in self._watchers:
             self._next_id += 1
         watch_id = self._next_id
@@ -246,7 +272,7 @@ class WatchStream:
         if watcher is None:
             return
         if watcher.closed:
-            self._compacted -= 1
+            self._compacted_count -= 1
         self._close_watcher(watcher)
         header = ResponseHeader(revision=self._hub.reader.revision)
         self._outbox.append(WatchResponse(header, watcher.id, canceled=True))
@@ -259,7 +285,7 @@ class WatchStream:
             # It may remain queued for a while, so free its buffers now.
             watcher.pending = None
             watcher.gathered = []
-            self._notified.pop(watcher, None)
+            self._progress_subscribers.pop(watcher, None)
 
     # --- called by the hub ------------------------------------------------------------------------
 
@@ -277,6 +303,7 @@ class WatchStream:
         revision = max(revision, watcher.cursor)
         pending = watcher.pending
         if pending is not None:
+            # Drop the events that the log will provide again.
             while pending and revision_of(pending[-1]) >= revision:
                 watcher.pending_bytes -= size_of(pending.pop())
             if not pending:
@@ -298,8 +325,8 @@ class WatchStream:
 
     def progress_tick(self) -> None:
         """Schedule progress notifications for subscribed watchers idle since the last tick."""
-        if self._notified:
-            self._progress_left = list(self._notified)
+        if self._progress_subscribers:
+            self._progress_left = list(self._progress_subscribers)
             self.announce()
 
     # --- responses --------------------------------------------------------------------------------
@@ -322,28 +349,29 @@ class WatchStream:
             # No watcher may advance until all have been checked for missed revisions.
             self.announce()
             return responses
-        self._start_progress(budget)
+        self._queue_idle_watchers(budget)
         queue = self.queue
         visits = 0
         while queue and size < bytes_max and not self._outbox:
             watcher = queue.popleft()
             if watcher.closed:
                 continue
-            read = False
+            has_read_log = False
             if watcher.pending is not None:
                 size += self._deliver(watcher, responses)
             elif not watcher.synced:
-                read = True
+                has_read_log = True
                 size += self._catch_up(watcher, responses, bytes_max - size)
             elif watcher.progress_due:
-                self._notify(watcher, responses)
+                self._notify_progress(watcher, responses)
             if watcher.synced:
                 watcher.queued = False
             elif not watcher.closed:
                 queue.append(watcher)
             visits += 1
             # Reading from the log costs much more than delivering pending events.
-            if (read or not visits % VISITS_BETWEEN_CHECKS) and budget.spent():
+            is_check_due = has_read_log or visits % VISITS_BETWEEN_CHECKS == 0
+            if is_check_due and budget.spent():
                 break
         if self._progress_requested and not queue and not self._outbox:
             self._send_progress(responses)
@@ -364,14 +392,15 @@ class WatchStream:
             # A higher cursor means that the watcher is newer or starts in the future.
             if watcher.synced and watcher.cursor <= self._reread_to and not watcher.closed:
                 self.fall_behind(watcher, self._reread_from)
-            if not len(remaining) % WATCHERS_BETWEEN_CHECKS and budget.spent():
+            if len(remaining) % WATCHERS_BETWEEN_CHECKS == 0 and budget.spent():
                 break
         if remaining:
             return False
         self._reread_from = 0
         return True
 
-    def _start_progress(self, budget: "Budget") -> None:
+    def _queue_idle_watchers(self, budget: "Budget") -> None:
+        """Queue a progress notification for each subscriber without events since the last tick."""
         remaining = self._progress_left
         while remaining:
             watcher = remaining.pop()
@@ -380,7 +409,7 @@ class WatchStream:
             elif watcher.synced and not watcher.closed:
                 watcher.progress_due = True
                 self._enqueue(watcher)
-            if not len(remaining) % WATCHERS_BETWEEN_CHECKS and budget.spent():
+            if len(remaining) % WATCHERS_BETWEEN_CHECKS == 0 and budget.spent():
                 return
 
     def _take_outbox(self, responses: list[WatchResponse], bytes_max: int) -> int:
@@ -413,7 +442,7 @@ class WatchStream:
         reader = hub.reader
         if watcher.cursor < reader.compacted_revision:
             self._close_watcher(watcher)
-            self._compacted += 1
+            self._compacted_count += 1
             # Like etcd, send an empty header and no reason.
             responses.append(
                 WatchResponse(
@@ -439,7 +468,7 @@ class WatchStream:
         self._respond(watcher, revision, events, responses, incomplete=incomplete)
         return size + RESPONSE_OVERHEAD_BYTES
 
-    def _notify(self, watcher: Watcher, responses: list[WatchResponse]) -> None:
+    def _notify_progress(self, watcher: Watcher, responses: list[WatchResponse]) -> None:
         watcher.progress_due = False
         revision = self._hub.reader.revision
         # Send nothing before the watcher's start revision.
@@ -451,11 +480,12 @@ class WatchStream:
         self._progress_requested = False
         revision = self._hub.reader.revision
         watchers = self._watchers
-        if self._start_max > revision:
+        if self._start_revision_max > revision:
             # Rare: a watcher starts, or started, at a future revision.
             live = (watcher for watcher in watchers.values() if not watcher.closed)
-            self._start_max = max((watcher.start_revision for watcher in live), default=0)
-        if len(watchers) > self._compacted and self._start_max <= revision:
+            self._start_revision_max = max((watcher.start_revision for watcher in live), default=0)
+        has_open_watchers = len(watchers) > self._compacted_count
+        if has_open_watchers and self._start_revision_max <= revision:
             responses.append(WatchResponse(ResponseHeader(revision=revision), NO_WATCH_ID))
 
     def _record_sent(self, watcher: Watcher, events: int) -> None:
@@ -472,20 +502,22 @@ class WatchStream:
         *,
         incomplete: bool = False,
     ) -> None:
-        """Send a response or its first fragment, and put the rest at the front of the queue.
+        """Send a response or its first fragment, and put the rest in the outbox.
 
         With these events, the watcher has been sent everything up to ``revision``.
         """
-        outbox = self._outbox
+        # A response must not overtake the fragments of an earlier revision in the outbox.
+        destination = self._outbox or responses
         if not watcher.fragment:
             header = ResponseHeader(revision=revision)
-            (outbox or responses).append(
+            destination.append(
                 WatchResponse(header, watcher.id, fragment=incomplete, events=events)
             )
             return
         chunks = _split_events(events, self._hub.limits.response_bytes_max)
         for position, chunk in enumerate(chunks):
             is_last = position == len(chunks) - 1
+            # The next fragment may continue a revision, so the header stays below its first event.
             delivered = revision if is_last else revision_of(chunks[position + 1][0]) - 1
             response = WatchResponse(
                 ResponseHeader(revision=delivered),
@@ -493,7 +525,8 @@ class WatchStream:
                 fragment=incomplete or not is_last,
                 events=chunk,
             )
-            (outbox if position else outbox or responses).append(response)
+            destination.append(response)
+            destination = self._outbox
 
 
 def _split_events(events: list[Event], size_max: int) -> list[list[Event]]:
