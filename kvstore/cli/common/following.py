@@ -1,4 +1,8 @@
-"""Makes a long-running command's client follow its files and the cluster's members."""
+"""Keeps the connection settings of a long-running command up to date.
+
+A command such as ``kvstore run`` can outlive its token, its certificates and the members that it
+started with. A ``ClusterTracker`` reloads those files and discovers replacement members.
+"""
 
 from __future__ import annotations
 
@@ -18,23 +22,32 @@ log = logging.getLogger("kvstore.client")
 
 
 def follow_cluster(client: Client, *checks: FileCheck) -> None:
-    """Follow until the command ends, also while it is idle. ``checks`` are for other files."""
+    """Keep a client's credentials and endpoints up to date until the command ends.
+
+    ``checks`` run on the same schedule, to reload any other files that the command uses.
+    """
     tracker = create_tracker(client)
     client.transport.follow(tracker)
-    watch_files(partial(_keep_current, client, tracker), *checks)
+    watch_files(partial(_refresh_idle_client, client, tracker), *checks)
 
 
 def create_tracker(client: Client, *, is_anonymous: bool = False) -> ClusterTracker:
-    """Return a tracker that starts with the settings of the running command's client."""
+    """Return a tracker that starts with the settings of the running command's client.
+
+    With ``is_anonymous``, reloaded settings omit the command's own identity.
+    """
     options, transport = current_options(), client.transport
     flags, variables, file = current_sources()
-    if transport.login and options.user and options.password is None and ":" not in options.user:
-        # The password was typed at a prompt.
+    was_prompted = options.user and ":" not in options.user and options.password is None
+    if transport.login and was_prompted:
+        # A reload cannot prompt again, so treat the typed password as a flag.
         flags = flags | {"password": transport.login.password}
 
-    def merge(file: dict[str, str]) -> dict[str, str]:
-        values = client_config.merge(flags, variables, file, log.debug)
+    def merge(reloaded_file: dict[str, str]) -> dict[str, str]:
+        """Combine the configuration file with the command's original flags and environment."""
+        values = client_config.merge(flags, variables, reloaded_file, log.debug)
         for name in client_config.IDENTITIES:
+            # An empty flag, such as --user="", turns off an identity from another source.
             if is_anonymous or flags.get(name) == "":
                 values.pop(name, None)
         return client_config.split_user(values)
@@ -50,10 +63,10 @@ def create_tracker(client: Client, *, is_anonymous: bool = False) -> ClusterTrac
     return ClusterTracker(files)
 
 
-def _keep_current(client: Client, tracker: ClusterTracker) -> None:
-    """Do what a client does along with its requests, in case this one sends none."""
+def _refresh_idle_client(client: Client, tracker: ClusterTracker) -> None:
+    """Reload the files and check the members, which a client otherwise does only on requests."""
     client.transport.refresh()
     if tracker.needs_members:
-        # Any successful request starts the check. The command reports its own failures.
+        # Any successful request starts the member check. The command itself reports outages.
         with contextlib.suppress(KvError):
             client.member_list()

@@ -24,7 +24,9 @@ class StatusReporter:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._is_waiting = False
+        """Whether an outage has been reported, and its end has not."""
         self._has_connected = False
+        """Whether any member has ever responded, after which ``retry`` waits out every outage."""
 
     def report(self, error: KvError | None) -> None:
         """Report an outage, or recovery if ``error`` is None. Used as an ``on_status`` callback."""
@@ -48,9 +50,10 @@ class StatusReporter:
             try:
                 result = call()
             except KvError as error:
-                if not may_repeat(error) or not (
-                    self._has_connected or self._any_member_responds()
-                ):
+                if not may_repeat(error):
+                    raise
+                if not self._has_connected and not self._any_member_responds():
+                    # The endpoints may be mistyped, so waiting could last forever.
                     raise
                 self._has_connected = True
                 self.report(error)
@@ -72,11 +75,12 @@ class StatusReporter:
 def client_log_on_stderr(handler: logging.Handler | None = None) -> Iterator[None]:
     """Print the client's log, which reports outages and recovery."""
     logger = logging.getLogger("kvstore.client")
-    handler, level = handler or logging.StreamHandler(sys.stderr), logger.level
+    handler = handler or logging.StreamHandler(sys.stderr)
+    previous_level = logger.level
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)
     try:
         yield
     finally:
         logger.removeHandler(handler)
-        logger.setLevel(level)
+        logger.setLevel(previous_level)
