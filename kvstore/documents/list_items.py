@@ -34,18 +34,31 @@ def with_items(base: Any, items: Iterable[Item], tick: Callable[[], None]) -> li
     return result
 
 
+def with_inherited_types(
+    items: Iterable[Item], earlier: Iterable[Item], tick: Callable[[], None]
+) -> Iterator[Item]:
+    """Give each untyped item the type of the value at its position in an earlier list."""
+    values = _plain_values(earlier, tick)
+    for item in items:
+        old = values.get(_split(item_steps(item.name)))
+        yield item._replace(value=_typed_like(old, item.value)) if item.is_untyped else item
+
+
 def item_paths(items: Iterable[Item], tick: Callable[[], None]) -> set[ItemPath]:
     """Return the position of each plain value in a list, whether it is whole or in parts."""
+    return set(_plain_values(items, tick))
 
-    def walk(value: Any, path: ItemPath) -> Iterator[ItemPath]:
+
+def _plain_values(items: Iterable[Item], tick: Callable[[], None]) -> dict[ItemPath, Any]:
+    def walk(value: Any, path: ItemPath) -> Iterator[tuple[ItemPath, Any]]:
         tick()
         if isinstance(value, dict | list):
             for step, child in value.items() if isinstance(value, dict) else enumerate(value):
                 yield from walk(child, path + _split([step]))
         elif path:
-            yield path
+            yield path, value
 
-    return {path for item in items for path in walk(item.value, _split(item_steps(item.name)))}
+    return dict(pair for item in items for pair in walk(item.value, _split(item_steps(item.name))))
 
 
 def _split(steps: Iterable[str | int]) -> ItemPath:

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from kvstore.documents.list_items import Item, item_paths, with_items
+from kvstore.documents.list_items import Item, item_paths, with_inherited_types, with_items
 from kvstore.documents.properties import PROPERTY_OF, Path, item_steps, list_name
 
 NAME_CHARACTERS_MAX: Final = 64 * 1024 * 1024
@@ -220,7 +220,8 @@ class Merge:
         first, items, tick = group[0], _items_of(group), self._tick
         whole = next((old for old in earlier if not item_steps(old.name)), None)
         sources = group
-        if (value := with_items([], items, tick)) is not None:
+        typed_items = with_inherited_types(items, _items_of(earlier), tick)
+        if (value := with_items([], typed_items, tick)) is not None:
             if dropped := item_paths(_items_of(earlier), tick) - item_paths(items, tick):
                 self.item_problems.append(ItemProblem(first, earlier[0], len(dropped)))
             if whole is None:

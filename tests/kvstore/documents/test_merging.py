@@ -124,6 +124,7 @@ def test_explanation_equals_the_document(files, name, count):
         ({"servers[2].host": "c"}, [*SERVERS, {"host": "c"}], ""),
         ({"servers[1]": "c"}, [SERVERS[0], "c"], "drops 2 other values"),
         ({"servers[0].host": "c"}, [{"host": "c"}], "drops 3 other values"),
+        ({"servers[0].port": 9}, [{"port": 9}], "drops 3 other values"),
         ({"servers[3].host": "c"}, SERVERS, "does not fit"),
     ],
 )
