@@ -132,7 +132,7 @@ def set_(
         click.echo(
             f"warning: the policy covers every key that starts with {cell(prefix)}", err=True
         )
-    show_lines(response, "No existing value violates it" if dry_run else "Policy set")
+    show_lines(response, "No value under this prefix violates it" if dry_run else "Policy set")
 
 
 @policy.command(forms=_FORMS)

@@ -29,5 +29,14 @@ def describe_missing(violations: Iterable[Violation]) -> list[str]:
     return [f"the schema requires {some_of(names)}, which readers must get from another layer"]
 
 
+def removal_advice(violations: Sequence[Violation], deleted_keys: Iterable[bytes]) -> str:
+    """Say how to remove an override, if a write was rejected because it deletes a required key."""
+    missing = tuple(_path(each) for each in violations if each.rule == "required")
+    names = [escape_bytes(key) for key in deleted_keys if (key + b"/").startswith(missing)]
+    if not names:
+        return ""
+    return f"if another layer supplies the value, first remove {some_of(names)} with 'kvstore del'"
+
+
 def _path(violation: Violation) -> bytes:
     return violation.key.removesuffix(b"/") + violation.location.encode() + b"/"

@@ -9,7 +9,7 @@ from kvstore.client import Client, Store
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.planning.changes import PlannedChange, validation_of
 from kvstore.errors import ErrorKind, KvError, KvstoreError
-from kvstore.shared.policy.missing import already_missing, describe_missing
+from kvstore.shared.policy.missing import already_missing, describe_missing, removal_advice
 from kvstore.shared.policy.scope import PrefixValues
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.common.plan import Plan
@@ -128,14 +128,17 @@ def _validate_in_parts(store: Store, changes: Sequence[PlannedChange]) -> None:
 def _validate(store: Store, changes: Sequence[PlannedChange], *, whole: bool) -> list[str]:
     request = validation_of(changes, whole=whole)
     response = Client.of(store.transport).call(calls.POLICY_VALIDATE, request)
-    _raise_if_any(response.violations, more=response.more)
+    advice = removal_advice(response.violations, (each.key for each in request.deletes))
+    _raise_if_any(response.violations, more=response.more, advice=advice)
     return list(map(escape_text, response.warnings))
 
 
-def _raise_if_any(violations: Sequence[Violation], *, more: bool = False) -> None:
+def _raise_if_any(violations: Sequence[Violation], *, more: bool = False, advice: str = "") -> None:
     if violations:
         lines = list(map(_describe, violations[:SHOWN_MAX]))
         lines += ["and more"] if more or len(violations) > SHOWN_MAX else []
+        if advice:
+            lines.append(advice)
         raise PolicyViolationError("\n  ".join(["the changes violate a policy:", *lines]))
 
 

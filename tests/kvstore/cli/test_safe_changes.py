@@ -286,3 +286,14 @@ def test_reserved_namespace_is_not_exported_applied_or_pruned(run, db, tmp_path)
     file.write_text(f"{file.read_text()}  __kvstore/new: x\n")
     assert run("apply", "-y", "--prune", str(file))[0] == 0
     assert stored(db) == {"__kvstore/reports/a": "x", "a": "1"}
+
+
+def test_advice_for_removing_a_required_override_works(run, db, tmp_path):
+    db.put("app/password", "temporary")
+    db.put("app/a", "0")
+    set_policy(db, schema=json.dumps({"required": ["password"]}))
+    write(tmp_path, {**SETTINGS, "a": "1"})
+    apply = ("apply", "-y", "--prune", str(tmp_path))
+    assert "remove app/password with 'kvstore del'" in run(*apply)[2]
+    assert "unless another layer supplies it" in run("del", "app/password")[2]
+    assert run(*apply)[0] == 0

@@ -45,6 +45,7 @@ from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.checker import checks_values
+from kvstore.shared.policy.missing import removal_advice
 from kvstore.shared.policy.workers import Workers
 from kvstore.store.auth.identity import Identity
 from kvstore.tools.common.plan import Plan, RolloutInProgressError
@@ -226,7 +227,8 @@ class DocumentEditor:
             request = validation_of(write.plan.changes, whole=True)
             result = await call_async(reader.rpc.policy_validate, request, reader.caller)
             if result.violations:
-                raise BodyViolationError(result.violations, write.lines)
+                advice = removal_advice(result.violations, (each.key for each in request.deletes))
+                raise BodyViolationError(result.violations, write.lines, advice)
             write.response.warnings += result.warnings
 
 

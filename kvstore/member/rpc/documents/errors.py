@@ -18,8 +18,10 @@ class InvalidBodyError(KvError):
 class BodyViolationError(ViolationError):
     """A document violates a policy. ``lines`` has the line of each of its keys."""
 
-    def __init__(self, violations: Sequence[Violation], lines: Mapping[bytes, int]) -> None:
-        super().__init__(violations)
+    def __init__(
+        self, violations: Sequence[Violation], lines: Mapping[bytes, int], advice: str = ""
+    ) -> None:
+        super().__init__(violations, advice=f"; {advice}" if advice else "")
         self.lines = lines
 
 

@@ -89,7 +89,7 @@ def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             place = escape_bytes(each.key) + escape_text(each.location)
             yield (
                 f"after this change, instances that read {place} reject their values and cannot "
-                f"start: {escape_text(each.message)}"
+                f"start, unless another layer supplies it: {escape_text(each.message)}"
             )
 
 

@@ -115,3 +115,15 @@ async def test_many_missing_properties_do_not_hide_a_removal(cluster: Cluster) -
     for count, value, status in ((MISSING_MAX, 2, 200), (MISSING_MAX + 1, None, 400)):
         await set_schema(client, "prod/?force", {"required": [*map(str, range(count)), "rps"]})
         assert (await patch(client, "prod/", {"rps": value})).status == status
+
+
+@scenario(1, size=1)
+async def test_rejected_removal_says_how_to_remove_an_override(cluster: Cluster) -> None:
+    override = {"rps": 1, "db": {"password": "temporary"}}
+    client = await layers(cluster, {"db": {"password": "shared"}}, override)
+    await set_schema(client, "prod/", NEEDS_PASSWORD)
+    for removal in ({"db": None}, {"db": {"password": None}}):
+        response = await patch(client, "prod/", removal)
+        assert "remove prod/db/password with 'kvstore del'" in response.json["detail"]
+    await client("DELETE", "/v1/kv/prod/db/password")
+    assert (await client("GET", URL)).json["db"] == {"password": "shared"}
