@@ -46,6 +46,7 @@ class ServiceEvents:
 
     async def open(self, revision: int, request_progress: Callable[[], None]) -> None:
         """Start after a revision. Progress is requested whenever a status may have changed."""
+        self._steps.add_watcher()
         self._request_progress, self._newest = request_progress, revision
         if revision >= self._service.machine.store.compacted_revision:
             self._verdicts = self._verdicts_at(revision)
@@ -56,6 +57,7 @@ class ServiceEvents:
     def close(self) -> None:
         """Stop following the verdicts."""
         self._lookups.unsubscribe(self._poll)
+        self._steps.remove_watcher()
 
     async def advance(self, revision: int, events: list[Event]) -> Iterator[bytes]:
         """Move to a revision, and encode its events and the status changes since the last one."""

@@ -54,6 +54,17 @@ class SharedSteps:
         self._service = service
         self._results: ResultCache[StepResult] = ResultCache(CACHE_BYTES_MAX)
         self._running: dict[Step, SharedResult[StepResult]] = {}
+        self._watcher_count = 0
+
+    def add_watcher(self) -> None:
+        """Count a watcher."""
+        self._watcher_count += 1
+
+    def remove_watcher(self) -> None:
+        """Stop counting a watcher, and free the results after the last one."""
+        self._watcher_count -= 1
+        if not self._watcher_count:
+            self._results = ResultCache(CACHE_BYTES_MAX)
 
     async def result(self, step: Step, caller: CallContext) -> StepResult:
         """Return the result of a step to a caller who has a watch on its range.
