@@ -16,6 +16,7 @@ from kvstore.member.rpc.rollouts.stored_layers import LayerView, StoredLayer
 from kvstore.shared.policy.checker import checks_values
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
+from kvstore.util.cycles import released
 from kvstore.util.time_slicing import Budget, Sliced
 
 TAKE_BYTES_MAX: Final = 1024 * 1024
@@ -94,7 +95,8 @@ class Tripwire:
         """Stop watching, and notify the owner once."""
         if not self._stream.closed:
             self._stream.close()
-            self._on_trip()
+            on_trip, self._on_trip = self._on_trip, released
+            on_trip()
 
     def _schedule(self) -> None:
         self._backend.loop.call_soon(self.has_tripped)

@@ -1,7 +1,9 @@
 """Readers share layers and steps, and each still gets what it would get alone."""
 
 import asyncio
+import gc
 import json
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import product
@@ -220,3 +222,23 @@ async def test_watchers_share_each_step_but_not_their_permissions(cluster: Clust
     assert judge.call_count == 2
     with pytest.raises(KvError, match="permission denied"):
         await first
+
+
+@scenario(size=1)
+async def test_outdated_snapshot_is_freed_without_a_collection(cluster: Cluster) -> None:
+    host = await rollouts.upgraded(cluster)
+    snapshots, load = [], Snapshot.load
+
+    async def record(self: Snapshot, tripwire: Any) -> None:
+        snapshots.append(weakref.ref(self))
+        await load(self, tripwire)
+
+    gc.disable()
+    try:
+        with mock.patch.object(Snapshot, "load", record):
+            await rollouts.view(host)
+        await put(host, shop_a="1")
+        await asyncio.sleep(10)
+        assert [each() for each in snapshots] == [None]
+    finally:
+        gc.enable()
