@@ -55,3 +55,16 @@ def test_workers_exit_with_parent(
     program.send_signal(number)
     assert program.wait(SECONDS) == (0 if number == signal.SIGTERM else -signal.SIGKILL)
     wait_for("all workers have ended", lambda: not any(map(is_alive, first)), SECONDS)
+
+
+def test_workers_inherit_a_frozen_heap() -> None:
+    source = """
+import gc, os, signal
+from kvstore.cli.gateway.supervisor import Supervisor
+def work(number):
+    print(any(each is Supervisor for each in gc.get_objects()), flush=True)
+    os.kill(os.getppid(), signal.SIGTERM)
+    signal.pause()
+Supervisor(1, work, lambda: None).run()
+"""
+    assert subprocess.check_output([sys.executable, "-c", source], timeout=SECONDS) == b"False\n"

@@ -173,6 +173,7 @@ def run(
         # Not aconnect(), which would read the variables that the flags have overridden.
         make_store = async_store_factory(client.transport)
     count = workers or cpu_count()
+    from kvstore.cli.serve.serve import loop_factory
     from kvstore.gateway import worker
     from kvstore.gateway.listeners import for_each_process
     from kvstore.gateway.proxy.client_ip import read_networks
@@ -207,13 +208,15 @@ def run(
         trusted_proxies=proxies,
         dns=_dns_sockets(listen_dns, dns_zone),
     )
+    # This imports the event loop. Workers share only the modules that are loaded before they fork.
+    new_loop = loop_factory()
 
     def work(process: int) -> int:
         if process == 0:
             # Not in the supervisor, which must not fork while a thread is in OpenSSL.
             watch_files(tracker.settings)
         own = msgspec.structs.replace(settings, process=process)
-        return _run_worker(make_store, own_sockets(sockets, process), admin_sockets, own)
+        return _run_worker(new_loop, make_store, own_sockets(sockets, process), admin_sockets, own)
 
     def close() -> None:
         for each in (*sockets, admin_sockets):
@@ -297,12 +300,12 @@ def _check_writable(access_log: str, data_dir: Path | None) -> None:
 
 
 def _run_worker(
+    new_loop: Callable[[], asyncio.AbstractEventLoop],
     make_store: Callable[[], AsyncStore],
     sockets: ListeningSockets,
     admin_sockets: ListeningSockets,
     settings: WorkerSettings,
 ) -> int:
-    from kvstore.cli.serve.serve import loop_factory
     from kvstore.gateway.worker import Worker
 
     async def work() -> None:
@@ -313,6 +316,6 @@ def _run_worker(
                 loop.add_signal_handler(number, worker.stopping.set)
             await worker.run(sockets, admin_sockets)
 
-    with asyncio.Runner(loop_factory=loop_factory()) as runner:
+    with asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(work())
     return 0

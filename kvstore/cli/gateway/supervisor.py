@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import signal
@@ -42,6 +43,9 @@ class Supervisor:
 
     def run(self) -> int:
         """Supervise the workers until SIGTERM or SIGINT, then wait for them to exit."""
+        # A collection in a worker writes to every object that is not frozen, which copies its page.
+        gc.collect()
+        gc.freeze()
         for each in _STOP_SIGNALS:
             signal.signal(each, self._stop)
         for number in range(self._count):
