@@ -5,6 +5,7 @@ local KEYS = 10000
 local STRIDE = 7919 -- Coprime with KEYS, so every key is used and consecutive keys are far apart.
 local RANGE_KEYS = 1000
 local PUT_EVERY = 5 -- One in this many requests of the mixed workload is a put.
+local SAMPLE_EVERY = 100 -- One in this many traces through a gateway is sampled.
 local VALUE = string.rep("dmFsdWUt", 42) .. "dmFsdg==" -- 256 bytes in base64
 local HEAD = { ["Content-Type"] = "application/json" }
 local ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
@@ -67,8 +68,14 @@ function calls.mixed(_, turn)
   return turn % PUT_EVERY == 0 and calls.put(number) or calls.get(number)
 end
 
-function calls.service(number)
-  return wrk.format("GET", string.format("/svc-%05d/%s", number % services, page))
+-- As in production, each request has its own path and trace. No cache holds all of them.
+function calls.service(number, turn)
+  local flags = turn % SAMPLE_EVERY == 0 and 1 or 0
+  wrk.headers["User-Agent"] = "python-requests/2.32"
+  wrk.headers["Accept"] = "*/*"
+  wrk.headers["Accept-Encoding"] = "gzip"
+  wrk.headers["traceparent"] = string.format("00-%032x-%016x-%02x", turn + 1, turn + 1, flags)
+  return wrk.format("GET", string.format("/svc-%05d/%s/%d", number % services, page, turn))
 end
 
 function init(arguments)

@@ -105,7 +105,7 @@ def run_paths(
     pids: Sequence[int],
     page: str = "hello",
 ) -> Run:
-    """Send GET requests to the services round-robin.
+    """Send GET requests to the services round-robin, each with its own path and trace.
 
     Args:
         url: The gateway, or a backend for the direct baseline.
@@ -114,7 +114,7 @@ def run_paths(
         connections: Number of requests in flight.
         seconds: Duration of the run.
         pids: Processes whose CPU time is measured.
-        page: The path to request from each service.
+        page: The start of the paths to request from each service.
 
     Raises:
         BenchError: wrk failed, or no request succeeded.

@@ -34,15 +34,15 @@ NEW_INSTANCES: Final = 100
 NEW_INSTANCES_QUICK: Final = 20
 NEW_SECONDS_MAX: Final = 5.0
 DIRECT: Final = "direct"
-TO_NGINX_MIN: Final = 0.6
-TLS_TO_NGINX_MIN: Final = 0.7
+TO_NGINX_MIN: Final = 0.5
 TO_ENVOY_MIN: Final = 2.0
 P99_TO_NGINX_MAX: Final = 2.0
 NEW_MS_MAX: Final = 50.0
 
 TEXT: Final = """\
 wrk uses {connections} connections to request a short response from nginx through each gateway, for
-{rounds} of {seconds} s. Each gateway has one worker and keeps its connections to the instances
+{rounds} of {seconds} s. Each request has its own path and trace, and 1% of the traces are sampled.
+Each gateway has one worker and keeps its connections to the instances
 alive. kvstore also authenticates the caller by API key, and records traces and metrics. With TLS,
 the instances still use plain HTTP. With churn, one instance is added or removed every second, and
 nginx reloads its configuration each time.
@@ -77,7 +77,7 @@ def measure(options: Options, base_dir: Path) -> Section:
                 goals += goals_of(workloads[title], title)
                 if services == 1:
                     workloads["TLS"] = _rounds(gateways, services, options, is_tls=True)
-                    goals += goals_of(workloads["TLS"], "with TLS", TLS_TO_NGINX_MIN)
+                    goals += goals_of(workloads["TLS"], "with TLS")
                     large = _rounds(gateways, services, options, "large", is_tls=True)
                     workloads["TLS, 1 MB responses"] = large
                 else:
@@ -189,10 +189,10 @@ def _ratio(results: Results, name: str, other: str, value: Callable[[Run], float
     return median(value(one) / value(two) for one, two in pairs)
 
 
-def goals_of(results: Results, what: str, to_nginx_min: float = TO_NGINX_MIN) -> list[Goal]:
+def goals_of(results: Results, what: str) -> list[Goal]:
     """Return the goals relative to the gateways that were measured."""
     goals = []
-    for other, least in (("nginx", to_nginx_min), ("Envoy", TO_ENVOY_MIN)):
+    for other, least in (("nginx", TO_NGINX_MIN), ("Envoy", TO_ENVOY_MIN)):
         if other in results:
             times = _ratio(results, "kvstore", other, _rate)
             wanted = f"at least {least} times {other}"
