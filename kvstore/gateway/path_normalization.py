@@ -14,6 +14,7 @@ from urllib.parse import quote
 _UNRESERVED: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
 _SEGMENT_PUNCTUATION: Final = "!$&'()*+,;=:@"
 _CONTROLS: Final = bytes(range(0x21)) + b"\x7f"
+_SEMICOLON: Final = ord(";")
 _ESCAPE: Final = re.compile(rb"%([0-9A-Fa-f]{2})?|([^%A-Za-z0-9._~!$&'()*+,;=:@/-])")
 
 # The fast path: nearly every target is already normalized.
@@ -56,7 +57,7 @@ def parts_of(path: bytes) -> list[bytes]:
     bypass a rule for ``/admin/*``.
     """
     parts = path[1:].split(b"/")
-    if b";" in path:
+    if _SEMICOLON in path:
         parts = [part.partition(b";")[0] for part in parts]
     if not parts[-1]:
         parts.pop()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -36,10 +36,16 @@ _NOT_LOADED: Final = GatewayError(
     "The gateway has not read the store yet",
     "Check its log. It needs read access to services/ and gateway/ at --endpoints.",
 )
+SIMILAR_HEADS_MAX: Final = 2048
+SIMILAR_LINES_BYTES_MAX: Final = 4096
+
+_Similarity: TypeAlias = tuple[object, str, str, bytes, bytes]
 
 
 class _CachedHead(msgspec.Struct, frozen=True, gc=False):
     """The results for a request head, reused by later requests with identical bytes.
+
+    A similar request is routed itself, and reuses everything but the decision.
 
     Attributes:
         table_number: The table for which the decision holds, or 0 if it cannot be reused.
@@ -82,6 +88,8 @@ class Proxy:
         self.is_loaded = True
         self._reserved_headers: dict[frozenset[bytes], ReservedHeaders] = {}
         """Keyed by the additional header names that a route controls."""
+        self._similar: dict[_Similarity, _CachedHead] = {}
+        """The results for the latest admitted request of each kind, under the current table."""
 
     @property
     def table(self) -> RoutingTable:
@@ -94,6 +102,7 @@ class Proxy:
         self._table_number += 1
         self._dispatcher.balancer.forget_groups()
         self._reserved_headers.clear()
+        self._similar.clear()
 
     # --- Request handling -------------------------------------------------------------------------
 
@@ -118,7 +127,10 @@ class Proxy:
             relay.edits = cached.edits
             relay.begin(decision, self._head(relay, cached))
             return relay
-        routed = self._route(relay, is_public)
+        result = self._decide(relay, is_public)
+        if isinstance(result, Decision) and self._forward_like_similar(relay, result):
+            return relay
+        routed = self._route(relay, result)
         if routed is None:
             return relay
         is_open = routed.policy.rules is None
@@ -153,41 +165,60 @@ class Proxy:
         consumer = await self._registry.complete(head, names, pending, is_open=is_open)
         relay.task = None
         # The routes may have changed in the meantime.
-        routed = self._route(relay, is_public)
+        routed = self._route(relay, self._decide(relay, is_public))
         if routed is not None:
             self._admit(relay, routed, consumer, is_public)
 
     def _on_buffered(self, relay: Relay, consumer: Consumer | None, is_public: bool) -> None:
         # The routes and instances may have changed during the upload.
-        routed = self._route(relay, is_public)
+        routed = self._route(relay, self._decide(relay, is_public))
         if routed is not None:
             self._admit(relay, routed, consumer, is_public, is_buffered=True)
 
-    def _route(self, relay: Relay, is_public: bool) -> _Routed | None:
-        """Route a request, or send an error response and return None."""
+    def _decide(self, relay: Relay, is_public: bool) -> Decision | GatewayError:
+        """Look up a request in the routing table."""
         if not self.is_loaded:
-            relay.reject(_NOT_LOADED)
-            return None
+            return _NOT_LOADED
         cached = relay.request.decision
         if isinstance(cached, _CachedHead) and cached.table_number == self._table_number:
-            decision: Decision | GatewayError = cached.decision
-            relay.edits = cached.edits
-        else:
-            head = relay.request.head
-            decision = self._table.decide(
-                head,
-                self._dispatcher.draw(),
-                is_public=is_public,
-                address=(relay.origin or relay.client.peer).address,
-                health_of=self._health_of,
-            )
-            relay.edits = response_edits(self._table.routes.by_name.get(decision.route), head)
+            return cached.decision
+        return self._table.decide(
+            relay.request.head,
+            self._dispatcher.draw(),
+            is_public=is_public,
+            address=(relay.origin or relay.client.peer).address,
+            health_of=self._health_of,
+        )
+
+    def _route(self, relay: Relay, decision: Decision | GatewayError) -> _Routed | None:
+        """Assign a request to its route, or send an error response and return None."""
+        route = self._table.routes.by_name.get(decision.route)
+        relay.edits = response_edits(route, relay.request.head)
         relay.service, relay.route = decision.service, decision.route
         if (policy := self._table.access_policy(decision)) is not None:
             return _Routed(decision, policy)
         assert isinstance(decision, GatewayError), "every decision has a policy"
         relay.reject(decision)
         return None
+
+    def _forward_like_similar(self, relay: Relay, decision: Decision) -> bool:
+        """Forward a request if its route has admitted a similar one, or return False."""
+        request = relay.request
+        if request.template is None:
+            return False
+        similar = self._similar.get(_similarity(request, decision))
+        if (
+            similar is None
+            or similar.authenticator is not self._registry.consumers
+            or relay.client.peer.certificate
+        ):
+            return False
+        relay.service, relay.route, relay.edits = decision.service, decision.route, similar.edits
+        if similar.consumer is not None:
+            relay.consumer = similar.consumer.name
+        request.decision = cached = msgspec.structs.replace(similar, decision=decision)
+        relay.begin(decision, self._head(relay, cached))
+        return True
 
     def _admit(
         self,
@@ -264,6 +295,10 @@ class Proxy:
             decision, number, consumer, lines, consumers if is_cacheable else None, relay.edits
         )
         relay.request.decision = cached
+        if relay.request.template is not None and len(lines) <= SIMILAR_LINES_BYTES_MAX:
+            if len(self._similar) >= SIMILAR_HEADS_MAX:
+                self._similar.clear()
+            self._similar[_similarity(relay.request, decision)] = cached
         relay.begin(decision, self._head(relay, cached))
 
     def _head(self, relay: Relay, cached: _CachedHead) -> bytes:
@@ -287,7 +322,7 @@ class Proxy:
     ) -> bytes | GatewayError:
         """Return the forwarded header lines that are constant for this request head."""
         policy: Policy = decision.policy
-        cached = request.decision
+        cached = request.decision or self._similar.get(_similarity(request, decision))
         if (
             isinstance(cached, _CachedHead)
             and cached.decision.policy is policy
@@ -298,6 +333,11 @@ class Proxy:
         if reserved is None:
             reserved = self._reserved_headers[policy.without] = ReservedHeaders(policy.without)
         return forwarded_request_headers(request.head, decision, consumer, reserved)
+
+
+def _similarity(request: Request, decision: Decision) -> _Similarity:
+    """Return a key shared by requests with the same credentials, policy and forwarded lines."""
+    return request.template, decision.route, decision.service, decision.prefix, decision.base
 
 
 def _certificate_names(peer: Peer) -> tuple[str, ...]:

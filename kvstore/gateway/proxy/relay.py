@@ -196,7 +196,12 @@ class Relay:
         length = CHUNKED if self._trailers else body.size_bytes
         head = self.request.head if length else self.request.head.with_empty_body()
         self.request = msgspec.structs.replace(
-            self.request, head=head, length=length, expects_continue=False, decision=None
+            self.request,
+            head=head,
+            length=length,
+            expects_continue=False,
+            decision=None,
+            template=None,
         )
         self.last_activity = self._dispatcher.now()
         on_buffered()

@@ -39,7 +39,9 @@ def forwarded_request_headers(
     policy = decision.policy
     first = dict(reversed(head.headers))
     client_host = first.get(b"host") or decision.service.encode()
-    removed = _NOT_FORWARDED | policy.without | named_by_connection(head.headers)
+    removed = policy.without
+    if b"connection" in first:
+        removed |= named_by_connection(head.headers)
     if consumer is not None:
         removed |= consumer.secrets
     # Do not use Via, which makes servers such as nginx disable compression.
@@ -51,7 +53,11 @@ def forwarded_request_headers(
             f"The request passed through {GATEWAYS_MAX} gateways. Check whether an instance of "
             f"{decision.service!r} is registered with a gateway's address.",
         )
-    kept = [b"%b: %b\r\n" % field for field in fields if field[0] not in removed]
+    kept = [
+        b"%b: %b\r\n" % field
+        for field in fields
+        if field[0] not in _NOT_FORWARDED and field[0] not in removed
+    ]
     if b"content-length" in first and not int(first[b"content-length"]):
         # The client connection adds every other length. Some servers respond 411 without this one.
         kept.append(b"Content-Length: 0\r\n")

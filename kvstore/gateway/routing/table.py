@@ -36,6 +36,8 @@ _NOT_PUBLIC: Final = GatewayError(
     404, "No route matches this request", "This address serves only routes; add one."
 )
 """The same for every request, so that it does not reveal which services exist."""
+_PERCENT: Final = ord("%")
+"""Searching bytes for an integer is much faster than searching them for bytes."""
 _DIGEST_BYTES: Final = 6
 """Few enough bits for a float to represent exactly."""
 _AFFINITIES: Final = 1 << 16
@@ -122,7 +124,7 @@ class RoutingTable:
             return preflight
         if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
             return rejection
-        if ENCODED_SLASH in path or ENCODED_BACKSLASH in path:
+        if _PERCENT in path and (ENCODED_SLASH in path or ENCODED_BACKSLASH in path):
             # Java servers drop ;parameters before they decode, and other servers afterward.
             for spelling in (path, b"/" + b"/".join(parts)) if b";" in path else (path,):
                 if rejection := self._check_encoded_slash(route, host, spelling, head, is_public):

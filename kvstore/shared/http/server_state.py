@@ -14,7 +14,7 @@ from typing import Final, Protocol, TypeAlias
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.shared.http.h2.protocol import Connections
-from kvstore.shared.http.head_parser import HeadCache, Request, read_request
+from kvstore.shared.http.head_templates import HeadTemplates
 from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.interfaces import Handler, HeadReader
 from kvstore.shared.http.peer import Peer
@@ -46,16 +46,8 @@ class OpenConnection(Timed, Protocol):
         """Close immediately."""
 
 
-class StrictHeads:
-    """The default ``HeadReader``, which caches heads by their bytes."""
-
-    def __init__(self) -> None:
-        self._cache: HeadCache[Request] = HeadCache()
-        self.known = self._cache.known
-
-    def read(self, raw: bytes) -> Request:
-        """See ``HeadReader``."""
-        return self._cache.keep(raw, read_request(raw))
+class StrictHeads(HeadTemplates):
+    """The default ``HeadReader``."""
 
     def repair(self, data: bytes) -> bytes:
         """Repair nothing."""

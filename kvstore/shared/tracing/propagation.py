@@ -109,6 +109,9 @@ def passed_through(headers: Headers, formats: Collection[str] = ()) -> bytes:
     fields = [field for field in headers if field[0] in HEADER_NAMES]
     if not fields:
         return b""
+    if len(fields) == 1 and fields[0][0] == b"traceparent" and not formats:
+        # The usual case needs no conversion, so it is not parsed.
+        return b"%b: %b\r\n" % fields[0]
     caller = read(fields)
     if caller is not None and caller.trace_id and caller.is_sampled is not None:
         context = Context(
