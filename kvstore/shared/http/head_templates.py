@@ -91,7 +91,7 @@ class HeadTemplates:
 
 
 def _id_positions(parts: list[bytes]) -> tuple[tuple[int, bytes], ...]:
-    """Locate the ID headers in alternating texts and names. Each header has exactly one line."""
+    """Locate the ID headers in a split head without values. Each header has exactly one line."""
     positions = []
     index = -1
     for at in range(1, len(parts), 2):
