@@ -133,7 +133,6 @@ async def _use_for_long(cluster: Cluster) -> None:
     assert await is_expired(page, token)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("auth_token", ["simple", JWT])
 def test_session_outlives_its_token(auth_token: str) -> None:
     run_scenario(_use_for_long, 1, size=1, auth_token=auth_token)
@@ -230,7 +229,6 @@ async def test_logout_ends_only_its_own_jwt_and_outlasts_a_restart(cluster: Clus
         assert await is_expired(page, logged_out)
 
 
-@pytest.mark.long
 @scenario(size=1)
 async def test_least_recently_used_session_falls_back_to_its_token(cluster: Cluster) -> None:
     await enable_auth(cluster[0])

@@ -70,11 +70,22 @@ LOSSES = {
 QUICK = {
     ("password change", "login"),
     ("password change", "signed login"),
+    ("own password change", "login"),
+    ("user deletion", "login"),
+    ("role revocation", "login"),
+    ("role deletion", "jwt"),
+    ("permission revocation", "token"),
+    ("token revocation", "token"),
+    ("token rotation", "token"),
+    ("issuer deletion", "jwt"),
+    ("unmapping", "jwt"),
+    ("expiry", "token"),
     ("logout", "console"),
+    ("logout at a disconnected member", "console"),
     ("logout before the restarted member knows the session", "sign-on"),
     ("logout while a member is down", "signed console"),
 }
-"""The other rows are marked ``long``."""
+"""At least one row for each loss. The other rows are marked ``long``."""
 
 
 @pytest.fixture(autouse=True)
@@ -279,7 +290,6 @@ def check(credential: str, loss: str | None) -> None:
     run_scenario(run, 1, client_cert_auth=True, **DEMANDED, **settings)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("loss", "credential"),
     [
