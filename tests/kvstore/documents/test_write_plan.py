@@ -15,10 +15,18 @@ from kvstore.documents.editing.stored import (
 )
 from kvstore.documents.planning.hint_plan import PlanOptions
 from kvstore.documents.planning.planner import plan_changes
+from kvstore.errors import ConfigError
 from kvstore.member.rpc.documents.write_plan import plan_write
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
-from kvstore.types import ConfigApplyRequest, Rollout, RolloutChange
+from kvstore.types import (
+    FORMAT_WITH_HINTS,
+    MASK,
+    ConfigApplyRequest,
+    Policy,
+    Rollout,
+    RolloutChange,
+)
 from tests.support.write_plans import DOCUMENTS, PREFIX, Prefix, merge_patch
 
 
@@ -129,3 +137,25 @@ def test_plan_for_etcd_names_the_keys_that_read_back_differently(types, named):
     options = PlanOptions(prune=False, types=types, state_format=0)
     result = plan_changes(source, Prefix().listing(), Policies(), options)
     assert [notice.split(": ")[1] for notice in result.notices] == named
+
+
+MASKED_TEXT = json.dumps({"password": MASK.decode()})
+"""A string that looks like JSON, so that its type is recorded."""
+
+
+def plan_value(value: object, prefix: Prefix, *, secret: bool) -> list[bytes]:
+    source = source_of(PREFIX, parse_body(json.dumps({"db": value}).encode(), "json").leaves, [])
+    policies = Policies([Policy(PREFIX, secret=secret)])
+    options = PlanOptions(prune=False, types=True, state_format=FORMAT_WITH_HINTS)
+    return [each.key for each in plan_changes(source, prefix.listing(), policies, options).changes]
+
+
+@pytest.mark.parametrize(("value", "secret"), [(MASKED_TEXT, True), ([MASK.decode()], False)])
+def test_mask_cannot_replace_a_part_of_a_value(value, secret):
+    with pytest.raises(ConfigError, match="p/db is one value, so a mask cannot stand for a part"):
+        plan_value(value, Prefix({"db": '{"password": "real"}'}), secret=secret)
+
+
+@pytest.mark.parametrize(("stored", "secret"), [("old", False), (f"# {MASKED_TEXT}", True)])
+def test_string_may_contain_a_mask_that_hides_no_secret(stored, secret):
+    assert plan_value(MASKED_TEXT, Prefix({"db": stored}), secret=secret) == [b"p/db"]
