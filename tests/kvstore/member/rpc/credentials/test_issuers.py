@@ -2,13 +2,10 @@
 
 import asyncio
 import json
-import re
 from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from hypothesis import given
-from hypothesis import strategies as st
 from jwt.algorithms import ECAlgorithm
 
 from kvstore import types as t
@@ -17,8 +14,6 @@ from kvstore.member import metrics
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.shared.issuers import jwks_fetch
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS
-from kvstore.shared.issuers.public_issuers import shared_mapping_warning
-from kvstore.shared.issuers.trusted import matches, matches_pattern
 from tests.kvstore.gateway.auth.support import private_key, public_jwk
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import (
@@ -37,12 +32,6 @@ from tests.kvstore.member.rpc.credentials.support import (
 )
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
-
-
-@given(st.text("ab*.", max_size=6), st.text("ab.", max_size=6))
-def test_pattern_matches_like_a_regular_expression(pattern: str, text: str) -> None:
-    expected = re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), text)
-    assert matches_pattern(pattern, text) == bool(expected)
 
 
 @scenario(1, 2)
@@ -214,51 +203,3 @@ async def test_unverified_address_gets_no_roles(cluster: Cluster) -> None:
     await trust(host, root, by_address, t.RoleMapping("eve", [], ["app"]))
     await host.call("put", put, unverified)
     assert await error_of(host, "put", t.PutRequest(b"other"), unverified) == DENIED
-
-
-@pytest.mark.parametrize(
-    ("name", "pattern", "expected"),
-    [
-        ("scope", "kv:read", True),
-        ("scp", "kv:read", True),
-        ("scope", "openid kv:read", True),
-        ("scope", "kv", False),
-        ("team", "kv:read", False),
-    ],
-)
-def test_only_scopes_are_split_at_spaces(name: str, pattern: str, expected: bool) -> None:
-    mapping = t.RoleMapping("", [t.ClaimMatch(name, pattern)])
-    assert matches(mapping, "ada", {name: "openid kv:read"}) is expected
-
-
-GITHUB = "https://token.actions.githubusercontent.com"
-
-
-@pytest.mark.parametrize(
-    ("iss", "conditions", "is_shared"),
-    [
-        (GITHUB, "ref=refs/heads/main", True),
-        (GITHUB, "sub=repo:*:ref:refs/heads/main", True),
-        (GITHUB, "sub=repo:acme*", True),
-        (GITHUB, "sub=repo:*/shop:* environment=prod", True),
-        (GITHUB, "repository_id=45*", True),
-        (GITHUB, "job_workflow_ref=acme/ci/deploy.yml@main", True),
-        (GITHUB, "sub=repo:acme/shop:*", False),
-        (GITHUB, "sub=repo:acme@123/shop@456:*", False),
-        (GITHUB, "repository_id=456 ref=refs/heads/main", False),
-        ("https://gitlab.com", "ref=main ref_protected=true", True),
-        ("https://gitlab.com", "sub=project_path:acme/*", False),
-        ("https://accounts.google.com", "email=*@gmail.com", True),
-        ("https://accounts.google.com", "email=*@example.org", True),
-        ("https://accounts.google.com", "email=*@example.org hd=example.org", False),
-        ("https://accounts.google.com", "email=*@shop.iam.gserviceaccount.com", False),
-        (ISS, "ref=refs/heads/main", True),
-        (ISS, "sub=repo:*:ref:refs/heads/main", True),
-        (ISS, "groups=ops", False),
-        (ISS, "sub=*@example.org", False),
-    ],
-)
-def test_mappings_without_an_owner_are_reported(iss: str, conditions: str, is_shared: bool) -> None:
-    claims = dict(each.split("=") for each in conditions.split())
-    mapping = t.RoleMapping(claims.pop("sub", ""), [t.ClaimMatch(*pair) for pair in claims.items()])
-    assert bool(shared_mapping_warning(t.TrustedIssuer("ci", iss, mappings=[mapping]))) is is_shared

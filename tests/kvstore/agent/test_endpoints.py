@@ -29,6 +29,8 @@ from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
 from tests.support.certificates import Authority
 
+pytestmark = pytest.mark.e2e
+
 
 @pytest.fixture(scope="module")
 def store(new_cluster_of_module: ClusterMaker) -> Cluster:
@@ -176,6 +178,28 @@ def test_instances_are_not_keys(api: ConsulApi, db: Store):
     assert api.get("kv/services/web/host1:web").status == 404
     assert finish(api.start("DELETE", "kv/services?recurse")).json() is True
     assert (api.get("kv/services?keys").status, len(db.instances("web"))) == (404, 1)
+
+
+@pytest.mark.parametrize(
+    ("path", "status"),
+    [("s?recurse", 200), ("services/?recurse", 400), ("services/web/host1:web", 400)],
+)
+def test_deleting_keys_never_deletes_instances(api: ConsulApi, db: Store, path: str, status: int):
+    # The agent would restore an instance of its own, and so hide the deletion.
+    db.put("services/web/host1:web", "127.0.0.1:80")
+    assert finish(api.start("DELETE", f"kv/{path}")).status == status
+    assert len(db.instances("web")) == 1
+
+
+def test_stale_cas_neither_writes_nor_deletes(api: ConsulApi, db: Store):
+    stale = db.put("cas", "old")
+    current = db.put("cas", "new")
+    for value in (b"new", b"other"):
+        assert api.put(f"kv/cas?cas={stale}", value).json() is False
+    assert finish(api.start("DELETE", f"kv/cas?cas={stale}")).json() is False
+    assert api.get("kv/cas?raw").body == b"new"
+    assert finish(api.start("DELETE", f"kv/cas?cas={current}")).json() is True
+    assert api.get("kv/cas").status == 404
 
 
 def test_path_is_cleaned_unless_the_key_exists(api: ConsulApi, db: Store):
@@ -390,6 +414,22 @@ def test_caller_never_gets_the_agents_own_credentials(anonymous: ConsulApi, monk
 
 
 # --- Services and checks ---
+
+
+def test_local_health_reports_the_worst_instance(api: ConsulApi):
+    def health(path: str) -> tuple[int, bytes]:
+        reply = api.get(f"agent/health/service/{path}?format=text")
+        return reply.status, reply.body
+
+    for service_id in ("a", "b"):
+        api.register(Name="web", ID=service_id, Port=80, Check={"TTL": "1h", "Status": "passing"})
+    api.put("agent/check/warn/service:b")
+    assert health("name/web") == (429, b"warning")
+    api.put("agent/check/fail/service:b")
+    assert health("name/web") == (503, b"critical")
+    api.put("agent/service/maintenance/b?enable=true")
+    assert health("name/web") == (503, b"maintenance")
+    assert health("id/a") == (200, b"passing")
 
 
 def test_python_and_consul_clients_discover_each_other(

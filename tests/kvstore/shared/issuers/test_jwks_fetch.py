@@ -26,6 +26,8 @@ from tests.kvstore.gateway.auth.support import public_jwk
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
 from tests.support.certificates import Authority
 
+pytestmark = pytest.mark.e2e
+
 
 async def test_keys_are_fetched_only_from_configured_address(
     tmp_path: Path,

@@ -1,4 +1,4 @@
-"""The gateway's JWT verification and key set parsing."""
+"""JWT verification and key set parsing."""
 
 import hashlib
 import hmac
