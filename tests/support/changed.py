@@ -30,6 +30,21 @@ def select_tests(root: Path, changed: Iterable[str]) -> list[str]:
     return sorted(test.relative_to(root).as_posix() for test in selected if test.exists())
 
 
+def without_own_tests(root: Path, changed: Iterable[str]) -> list[str]:
+    """Return the changed modules that no test in their mirrored folder names or imports."""
+    return [name for name in changed if _lacks_tests(root, PurePath(name))]
+
+
+def _lacks_tests(root: Path, path: PurePath) -> bool:
+    is_module = path.parts[0] in MIRRORED and path.suffix == ".py" and path.stem != "__init__"
+    if not is_module or not (root / path).exists():
+        return False
+    folder = root / "tests" / path.parent
+    if (folder / f"test_{path.name}").exists():
+        return False
+    return not any(test.parent == folder for test in _importers(folder, path))
+
+
 def _tests_of(root: Path, path: PurePath) -> Iterable[Path]:
     tests = root / "tests"
     if path.parts[0] in MIRRORED and path.suffix != ".md":
@@ -50,19 +65,22 @@ def _nearest_tests(folder: Path) -> list[Path]:
     return files
 
 
-def _importers(tests: Path, helper: PurePath) -> list[Path]:
-    """Return the test files that import a helper module directly."""
-    package, name = re.escape(".".join(helper.parent.parts)), re.escape(helper.stem)
+def _importers(tests: Path, module: PurePath) -> list[Path]:
+    """Return the test files that import a module directly."""
+    package, name = re.escape(".".join(module.parent.parts)), re.escape(module.stem)
     statement = re.compile(rf"^from {package}(\.{name} import| import .*\b{name}\b)", re.MULTILINE)
     return [test for test in tests.rglob("test_*.py") if statement.search(test.read_text("utf-8"))]
 
 
 def main(base: str) -> None:
-    """Print one test file per line."""
+    """Print one test file per line, and notes about missing tests on standard error."""
     try:
         changed = changed_files(ROOT, base)
     except subprocess.CalledProcessError:
         sys.exit(f"Cannot compare with {base}; name a branch or commit with BASE=.")
+    for name in without_own_tests(ROOT, changed):
+        folder = PurePath("tests", name).parent.as_posix()
+        sys.stderr.write(f"{name} has no tests of its own in {folder}; also run 'make test'.\n")
     sys.stdout.writelines(f"{test}\n" for test in select_tests(ROOT, changed))
 
 
