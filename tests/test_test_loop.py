@@ -57,7 +57,8 @@ def test_modules_without_tests_of_their_own_are_reported(tmp_path: Path) -> None
     untested = ["wal/untested.py", "wal/nested/named.py"]
     others = ["wal/named.py", "wal/imported.py", "wal/__init__.py", "README.md"]
     tree = dict.fromkeys([*untested, *others], "")
-    tree["tests/wal/test_named.py"] = "from wal.imported import Segment"
+    tree["tests/wal/test_named.py"] = ""
+    tree["tests/wal/support.py"] = "from wal.imported import Segment"
     tree["tests/wal/other/test_not_selected.py"] = "from wal import untested"
     for name, text in tree.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -42,7 +42,7 @@ def _lacks_tests(root: Path, path: PurePath) -> bool:
     folder = root / "tests" / path.parent
     if (folder / f"test_{path.name}").exists():
         return False
-    return not any(test.parent == folder for test in _importers(folder, path))
+    return not _importers(folder.glob("*.py"), path)
 
 
 def _tests_of(root: Path, path: PurePath) -> Iterable[Path]:
@@ -55,7 +55,7 @@ def _tests_of(root: Path, path: PurePath) -> Iterable[Path]:
         return [root / path]
     if path.name == "conftest.py":
         return (root / path.parent).rglob("test_*.py")
-    return _importers(tests, path) or _nearest_tests(root / path.parent)
+    return _importers(tests.rglob("test_*.py"), path) or _nearest_tests(root / path.parent)
 
 
 def _nearest_tests(folder: Path) -> list[Path]:
@@ -65,11 +65,11 @@ def _nearest_tests(folder: Path) -> list[Path]:
     return files
 
 
-def _importers(tests: Path, module: PurePath) -> list[Path]:
-    """Return the test files that import a module directly."""
+def _importers(files: Iterable[Path], module: PurePath) -> list[Path]:
+    """Return the files that import a module directly."""
     package, name = re.escape(".".join(module.parent.parts)), re.escape(module.stem)
     statement = re.compile(rf"^from {package}(\.{name} import| import .*\b{name}\b)", re.MULTILINE)
-    return [test for test in tests.rglob("test_*.py") if statement.search(test.read_text("utf-8"))]
+    return [file for file in files if statement.search(file.read_text("utf-8"))]
 
 
 def main(base: str) -> None:
