@@ -44,8 +44,9 @@ from kvstore.shared.http.peer import address_of
 
 log: Final = logging.getLogger("kvstore.agent")
 
-_RENEWALS: Final = tuple(
-    b"PUT /v1/agent/check/%b/" % verb for verb in (b"pass", b"warn", b"update")
+_RENEWALS: Final = (
+    *[b"PUT /v1/agent/check/%b/" % verb for verb in (b"pass", b"warn", b"update")],
+    b"PUT /v1/instances/",
 )
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 HEADER_BYTES_MAX: Final = 32 * 1024
@@ -138,7 +139,7 @@ class _Connection(web.RequestHandler):
 
 
 def _is_renewal(data: bytes) -> bool:
-    """Return whether unparsed input starts with the update of a TTL check."""
+    """Return whether unparsed input starts with a report or the update of a TTL check."""
     return data.startswith(_RENEWALS)
 
 

@@ -20,7 +20,7 @@ from kvstore.member.api.limits import ApiLimits
 from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.member.node.transport.handshake import Handshake
 from kvstore.member.node.transport.tls import connect
-from kvstore.member.server.routes import is_renewal
+from kvstore.member.server.renewals import is_renewal
 from kvstore.member.server.server import ClientServer
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.shared.http import listener as listener_module

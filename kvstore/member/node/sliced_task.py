@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -120,6 +121,36 @@ def deliver_all(results: Sequence[tuple[Callable[[Any], None], Any]], first: int
             log.exception("failed to deliver a response")
     if end < len(results):
         asyncio.get_running_loop().call_soon(deliver_all, results, end)
+
+
+QUEUED_DELIVERIES_MAX = 48
+"""The maximum number of results that a ``DeliveryQueue`` delivers per loop iteration."""
+
+
+class DeliveryQueue:
+    """Like ``deliver_all``, with one limit for any number of batches.
+
+    For example, a shared layer changes for 300 services with 10 polls each. Every batch is small,
+    but 3,000 responses in one loop iteration would delay lease renewals and Raft's heartbeats.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[Callable[[Any], None], Any]] = deque()
+        self._delivered = 0
+        """The deliveries in this iteration. Unless it is 0, the next iteration is scheduled."""
+
+    def deliver(self, results: Sequence[tuple[Callable[[Any], None], Any]]) -> None:
+        """Pass results to their callers in order, now or in later iterations."""
+        self._waiting.extend(results)
+        while self._waiting and self._delivered < QUEUED_DELIVERIES_MAX:
+            if not self._delivered:
+                asyncio.get_running_loop().call_soon(self._next_iteration)
+            self._delivered += 1
+            deliver(*self._waiting.popleft())
+
+    def _next_iteration(self) -> None:
+        self._delivered = 0
+        self.deliver(())
 
 
 async def in_lane(lane: "Lane", job: Callable[[], T]) -> T:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
+from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.types import Record
 from kvstore.util.cycles import copy_of
@@ -23,6 +24,8 @@ class Tasks:
 
     def __init__(self) -> None:
         self._running: dict[asyncio.Task[Any], None] = {}
+        self.deliveries = DeliveryQueue()
+        """Paces the results that many calls wait for."""
 
     def start(self, work: Coroutine[Any, Any, Any], reply: Reply[Any]) -> None:
         """Run a coroutine, and reply with its result or its ``KvError``."""

@@ -88,6 +88,10 @@ class Plan(Request, kw_only=True, gc=False):
     is_simple: bool
     trace_fields: tuple[tuple[bytes, bytes], ...] = ()
 
+    def method_and_target(self) -> tuple[bytes, bytes]:
+        """See ``Request``."""
+        return self.head.method, self.target.encode(errors="replace")
+
 
 class Shared:
     """The objects that all HTTP requests of a server use. Create it on its event loop."""

@@ -37,9 +37,6 @@ from kvstore.util.cycles import copy_of
 SINGLE_BYTES_MAX: Final = 1024
 """A longer keep-alive body has several requests."""
 _ESCAPED_SLASH: Final = re.compile("%2[Ff]")
-_RENEWAL: Final = re.compile(
-    rb"PUT /v1/[^ ?]{1,512}+\?(?:[^ &]*+&){0,8}?ttl=|POST /v3[a-z]*+/lease/keepalive "
-)
 _V3_ROOTS: Final = tuple(f"{prefix}/" for prefix in PREFIXES)
 _V3_PATHS: Final = frozenset(prefix + row.path for row in CALLS if row.path for prefix in PREFIXES)
 _NO_GRPC: Final = error_response(
@@ -175,11 +172,6 @@ class Routes:
             is_usual=not (sender.is_unusual or request.expects_continue or starts_early),
             is_simple=sender.is_open and sender.method != "HEAD" and request.head.minor > 0,
         )
-
-
-def is_renewal(data: bytes) -> bool:
-    """Return whether unparsed HTTP/1 input starts with a keep-alive or a write with a TTL."""
-    return _RENEWAL.match(data) is not None
 
 
 def _decoded(path: str) -> str:

@@ -33,7 +33,8 @@ from kvstore.member.server.grpc.server import GrpcServer
 from kvstore.member.server.heads import Planner, RequestHeads
 from kvstore.member.server.inflight import idle_timeout
 from kvstore.member.server.inflight_request import Shared
-from kvstore.member.server.routes import Routes, is_renewal
+from kvstore.member.server.renewals import is_renewal
+from kvstore.member.server.routes import Routes
 from kvstore.member.server.send_away import send_away_gradually
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.shared.http.addresses import is_https

@@ -70,6 +70,10 @@ class Request(msgspec.Struct, gc=False):
     has_trailers: bool = False
     template: object = None
 
+    def method_and_target(self) -> tuple[bytes, bytes]:
+        """Return the method, and the path with its query."""
+        return self.head.method, self.head.target
+
 
 class ResponseHead(msgspec.Struct, gc=False):
     """A parsed response head.

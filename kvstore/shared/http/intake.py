@@ -156,6 +156,10 @@ class Intake:
         """Return whether a connection's input waits, so that its client must not time out."""
         return reader in self._inputs
 
+    def is_renewal_request(self, method: bytes, target: bytes) -> bool:
+        """Return whether a request of any HTTP version renews a lease."""
+        return self.is_http_renewal(b"%b %b " % (method, target))
+
     def delay_seconds(self, now: float) -> float:
         """Return how long the oldest unread input or unopened connection has waited."""
         renewals, calls, _, handshakes, opens = self._queues

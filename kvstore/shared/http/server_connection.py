@@ -142,7 +142,12 @@ class ServerConnection(asyncio.Protocol):
 
     def is_renewal(self, data: bytes) -> bool:
         """See ``Reader``."""
-        return self._intake is not None and self._intake.is_http_renewal(data)
+        if self._intake is None:
+            return False
+        if self._body is not None and self._request is not None:
+            # Many clients send the head and the body separately.
+            return self._intake.is_renewal_request(*self._request.method_and_target())
+        return self._intake.is_http_renewal(data)
 
     def hold_input(self, *, is_held: bool) -> None:
         """See ``Reader``."""

@@ -103,6 +103,11 @@ class ServerStream(PipedStream):
         """See ``Exchange``."""
         return self._is_slow or not (self.is_client_done or self._is_paused)
 
+    @property
+    def is_renewal(self) -> bool:
+        """See ``Stream``."""
+        return self._protocol.is_renewal_request(*self._requests[0].method_and_target())
+
     def on_open(self) -> None:
         """Pass the request to the handler."""
         if self.is_client_done and self.expected_bytes:

@@ -7,12 +7,15 @@ import os
 import signal
 from collections.abc import AsyncIterator
 
+import hpack
 import pytest
 
 from kvstore import types as t
+from kvstore.member.daemon import GRACE_SECONDS
 from kvstore.member.server import send_away
 from kvstore.member.server.send_away import CLIENTS_PER_SECOND, FEW_CLIENTS, SECONDS_MAX
 from kvstore.member.shutdown import leave, stop_on_signals
+from kvstore.shared.http.h2 import frames
 from kvstore.types import calls
 from tests.kvstore.member.server.stampede import Channel, served
 from tests.support.cluster import Cluster
@@ -125,7 +128,13 @@ async def test_readiness_fails_without_waiting_for_a_leader_when_all_members_sto
 
 @scenario()
 async def test_long_polls_and_event_streams_end_gradually_and_close_their_connections(cluster):
-    targets = [b"/v1/kv/key?wait=60s&revision=1", b"/v1/kv/key?watch"]
+    config = b"/v1/config?prefix=shop/&wait=60s&revision=1"
+    targets = [
+        b"/v1/kv/key?wait=60s&revision=1",
+        b"/v1/kv/key?watch",
+        config,
+        config + b"&format=json",
+    ]
     async with members(cluster) as (_, member, _):
         clients = [await member.http_client() for _ in range(CLIENTS)]
         for client, target in zip(clients, itertools.cycle(targets)):
@@ -139,6 +148,25 @@ async def test_long_polls_and_event_streams_end_gradually_and_close_their_connec
         assert ended == [client for client in clients if client.is_closed]
         await leaving
         assert {client.received[9:12] for client in clients if client.is_closed} == {b"200", b"503"}
+
+
+@scenario()
+async def test_stop_under_http2_long_polls_fits_in_the_units_timeout(cluster):
+    async with members(cluster) as (member, *_):
+        channels = [await Channel.connect(member.host) for _ in range(int(RATE * SECONDS_MAX))]
+        target = "/v1/config?prefix=shop/&format=json&wait=5m"
+        fields = {":method": "GET", ":scheme": "http", ":authority": "127.0.0.1", ":path": target}
+        flags = frames.END_HEADERS | frames.END_STREAM
+        poll = frames.frame(frames.HEADERS, flags, 1, hpack.Encoder().encode(fields))
+        for channel in channels:
+            channel.transport.write(poll)
+        await asyncio.sleep(1.0)
+        assert member._server.counters.streams_open == len(channels)
+        # These clients ignore GOAWAY, which is the worst case.
+        async with asyncio.timeout(SECONDS_MAX + GRACE_SECONDS + 1):
+            await member.leave()
+            await member.host.running.finish(member._server.stop(GRACE_SECONDS))
+        assert not member._server.counters.streams_open
 
 
 @scenario()

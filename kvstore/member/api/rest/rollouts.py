@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Annotated, Any, ClassVar, Final, Literal
 
@@ -317,8 +318,15 @@ class RestRollouts(Handlers):
             return await self._explain(query, caller)
         if query.stored:
             return await self._documents.stored(query.prefix, query.format, caller)
-        if query.format:
-            return await self._get_document(request, query, caller)
+        get = self._get_document if query.format else self._get_view
+        if query.wait:
+            return await self._watches.run_poll(partial(get, request, query, caller))
+        return await get(request, query, caller)
+
+    async def _get_view(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        del request
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
         read = t.ConfigViewRequest(
             reporter, query.revision, query.digest, math.ceil(query.wait * 1000), hints=True

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iter
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from itertools import groupby
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
@@ -43,6 +43,8 @@ EVENTS_HEAD: Final = (
 )
 
 _TRANSIENT_STATUSES: Final = frozenset({429, 500, 503, 504})
+
+T = TypeVar("T")
 
 Run: TypeAlias = Callable[[Coroutine[Any, Any, None], float | None], Awaitable[None]]
 """Runs a coroutine, raising KvError on timeout or shutdown."""
@@ -155,6 +157,16 @@ class RestWatches:
                 raise
             return False
         return True
+
+    async def run_poll(self, poll: Callable[[], Awaitable[T]]) -> T:
+        """Run a long poll that has its own timeout, so that a stopping member can end it."""
+        results: list[T] = []
+
+        async def work() -> None:
+            results.append(await poll())
+
+        await self._run(work(), None)
+        return results.pop()
 
     async def _until_changed(
         self, watched: Range, after: int | None, caller: CallContext, service: ServiceEvents | None

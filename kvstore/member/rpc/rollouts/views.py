@@ -5,7 +5,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.member.node.sliced_task import deliver, deliver_all
+from kvstore.member.node.sliced_task import deliver
 from kvstore.member.rpc.context import Reply
 from kvstore.member.rpc.rollout_records import StoredRollout
 from kvstore.member.rpc.rollouts.access import SystemAccess
@@ -50,6 +50,7 @@ class SharedResult(Generic[T]):
     def __init__(self, tasks: Tasks, work: Coroutine[Any, Any, T]) -> None:
         self.is_done = False
         self._replies: list[Reply[T]] = []
+        self._deliveries = tasks.deliveries
         tasks.start(work, self._on_done)
 
     def then(self, reply: Reply[T]) -> None:
@@ -62,7 +63,7 @@ class SharedResult(Generic[T]):
     def _on_done(self, result: T | KvError) -> None:
         self.is_done, self.result = True, result
         replies, self._replies = self._replies, []
-        deliver_all([(reply, result) for reply in replies])
+        self._deliveries.deliver([(reply, result) for reply in replies])
 
 
 class SharedView:
@@ -144,8 +145,8 @@ class SharedView:
     def _outdated(self) -> None:
         self._timer.cancel()
         self._views.forget(self._prefixes)
-        # Thousands of responses in one loop iteration would delay Raft's heartbeats.
-        self._loop.call_soon(deliver_all, [(wait.wake, None) for wait in self.waits])
+        wakeups = [(wait.wake, None) for wait in self.waits]
+        self._loop.call_soon(self._views.tasks.deliveries.deliver, wakeups)
 
 
 class ConfigViews:

@@ -38,6 +38,11 @@ class CallStream(Stream):
         self._granted_at: float | None = None
         """When the window was enlarged for an oversized message, in seconds."""
 
+    @property
+    def is_renewal(self) -> bool:
+        """See ``Stream``."""
+        return self._head.is_renewal
+
     def count(self, code: Code) -> None:
         """Record the end of the call. Called exactly once."""
         self._head.counts.end(code, self._shared.now() - self.opened_at)

@@ -18,10 +18,10 @@ from kvstore.member.api.grpc.interfaces import Call, CallsByPath
 from kvstore.member.api.rpc_stats import CallCounts, CountedCalls
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.server.grpc.responses import ACCEPTED_ENCODINGS
+from kvstore.member.server.renewals import RENEWAL_PATHS
 from kvstore.shared.http.h2.header_blocks import MalformedHeaders, validate_request_head
 from kvstore.shared.http.h2.hpack_decode import Field
 from kvstore.shared.tracing.propagation import HEADER_NAMES
-from kvstore.types.calls import LEASE_KEEP_ALIVE
 
 _TIMEOUT: Final = re.compile(rb"([0-9]{1,8})([HMSmun])")
 _CONTENT_TYPE: Final = re.compile(rb"application/grpc(?:[+;].*)?")
@@ -165,7 +165,7 @@ class HeaderParser:
         if head.call is None:
             return HeadError(KvError(Code.UNIMPLEMENTED, self._unknown(path)))
         head.counts = self._counted[path]
-        head.is_renewal = path == LEASE_KEEP_ALIVE.rpc
+        head.is_renewal = path in RENEWAL_PATHS
         if not head.is_gzip and encoding != b"identity":
             message = f'grpc: Decompressor is not installed for grpc-encoding "{_text(encoding)}"'
             return HeadError(KvError(Code.UNIMPLEMENTED, message), 200, ACCEPTED_ENCODINGS)

@@ -235,11 +235,6 @@ class StreamingCall(CallStream):
 
     # --- Lifecycle --------------------------------------------------------------------------------
 
-    @property
-    def is_renewal(self) -> bool:
-        """See ``Stream``."""
-        return self._head.is_renewal
-
     def count(self, code: Code) -> None:
         """Record the end of the call. Called exactly once."""
         self._head.counts.in_flight -= 1

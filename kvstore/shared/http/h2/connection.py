@@ -48,7 +48,7 @@ from kvstore.shared.http.h2.frames import (
     window_update,
 )
 from kvstore.shared.http.h2.header_blocks import HeaderBlocks
-from kvstore.shared.http.h2.hpack_decode import Field
+from kvstore.shared.http.h2.hpack_decode import Field, RequestPreview
 from kvstore.shared.http.h2.keepalive import Keepalive
 from kvstore.shared.http.h2.limits import (
     BYTES_PER_UPDATE,
@@ -113,6 +113,7 @@ class Connection(ABC):
         "_only",
         "_ping_ack",
         "_ping_ack_at",
+        "_preview",
         "_served",
         "_settings_acks",
         "_settings_sent",
@@ -191,6 +192,8 @@ class Connection(ABC):
         )
         self._blocks: HeaderBlocks[Any] = HeaderBlocks(digest, HEADER_LIST_BYTES_MAX)
         self._memo = self._blocks.memo
+        self._preview: RequestPreview | None = None
+        """Follows the header blocks of the input that waits to be received."""
         self._is_spent = is_spent
         self._held = bytearray()
         """The start of an incomplete frame."""
@@ -282,21 +285,38 @@ class Connection(ABC):
         """Whether there is nothing to send and no need to close."""
         return not (self.outbox.frames or self.outbox.has_ready or self.has_more or self.is_over)
 
-    def has_renewal(self, data: bytes) -> bool:
-        """Return whether unprocessed input begins with a message that renews a lease.
+    def has_renewal(self, data: bytes, is_renewal: Callable[[bytes, bytes], bool]) -> bool:
+        """Return whether unprocessed input begins with a part of a request that renews a lease.
 
         This is a guess, because the input may start in the middle of a frame.
+
+        Args:
+            data: The next chunk of the input that waits for ``receive``.
+            is_renewal: Recognizes a request by its method and target.
         """
-        position = 0
+        position = len(PREFACE) if data.startswith(PREFACE) else 0
         for _ in range(_FRAMES_INSPECTED_MAX):
             if len(data) - position < HEADER_BYTES:
                 break
-            word, _, stream_id = HEADER.unpack_from(data, position)
+            word, flags, stream_id = HEADER.unpack_from(data, position)
+            kind, start = word & 255, position + HEADER_BYTES
+            position = start + (word >> 8)
             stream = self.streams.get(stream_id)
-            if word & 255 == DATA and stream is not None and stream.is_renewal:
+            if kind == DATA and stream is not None and stream.is_renewal:
                 return True
-            position += HEADER_BYTES + (word >> 8)
+            if kind == HEADERS and is_renewal(*self._preview_request(data[start:position], flags)):
+                return True
         return False
+
+    def _preview_request(self, payload: bytes, flags: int) -> tuple[bytes, bytes]:
+        """Return the method and target in a HEADERS frame. ``receive`` reports invalid frames."""
+        if self._preview is None:
+            self._preview = self._blocks.preview()
+        try:
+            start, end = _block_bounds(payload, 0, len(payload), flags)
+            return self._preview.read(payload[start:end])
+        except (ConnectionFault, IndexError, OverflowError):
+            return b"", b""
 
     def set_writable(self, now: float, *, is_writable: bool) -> None:
         """Record whether the socket accepts data. Reading also pauses while it does not."""
@@ -488,6 +508,7 @@ class Connection(ABC):
 
         With ``is_first``, the first frame is processed even if the budget is spent.
         """
+        self._preview = None
         position = 0
         size = len(data)
         check_at = BUDGET_CHECK_BYTES

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
 from kvstore.shared.http.h2.frames import ConnectionFault, ErrorCode
-from kvstore.shared.http.h2.hpack_decode import Field, new_field_decoder
+from kvstore.shared.http.h2.hpack_decode import Field, RequestPreview, new_field_decoder
 from kvstore.shared.http.h2.limits import HEADER_LIST_BYTES_MAX
 from kvstore.util.cycles import released
 
@@ -97,6 +97,10 @@ class HeaderBlocks(Generic[T]):
     def release(self) -> None:
         """Drop ``digest``, which may refer to the connection's owner."""
         self._digest = released
+
+    def preview(self) -> RequestPreview:
+        """Return a preview of the blocks that follow those read so far."""
+        return RequestPreview(self._decoder)
 
     def read(self, block: bytes) -> T | MalformedHeaders:
         """Decode a block that is not in the cache.

@@ -18,6 +18,8 @@ _FIELD_BYTES: Final = 32
 _DYNAMIC: Final = 1 + len(HeaderTable.STATIC_TABLE)
 """The index of the newest field of the dynamic table."""
 _SHIFT_MAX: Final = 28
+PREVIEWED_FIELDS_MAX: Final = 32
+"""Bounds the work of a preview, which runs outside any time budget."""
 
 Field: TypeAlias = tuple[bytes, bytes]
 
@@ -126,6 +128,63 @@ class PlainFieldDecoder:
             self._table_bytes -= _FIELD_BYTES + len(name) + len(value)
 
 
+class RequestPreview:
+    """Finds the method and path in blocks that a decoder has yet to decode, without affecting it.
+
+    Each block may refer to fields that earlier ones added, so the preview has its own table. It
+    evicts nothing, because valid blocks do not refer to evicted fields.
+    """
+
+    __slots__ = ("_table",)
+
+    def __init__(self, decoder: FieldDecoder) -> None:
+        self._table: list[Field] = [(b"", b""), *HeaderTable.STATIC_TABLE, *decoder.dynamic_table]
+
+    def read(self, block: bytes) -> tuple[bytes, bytes]:
+        """Return the method and path of the next block. They are empty if it has none.
+
+        Raises:
+            IndexError: The block is invalid.
+            OverflowError: A field is too large.
+        """
+        table = self._table
+        wanted = {b":method": b"", b":path": b""}
+        position = 0
+        for _ in range(PREVIEWED_FIELDS_MAX):
+            if position >= len(block):
+                break
+            byte = block[position]
+            if byte & 0x80:
+                index, position = _integer(block, position, 0x7F)
+                name, value = table[index]
+            elif byte & 0xE0 == 0x20:
+                _, position = _integer(block, position, 0x1F)
+                continue
+            else:
+                is_added = byte & 0x40
+                index, position = _integer(block, position, 0x3F if is_added else 0x0F)
+                name = table[index][0]
+                if not index:
+                    name, position = _preview_string(block, position, is_needed=True)
+                value, position = _preview_string(block, position, is_needed=name in wanted)
+                if is_added:
+                    table.insert(_DYNAMIC, (name, value))
+            if name in wanted:
+                wanted[name] = value
+        return wanted[b":method"], wanted[b":path"]
+
+
+def _preview_string(block: bytes, position: int, *, is_needed: bool) -> tuple[bytes, int]:
+    """Decode or skip a string; also return the next position."""
+    length, start = _integer(block, position, 0x7F)
+    end = start + length
+    if not is_needed:
+        return b"", end
+    # The C extension decodes only fields. This one is a literal that leaves the table unchanged.
+    ((_, string),) = _string_decoder.decode(b"\x01" + block[position:end])
+    return string, end
+
+
 def _bad_block() -> IndexError:
     return IndexError("bad header block")
 
@@ -171,3 +230,6 @@ def new_field_decoder(list_bytes_max: int) -> FieldDecoder:
         HeaderTable.STATIC_TABLE, TABLE_BYTES_MAX, list_bytes_max
     )
     return decoder
+
+
+_string_decoder: Final = new_field_decoder(TABLE_BYTES_MAX)

@@ -174,7 +174,11 @@ class Http2Protocol(asyncio.Protocol):
 
     def is_renewal(self, data: bytes) -> bool:
         """See the intake's ``Reader``."""
-        return self._connection.has_renewal(data)
+        return self._connection.has_renewal(data, self.is_renewal_request)
+
+    def is_renewal_request(self, method: bytes, target: bytes) -> bool:
+        """See ``Intake``."""
+        return self._intake is not None and self._intake.is_renewal_request(method, target)
 
     def hold_input(self, *, is_held: bool) -> None:
         """See the intake's ``Reader``."""

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind
-from kvstore.member.node.sliced_task import DELIVERIES_MAX
+from kvstore.member.node.sliced_task import DELIVERIES_MAX, QUEUED_DELIVERIES_MAX
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.member.rpc.rollouts.poll import WAIT_MS_MAX
 from kvstore.member.rpc.rollouts.snapshot import Snapshot
@@ -115,3 +115,30 @@ def test_bug_is_reported_without_its_message(caplog: pytest.LogCaptureFixture) -
     run_scenario(work, 1, size=1)
     assert "ValueError" in caplog.text
     assert "hunter2" not in caplog.text
+
+
+@scenario(size=1)
+async def test_polls_of_many_services_share_one_limit_per_iteration(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    replies: list[Any] = []
+    replies_in_iteration: list[int] = []
+
+    def count_since(first: int) -> None:
+        replies_in_iteration.append(len(replies) - first)
+
+    def reply(response: Any) -> None:
+        cluster.loop.call_soon(count_since, len(replies))
+        replies.append(response)
+
+    revision = (await view(host)).revision
+    for number in range(400):
+        reporter = t.Reporter([b"shop/", b"service%d/" % (number % 20)])
+        request = t.ConfigViewRequest(reporter, revision, "", 9000)
+        host.run(host.service.config_view, request, ANONYMOUS_CALLER, reply)
+    await asyncio.sleep(1.0)
+    assert not replies
+    await host.put(b"shop/a", b"1")
+    await asyncio.sleep(1.0)
+    assert [each.revision for each in replies] == [revision + 1] * 400
+    # A count ends during the next iteration, so it can include parts of two.
+    assert max(replies_in_iteration) <= 2 * QUEUED_DELIVERIES_MAX
