@@ -24,6 +24,7 @@ import (
 	"os/signal"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -33,6 +34,10 @@ type Config struct {
 	Greeting string `json:"greeting"`
 }
 
+type registration struct {
+	Address string `json:"address"`
+}
+
 type report struct {
 	Revision int64  `json:"revision"`
 	Rollout  string `json:"rollout"`
@@ -40,10 +45,16 @@ type report struct {
 	Reload   string `json:"reload"`
 }
 
+const (
+	timeout  = 5 * time.Second
+	pollWait = 30 * time.Second
+	ttl      = 30 * time.Second // Of the registration and the report.
+)
+
 var (
 	config    atomic.Pointer[Config]
+	mutex     sync.Mutex // Guards endpoints and random.
 	endpoints = []string{"http://127.0.0.1:2379"}
-	client    = http.Client{Timeout: 5 * time.Second}
 	random    = mathrand.New(mathrand.NewSource(time.Now().UnixNano()))
 )
 
@@ -67,20 +78,33 @@ func shuffle(urls []string) {
 	}
 }
 
-// call sends one request. After a failure, the next call goes to another member.
+// retryDelay is random, so that instances do not retry together.
+func retryDelay() time.Duration {
+	mutex.Lock()
+	defer mutex.Unlock()
+	return time.Duration(500+random.Intn(1000)) * time.Millisecond
+}
+
+// call sends one request, which is a long poll if it has an ETag.
+// After a failure, the next call goes to another member.
 func call(ctx context.Context, method, path, etag string, body any) (*http.Response, []byte, error) {
 	var payload []byte
 	if body != nil {
 		payload, _ = json.Marshal(body)
 	}
-	request, err := http.NewRequestWithContext(ctx, method, endpoints[0]+path, bytes.NewReader(payload))
+	mutex.Lock()
+	endpoint := endpoints[0]
+	mutex.Unlock()
+	request, err := http.NewRequestWithContext(ctx, method, endpoint+path, bytes.NewReader(payload))
 	if err != nil {
 		return nil, nil, err
 	}
 	if token := os.Getenv("KVSTORE_TOKEN"); token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
+	client := http.Client{Timeout: timeout}
 	if etag != "" {
+		client.Timeout += pollWait
 		request.Header.Set("If-None-Match", etag)
 	}
 	response, err := client.Do(request)
@@ -93,58 +117,95 @@ func call(ctx context.Context, method, path, etag string, body any) (*http.Respo
 		(response.StatusCode != http.StatusConflict || response.Header.Get("X-Kvstore-Revision") == "") {
 		err = fmt.Errorf("%s: %s", response.Status, payload)
 	}
-	if err != nil && ctx.Err() == nil {
+	mutex.Lock()
+	defer mutex.Unlock()
+	if err != nil && ctx.Err() == nil && endpoint == endpoints[0] {
 		shuffle(endpoints[1:])
 		endpoints = append(endpoints[1:], endpoints[0])
 	}
 	return response, payload, err
 }
 
-// follow runs until ctx ends. Each poll waits 3 s at most, so the 10 s leases are renewed in time.
+// keep puts each new body immediately, repeats it three times per TTL, and deletes it when ctx ends.
+// It runs independently of the polls, so that a slow or failed poll cannot delay a renewal.
+func keep(ctx context.Context, path, query string, bodies <-chan any, done *sync.WaitGroup) {
+	defer done.Done()
+	var body any
+	var due <-chan time.Time
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+			continue
+		case <-due:
+		case next := <-bodies:
+			if next == body {
+				continue
+			}
+			body = next
+		}
+		due = time.After(ttl / 3)
+		// A canceled PUT could still take effect after the DELETE, so let it finish.
+		if _, _, err := call(context.Background(), "PUT", fmt.Sprint(path, "?ttl=", ttl, "&", query), "", body); err != nil {
+			log.Print(err)
+			due = time.After(retryDelay())
+		}
+	}
+	if _, _, err := call(context.Background(), "DELETE", path+"?"+query, "", nil); err != nil {
+		log.Print(err)
+	}
+}
+
+// offer passes a body to keep without blocking, and replaces one that is still waiting.
+func offer(bodies chan any, body any) {
+	select {
+	case <-bodies:
+	default:
+	}
+	bodies <- body
+}
+
+// follow applies and reports each change until ctx ends.
 func follow(ctx context.Context, name, address string) {
 	session := make([]byte, 8)
 	rand.Read(session)
 	query := fmt.Sprintf("prefix=config/base/&prefix=config/shop/&session=%x", session)
-	poll := "/v1/config?format=json&wait=3s&instance=" + url.QueryEscape(name) + "&" + query
-	instance := "/v1/instances/" + url.PathEscape(name) + "?" + query
-	service := "/v1/services/shop/" + url.PathEscape(name)
+	poll := fmt.Sprintf("/v1/config?format=json&wait=%s&instance=%s&%s", pollWait, url.QueryEscape(name), query)
 	etag, rejection, status := `""`, "", report{Reload: "live"}
 
-	for ctx.Err() == nil {
+	registrations, reports := make(chan any, 1), make(chan any, 1)
+	var done sync.WaitGroup
+	done.Add(2)
+	defer done.Wait()
+	go keep(ctx, "/v1/services/shop/"+url.PathEscape(name), "", registrations, &done)
+	go keep(ctx, "/v1/instances/"+url.PathEscape(name), query, reports, &done)
+
+	for {
 		response, body, err := call(ctx, "GET", fmt.Sprint(poll, "&revision=", status.Revision), etag, nil)
-		if err == nil {
-			if response.StatusCode == http.StatusOK {
-				etag, rejection = response.Header.Get("ETag"), ""
-				if err := apply(body); err != nil {
-					rejection = err.Error()
-				}
-			}
-			status.Revision, _ = strconv.ParseInt(response.Header.Get("X-Kvstore-Revision"), 10, 64)
-			status.Rollout, status.Error = response.Header.Get("X-Kvstore-Rollout"), rejection
-			if response.StatusCode == http.StatusConflict {
-				var invalid struct{ Message string }
-				err = json.Unmarshal(body, &invalid)
-				status.Error = invalid.Message
-			}
+		if ctx.Err() != nil {
+			return
 		}
-		if err == nil && config.Load() != nil {
-			// A failed registration must not prevent the report.
-			if _, _, err := call(ctx, "PUT", service+"?ttl=10s", "", map[string]string{"address": address}); err != nil {
-				log.Print(err)
-			}
-		}
-		if err == nil {
-			_, _, err = call(ctx, "PUT", instance, "", status)
-		}
-		if err != nil && ctx.Err() == nil {
+		if err != nil {
 			log.Print(err)
-			time.Sleep(time.Duration(500+random.Intn(1000)) * time.Millisecond)
+			time.Sleep(retryDelay())
+			continue
 		}
-	}
-	for _, path := range []string{service, instance} {
-		if _, _, err := call(context.Background(), "DELETE", path, "", nil); err != nil {
-			log.Print(err)
+		if response.StatusCode == http.StatusOK {
+			etag, rejection = response.Header.Get("ETag"), ""
+			if err := apply(body); err != nil {
+				rejection = err.Error()
+			}
 		}
+		status.Revision, _ = strconv.ParseInt(response.Header.Get("X-Kvstore-Revision"), 10, 64)
+		status.Rollout, status.Error = response.Header.Get("X-Kvstore-Rollout"), rejection
+		if response.StatusCode == http.StatusConflict {
+			invalid := struct{ Message string }{response.Status}
+			json.Unmarshal(body, &invalid)
+			status.Error = invalid.Message
+		}
+		if config.Load() != nil {
+			offer(registrations, registration{address})
+		}
+		offer(reports, status)
 	}
 }
 

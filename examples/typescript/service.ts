@@ -13,9 +13,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 type Config = { greeting: string };
 
+const TIMEOUT_MS = 5_000;
+const POLL_WAIT_MS = 30_000;
+const TTL_MS = 30_000; // Of the registration and the report.
+
 let endpoints = shuffled((process.env.KVSTORE_ENDPOINTS || "http://127.0.0.1:2379").split(","));
 let config: Config | undefined;
 let isStopping = false;
+
+/** Returns a random delay, so that instances do not retry together. */
+const retryDelayMs = () => 500 + Math.random() * 1000;
 
 /** Spreads instances over the members, unless they must keep the listed order. */
 function shuffled(urls: string[]): string[] {
@@ -31,31 +38,77 @@ function apply(next: Config): string {
   return "";
 }
 
-/** Sends one request. After a failure, the next call goes to another member. */
-async function call(method: string, path: string, body?: object, etag?: string) {
+/** Sends one request, which is a long poll if it has an ETag. After a failure, the next call goes to another member. */
+async function call(method: string, path: string, body?: string, etag?: string) {
   const headers = new Headers(etag ? { "If-None-Match": etag } : {});
   if (process.env.KVSTORE_TOKEN) headers.set("Authorization", `Bearer ${process.env.KVSTORE_TOKEN}`);
+  const endpoint = endpoints[0];
   try {
-    const request = { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(5000) };
-    const response = await fetch(endpoints[0] + path, request);
+    const signal = AbortSignal.timeout(TIMEOUT_MS + (etag ? POLL_WAIT_MS : 0));
+    const response = await fetch(endpoint + path, { method, headers, body, signal });
     const text = await response.text();
     // A 409 with a revision describes an invalid configuration, which the caller reports.
     const isInvalid = response.status === 409 && response.headers.has("X-Kvstore-Revision");
     if (response.status >= 400 && !isInvalid) throw new Error(`${response.status}: ${text}`);
     return { status: response.status, headers: response.headers, text };
   } catch (error) {
-    endpoints = [...shuffled(endpoints.slice(1)), endpoints[0]];
+    if (endpoint === endpoints[0]) endpoints = [...shuffled(endpoints.slice(1)), endpoint];
     throw error;
   }
 }
 
-/** Runs until a signal. Each poll waits 3 s at most, so the 10 s leases are renewed in time. */
+/**
+ * Puts each new body immediately, and repeats it three times per TTL.
+ * It runs independently of the polls, so that a slow or failed poll cannot delay a renewal.
+ */
+function keep(path: string, query = "") {
+  let body = "";
+  let pause = new AbortController();
+
+  async function renew() {
+    while (!isStopping) {
+      pause = new AbortController();
+      let delayMs = TTL_MS / 3;
+      try {
+        if (body) await call("PUT", `${path}?ttl=${TTL_MS / 1000}s&${query}`, body);
+      } catch (error) {
+        console.error(String(error));
+        delayMs = retryDelayMs();
+      }
+      await sleep(delayMs, undefined, { signal: pause.signal }).catch(() => {});
+    }
+  }
+
+  const renewing = renew();
+  return {
+    set(next: object) {
+      if (JSON.stringify(next) === body) return;
+      body = JSON.stringify(next);
+      pause.abort();
+    },
+    /** Waits for the last PUT, which could otherwise take effect after the DELETE. */
+    async remove() {
+      pause.abort();
+      await renewing;
+      await call("DELETE", `${path}?${query}`).catch(console.error);
+    },
+  };
+}
+
+/** Applies and reports each change. On a signal, it deregisters and exits. */
 async function follow(name: string, address: string) {
   const query = `prefix=config/base/&prefix=config/shop/&session=${randomUUID()}`;
-  const poll = `/v1/config?format=json&wait=3s&instance=${encodeURIComponent(name)}&${query}`;
-  const instance = `/v1/instances/${encodeURIComponent(name)}?${query}`;
-  const service = `/v1/services/shop/${encodeURIComponent(name)}`;
+  const poll = `/v1/config?format=json&wait=${POLL_WAIT_MS / 1000}s&instance=${encodeURIComponent(name)}&${query}`;
+  const registration = keep(`/v1/services/shop/${encodeURIComponent(name)}`);
+  const report = keep(`/v1/instances/${encodeURIComponent(name)}`, query);
   let [etag, rejection, revision] = ['""', "", 0];
+
+  async function stop() {
+    isStopping = true;
+    await Promise.all([registration.remove(), report.remove()]);
+    process.exit(0);
+  }
+  for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, stop);
 
   while (!isStopping) {
     try {
@@ -64,15 +117,13 @@ async function follow(name: string, address: string) {
       revision = Number(headers.get("X-Kvstore-Revision"));
       const rollout = headers.get("X-Kvstore-Rollout") ?? "";
       const error = status === 409 ? JSON.parse(text).message : rejection;
-      // A failed registration must not prevent the report.
-      if (config) await call("PUT", `${service}?ttl=10s`, { address }).catch(console.error);
-      await call("PUT", instance, { revision, rollout, error, reload: "live" });
+      if (config) registration.set({ address });
+      report.set({ revision, rollout, error, reload: "live" });
     } catch (error) {
       console.error(String(error));
-      await sleep(500 + Math.random() * 1000);
+      await sleep(retryDelayMs());
     }
   }
-  for (const path of [service, instance]) await call("DELETE", path).catch(console.error);
 }
 
 async function main(name: string, listen: string) {
@@ -82,9 +133,7 @@ async function main(name: string, listen: string) {
   });
   const [host, port] = listen.split(":");
   await once(server.listen(Number(port), host), "listening");
-  for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => (isStopping = true));
   await follow(name, `${host}:${(server.address() as AddressInfo).port}`);
-  server.close();
 }
 
 if (process.argv.length !== 4) throw new Error("usage: service NAME HOST:PORT");
