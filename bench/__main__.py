@@ -25,6 +25,7 @@ HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
     "rest": "REST requests beside etcd and Consul, and 10,000 clients that wait for a change",
+    "rest_fleet": "3,000 and 10,000 REST clients through changes and a rolling restart",
     "peers": "synced writes and reads beside etcd, ZooKeeper and NATS, with their Go clients",
     "agent": "5,000 blocking queries that wait for a change at one Consul agent",
     "secure": "throughput and a light client's p99 over gRPC with TLS and authentication",

@@ -8,7 +8,7 @@ local CLOCK_MONOTONIC = 1
 
 local heads, tails = {}, {}
 local sent = 0
-local connections, started, worker
+local connections, started, worker, offset, is_put
 
 local function now()
   local time = ffi.new("long[2]")
@@ -31,6 +31,10 @@ function init(arguments)
     local text = wrk.format(method, target, nil, body ~= "" and body or nil)
     heads[#heads + 1], tails[#tails + 1] = text:match("^(.-\r\n)(.*)$")
   end
+  is_put = heads[1]:find("^PUT /v1/kv/")
+  -- Each process and run starts at another key.
+  math.randomseed(now() * 1e6)
+  offset = math.random(#heads)
 end
 
 function request()
@@ -39,9 +43,14 @@ function request()
     started = now() >= start
     skipped = started and skipped or math.max(sent - connections, 0)
   end
-  local position = sent % #heads + 1
+  local position = (offset + sent) % #heads + 1
   local trace = string.format("traceparent: 00-%016x%016x-%016x-00\r\n", sent, sent * 7919, sent)
-  return heads[position] .. trace .. tails[position]
+  local tail = tails[position]
+  if is_put then
+    -- Values differ, because Consul does not update a key whose value is unchanged.
+    tail = tail:sub(1, -5) .. math.random(1000, 9999)
+  end
+  return heads[position] .. trace .. tail
 end
 
 function done(summary, latency)

@@ -38,6 +38,9 @@ Groups = P-256
 ERROR_SHARE_MAX: Final = 0.01
 PREFIX: Final = "config/app/"
 KEYS: Final = tuple(f"{PREFIX}k{number}" for number in range(50))
+MANY_KEYS: Final = tuple(f"config/many/k{number}" for number in range(10_000))
+"""The keys of gets and puts. They outnumber the request heads that a member caches."""
+TXN_OPS: Final = 50
 VALUE: Final = "v" * 256
 ADDRESS: Final = "10.0.0.1"
 INSTANCES: Final = 20
@@ -58,7 +61,7 @@ class Load(NamedTuple):
 
     call: str
     client: Literal["wrk", "HTTP/1.1", "HTTP/2"] = "wrk"
-    """wrk, or h2load with this version. h2load repeats the first request, without a trace ID."""
+    """wrk, or h2load with this version. h2load repeats the first body, without a trace ID."""
     members: Literal["all", "leader", "follower"] = "all"
 
 
@@ -66,7 +69,8 @@ def _base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def _range(prefix: str) -> dict[str, str]:
+def prefix_range(prefix: str) -> dict[str, str]:
+    """Return the JSON API's range for a prefix that ends with a slash."""
     return {"key": _base64(prefix), "range_end": _base64(prefix.removesuffix("/") + "0")}
 
 
@@ -75,12 +79,10 @@ def _v3(path: str, **fields: object) -> Request:
 
 
 def _gets(query: str = "") -> list[Request]:
-    return [Request("GET", f"/v1/kv/{key}{query}") for key in KEYS]
+    return [Request("GET", f"/v1/kv/{key}{query}") for key in MANY_KEYS]
 
 
-# Values differ, because Consul does not update a key whose value is unchanged.
-_WRITES: Final = [(key, f"{VALUE[2:]}{number:02}") for number in range(20) for key in KEYS]
-_PUTS: Final = [Request("PUT", f"/v1/kv/{key}", value) for key, value in _WRITES]
+_PUTS: Final = [Request("PUT", f"/v1/kv/{key}", VALUE) for key in MANY_KEYS]
 _VALUE_START: Final = VALUE[:252]
 _VALUE_BASE64: Final = _base64(_VALUE_START)
 
@@ -100,14 +102,14 @@ KVSTORE: Final = {
     ),
 }
 ETCD: Final = {
-    "get": Call([_v3("kv/range", key=_base64(key)) for key in KEYS], _VALUE_BASE64),
+    "get": Call([_v3("kv/range", key=_base64(key)) for key in MANY_KEYS], _VALUE_BASE64),
     "put": Call(
-        [_v3("kv/put", key=_base64(key), value=_base64(value)) for key, value in _WRITES],
+        [_v3("kv/put", key=_base64(key), value=_base64(VALUE)) for key in MANY_KEYS],
         writes=True,
     ),
-    "config": Call([_v3("kv/range", **_range(PREFIX))], _VALUE_BASE64, len(KEYS)),
+    "config": Call([_v3("kv/range", **prefix_range(PREFIX))], _VALUE_BASE64, len(KEYS)),
     "discover": Call(
-        [_v3("kv/range", **_range("services/web/"))], _base64(f"{ADDRESS}:80"), INSTANCES
+        [_v3("kv/range", **prefix_range("services/web/"))], _base64(f"{ADDRESS}:80"), INSTANCES
     ),
     "heartbeat": Call(
         [_v3("lease/keepalive", ID=str(number + 1)) for number in range(INSTANCES)],
@@ -143,7 +145,7 @@ class V3Cluster:
             api.send(_v3("auth/role/add", name=name))
             api.send(_v3("auth/user/grant", user=name, role=name))
         for prefix in ("config/", "services/"):
-            permission = {"permType": "READWRITE", **_range(prefix)}
+            permission = {"permType": "READWRITE", **prefix_range(prefix)}
             api.send(_v3("auth/role/grant", name="service", perm=permission))
         api.send(_v3("auth/enable"))
         for name in self._tokens:
@@ -181,11 +183,21 @@ class V3Cluster:
 Cluster = V3Cluster | Consul
 
 
+def _put_all(keys: Sequence[str], *, is_consul: bool) -> Request:
+    value = _base64(VALUE)
+    if is_consul:
+        operations = [{"KV": {"Verb": "set", "Key": key, "Value": value}} for key in keys]
+        return Request("PUT", "/v1/txn", json.dumps(operations))
+    puts = [{"request_put": {"key": _base64(key), "value": value}} for key in keys]
+    return _v3("kv/txn", success=puts)
+
+
 def fill(cluster: Cluster) -> None:
     """Write the keys and register the instances."""
     api, calls = cluster.root(), CALLS[cluster.name]
-    for request in calls["put"].requests[: len(KEYS)]:
-        api.send(request)
+    keys = KEYS + MANY_KEYS
+    for first in range(0, len(keys), TXN_OPS):
+        api.send(_put_all(keys[first : first + TXN_OPS], is_consul=calls is CONSUL))
     for number in range(INSTANCES):
         if calls is KVSTORE:
             api.send(calls["heartbeat"].requests[number])
@@ -209,6 +221,7 @@ def run(cluster: Cluster, workload: Load, seconds: int, scratch_dir: Path) -> Ru
     urls = {"all": cluster.urls, "leader": [api.url], "follower": [follower]}[workload.members]
     apis = [api._replace(url=url) for url in urls]
     (scratch_dir / "requests.tsv").write_text("".join("\t".join(it) + "\n" for it in call.requests))
+    (scratch_dir / "targets").write_text("".join(it.target + "\n" for it in call.requests))
     (scratch_dir / "body").write_text(call.requests[0].body)
     (scratch_dir / "openssl.cnf").write_text(OPENSSL_CONFIG)
     start = time.monotonic() + CONNECT_SECONDS
@@ -257,7 +270,8 @@ def _h2load(
         *(grpc_load.h2load(), *options, f"--warm-up-time={warm_ms}ms", f"-D{counted_ms}ms"),
         *(f"--header={header}: {value}" for header, value in headers.items()),
         *([f"--data={directory / 'body'}"] if request.body else []),
-        *(f"--log-file={log}", api.url + request.target),
+        *(f"--log-file={log}", f"--base-uri={api.url}"),
+        f"--input-file={directory / 'targets'}",
     ]
     timeout = seconds + load.START_SECONDS_MAX
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)

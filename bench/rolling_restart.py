@@ -51,13 +51,13 @@ def run(system: System, base_dir: Path, clients: int, rate: int, *, is_balanced:
             return result
         time.sleep(TTL_SECONDS / 2)
         lost = fleet.state().lost
-        stops = [_restart(system, position) for position in range(len(system.urls))]
+        stops = [restart_node(system, position) for position in range(len(system.urls))]
         time.sleep(TTL_SECONDS + 4)
         lost = fleet.state().lost - lost
     return msgspec.structs.replace(result, lost=lost, longest_stop_seconds=max(stops))
 
 
-def _restart(system: System, position: int) -> float:
+def restart_node(system: System, position: int) -> float:
     """Restart a node, and return how long it took to stop."""
     began = time.monotonic()
     system.stop_node(position, STOP_SECONDS_MAX)

@@ -13,10 +13,10 @@ from typing import Final
 
 from bench import go
 from bench.figures import BenchError
+from bench.http_api import HttpApi
 from kvstore.cli.serve.cluster_nodes import HOST, LocalNode, ask, check_ports, plan
 from kvstore.cli.serve.processes import NodeProcess, port_is_free, stop_all
-from kvstore.client import Client, Tls
-from kvstore.errors import KvstoreError
+from kvstore.client import Client
 from kvstore.types import PutRequest, RequestOp
 from kvstore.version import KVSTORE_VERSION
 
@@ -115,11 +115,11 @@ class System:
         if not self.ca_file:
             return ask(node).has_leader
         try:
-            tls = Tls(ca_file=self.ca_file)
-            with Client([self._url(node.client_port)], tls=tls, timeout=1) as client:
-                return client.status().leader != 0
-        except KvstoreError:
+            # Unlike the status, this needs no login. It fails without a leader.
+            HttpApi(self._url(node.client_port), self.ca_file).call("GET", "/health")
+        except BenchError:
             return False
+        return True
 
     def _child(self, node: LocalNode) -> NodeProcess:
         peers = {one.name: self._url(one.peer_port) for one in self._nodes}

@@ -109,8 +109,9 @@ CLIENT_BYTES_GOAL: Final = 30_000
 
 TEXT: Final = """\
 64 connections are divided among the nodes, unless a row names one. wrk sends HTTP/1.1 requests,
-each with a different `traceparent` header. The rows for HTTP/2 or a follower are from h2load, which
-repeats one request. There are 50 keys of 256 bytes, and 20 instances of one service. With TLS, the
+each with a different `traceparent` header. The rows for HTTP/2 or a follower are from h2load, whose
+connections all send the same sequence of URLs with one body. Gets and puts use 10,000 keys of 256
+bytes, a configuration has 50 keys, and a service has 20 instances. With TLS, the
 nodes also use mutual TLS, and the token may access only these keys and services.
 
 etcd gets the nearest JSON call: a range, a put or a lease keep-alive. Consul gets its KV and health

@@ -1,0 +1,3 @@
+module restfleet
+
+go 1.19
