@@ -196,6 +196,9 @@ class _Listener(NamedTuple):
     def close(self) -> None:
         self.wire.listeners.pop(self.address, None)
 
+    async def wait_closed(self) -> None:
+        """Return immediately, because ``close`` leaves nothing to wait for."""
+
 
 class Wire:
     """The network between all processes. Members are identified by ID.

@@ -154,7 +154,7 @@ async def test_long_polls_and_event_streams_end_gradually_and_close_their_connec
 async def test_stop_under_http2_long_polls_fits_in_the_units_timeout(cluster):
     async with members(cluster) as (member, *_):
         channels = [await Channel.connect(member.host) for _ in range(int(RATE * SECONDS_MAX))]
-        target = "/v1/config?prefix=shop/&format=json&wait=5m"
+        target = "/v1/config?prefix=shop/&format=json&wait=5m&revision=1"
         fields = {":method": "GET", ":scheme": "http", ":authority": "127.0.0.1", ":path": target}
         flags = frames.END_HEADERS | frames.END_STREAM
         poll = frames.frame(frames.HEADERS, flags, 1, hpack.Encoder().encode(fields))
