@@ -6,7 +6,7 @@ local ffi = require("ffi")
 ffi.cdef("int clock_gettime(int clock, long *time);")
 local CLOCK_MONOTONIC = 1
 
-local heads, tails = {}, {}
+local heads, bodies, headers_by_length = {}, {}, {}
 local sent = 0
 local connections, started, worker, offset, is_put
 
@@ -26,10 +26,13 @@ function init(arguments)
   connections = tonumber(arguments[3])
   wrk.headers["User-Agent"] = "service/1.0"
   wrk.headers["Accept"] = "*/*"
-  for line in io.lines(arguments[1]) do
-    local method, target, body = line:match("^(.-)\t(.-)\t(.*)$")
-    local text = wrk.format(method, target, nil, body ~= "" and body or nil)
-    heads[#heads + 1], tails[#tails + 1] = text:match("^(.-\r\n)(.*)$")
+  -- Loading must end well before START, so the headers are formatted once per body length.
+  for method, target, body in io.open(arguments[1]):read("*a"):gmatch("(%u+)\t([^\t]*)\t([^\n]*)\n") do
+    heads[#heads + 1], bodies[#bodies + 1] = method .. " " .. target .. " HTTP/1.1\r\n", body
+    if not headers_by_length[#body] then
+      local text = wrk.format(method, target, nil, body ~= "" and body or nil)
+      headers_by_length[#body] = text:match("^.-\r\n(.-\r\n\r\n)")
+    end
   end
   is_put = heads[1]:find("^PUT /v1/kv/")
   -- Each process and run starts at another key.
@@ -45,12 +48,12 @@ function request()
   end
   local position = (offset + sent) % #heads + 1
   local trace = string.format("traceparent: 00-%016x%016x-%016x-00\r\n", sent, sent * 7919, sent)
-  local tail = tails[position]
+  local body = bodies[position]
   if is_put then
     -- Values differ, because Consul does not update a key whose value is unchanged.
-    tail = tail:sub(1, -5) .. math.random(1000, 9999)
+    body = body:sub(1, -5) .. math.random(1000, 9999)
   end
-  return heads[position] .. trace .. tail
+  return heads[position] .. trace .. headers_by_length[#body] .. body
 end
 
 function done(summary, latency)
