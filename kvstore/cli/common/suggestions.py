@@ -10,6 +10,7 @@ _SYNONYMS: Final = (
     ("get", "read", "cat", "show", "info", "inspect", "describe", "status", "timetolive"),
     ("del", "delete", "remove", "revoke", "leave", "rm", "deregister"),
     ("revert", "abort", "undo", "rollback", "cancel"),
+    ("status", "verify"),
     ("cp", "copy"),
     ("mv", "rename"),
     ("keep-alive", "renew"),
@@ -55,6 +56,11 @@ _COMMANDS: Final = {
     ),
     **dict.fromkeys(("schema", "validate"), "use 'kvstore policy set PREFIX --schema FILE'"),
     **dict.fromkeys(("secret", "secrets"), "use 'kvstore policy set PREFIX --secret'"),
+    **dict.fromkeys(
+        ("apikey", "api-key", "consumer"),
+        "use 'kvstore gateway consumer add NAME' for a gateway's API key, "
+        "or 'kvstore token create NAME' for access to the store",
+    ),
     "dns": _DNS,
     "restore": "use 'kvstore revert --prefix PREFIX --from-backup FILE' for keys in a running "
     "cluster, or 'kvstore recover --from-backup FILE' for a lost cluster",
@@ -70,6 +76,7 @@ _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("client-key", "key-file"), "--key"),
     **dict.fromkeys(("username", "u"), "--user"),
     **dict.fromkeys(("revision", "after-index"), "--rev"),
+    **dict.fromkeys(("reason", "comment", "note"), "--message"),
     "keys": "--keys-only",
     "raw": "--print-value-only",
     "stale": "--consistency=s",
@@ -90,6 +97,7 @@ _OTHER_OPTIONS: Final = {
     "type": "to watch, use 'kvstore watch [--prefix] KEY' or 'kvstore service watch NAME'",
     "separator": "use 'kvstore tree' to list folders",
     **dict.fromkeys(("dns", "dns-port", "listen-dns"), _DNS),
+    "role": "use 'kvstore user grant-role USER ROLE' to give a user a role",
     "datacenter": "select the cluster with --endpoints",
     "dev": "use 'kvstore cluster' to run a local cluster",
     "flags": "use Consul's own client with 'kvstore agent'",

@@ -83,7 +83,20 @@ class StopSignals:
         return self._received
 
 
-@click.command(cls=CommandWithExample)
+class _ClusterCommand(CommandWithExample):
+    """A command that explains where the options of ``kvstore serve`` go."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            ctx.fail(
+                f"{error.format_message()}\n\nOptions of 'kvstore serve' go after --, "
+                "as in 'kvstore cluster -- --log-level=debug'."
+            )
+
+
+@click.command(cls=_ClusterCommand)
 @click.option(
     "--base-dir",
     type=click.Path(file_okay=False, path_type=Path),
