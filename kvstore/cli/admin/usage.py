@@ -54,6 +54,7 @@ class Space(Size):
     """All versions under a prefix, or of one key, and the part of them that is history."""
 
     history_bytes: int
+    is_key: bool
 
 
 class Usage(msgspec.Struct):
@@ -159,7 +160,7 @@ def combine(results: dict[str, TopResponse | str], sizes: TopResponse, limit: in
         sizes.sampled,
         [f"{', '.join(urls)}: {reason}" for reason, urls in failures.items()],
         [
-            Space(escape_bytes(row.prefix), row.keys, row.bytes, row.history_bytes)
+            Space(escape_bytes(row.prefix), row.keys, row.bytes, row.history_bytes, row.is_key)
             for row in sizes.space[: limit + 1]
         ],
         measuring=not sizes.space and any(report.measuring for report in reports.values()),
@@ -192,7 +193,8 @@ def _space_table(space: list[Space]) -> UsageTable:
     rows = []
     for row in space:
         sizes = size_text(row.bytes), size_text(row.history_bytes)
-        rows.append([_cell(row.name) or "(all keys)", *sizes, str(row.keys)])
+        name = _cell(row.name, " (key)" if row.is_key else "")
+        rows.append([name or "(all keys)", *sizes, str(row.keys)])
     return UsageTable(("largest prefix or key", "size", "in history", "keys"), rows)
 
 
@@ -206,8 +208,9 @@ def _estimates_table(usage: Usage) -> UsageTable:
     return UsageTable(("largest prefix", "size without history", "keys"), rows)
 
 
-def _cell(text: str) -> str:
-    return text if len(text) <= NAME_WIDTH else text[: NAME_WIDTH - 3] + "..."
+def _cell(text: str, suffix: str = "") -> str:
+    width = NAME_WIDTH - len(suffix)
+    return (text if len(text) <= width else text[: width - 3] + "...") + suffix
 
 
 def _cells(load: Load) -> list[str]:

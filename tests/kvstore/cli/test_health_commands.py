@@ -12,6 +12,7 @@ from rich.console import Console
 
 from kvstore import types as t
 from kvstore.cli.admin import top, usage
+from kvstore.cli.admin.usage import combine, tables
 from kvstore.errors import ErrorKind
 from kvstore.tools.doctor import diagnose
 from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth, Problem
@@ -287,3 +288,9 @@ def test_usage_tables_fit_the_terminal(width, height, count):
     lines = out.getvalue().splitlines()
     assert (max(map(len, lines)) <= width, len(lines) <= height) == (True, True)
     assert (lines.count(""), "\x1b" in out.getvalue()) == (count, False)
+
+
+def test_top_distinguishes_a_key_from_the_prefix_of_the_same_name():
+    sizes = TopResponse(space=[SpaceUsage(b"t/"), SpaceUsage(b"t/", is_key=True)])
+    (table,) = tables(combine({}, sizes, limit=10))
+    assert [row[0] for row in table.rows] == ["t/", "t/ (key)"]
