@@ -15,7 +15,7 @@ from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_compaction
 from kvstore.cli.common.global_options import FORMS, ClientCommand, ClientGroup, client_command
 from kvstore.cli.common.output import duration_text, show_lines
-from kvstore.cli.common.param_types import cluster_option, target_client
+from kvstore.cli.common.param_types import cluster_option, resolve_member, target_client
 from kvstore.client import Client
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import ErrorKind, KvError
@@ -129,7 +129,7 @@ def move_leader(client: Client, member: str) -> None:
 
     'kvstore member list' shows the members' names and IDs.
     """
-    target = _member_id(client, member)
+    target = resolve_member(client, member)
     with target_client(client, cluster=True) as all_members:
         leader = all_members.leader_endpoint()
         if leader is None:
@@ -139,21 +139,6 @@ def move_leader(client: Client, member: str) -> None:
         old_leader = all_members.status(leader).leader
         response = all_members.move_leader(target, leader)
     show_lines(response, f"Leadership transferred from {old_leader:x} to {target:x}")
-
-
-def _member_id(client: Client, member: str) -> int:
-    """Resolve a name or an ID. Names come first, because one such as db1 is also hexadecimal."""
-    matches = [row.ID for row in client.member_list().members if row.name == member]
-    if len(matches) > 1:
-        raise click.UsageError(
-            f"several members are named {member!r}: use an ID from 'kvstore member list'"
-        )
-    try:
-        return matches[0] if matches else int(member, 16)
-    except ValueError:
-        raise click.UsageError(
-            f"no member is named {member!r}: use a name or an ID from 'kvstore member list'"
-        ) from None
 
 
 @click.group(cls=ClientGroup)

@@ -14,7 +14,7 @@ from kvstore.cli.common.global_options import (
     current_options,
 )
 from kvstore.cli.common.output import show_lines, write_table
-from kvstore.cli.common.param_types import MEMBER_ID
+from kvstore.cli.common.param_types import resolve_member
 from kvstore.client import Client
 from kvstore.tools.common.permissions import check_root
 from kvstore.tools.membership.replace import (
@@ -125,14 +125,15 @@ def add(
 
 
 @member.command()
-@click.argument("member_id", metavar="MEMBER_ID", type=MEMBER_ID)
+@click.argument("member", metavar="NAME|MEMBER_ID")
 @dry_run_option
 @client_command
-def remove(client: Client, member_id: int, *, dry_run: bool) -> None:
+def remove(client: Client, member: str, *, dry_run: bool) -> None:
     """Remove a member permanently.
 
     The member's process exits, and its ID is never reused.
     """
+    member_id = resolve_member(client, member)
     warn_about(client.transport, MemberRemoveRequest(member_id))
     if dry_run:
         preview_member_removal(client, member_id)
@@ -142,23 +143,25 @@ def remove(client: Client, member_id: int, *, dry_run: bool) -> None:
 
 
 @member.command()
-@click.argument("member_id", metavar="MEMBER_ID", type=MEMBER_ID)
+@click.argument("member", metavar="NAME|MEMBER_ID")
 @click.option("--peer-urls", required=True, help="New peer URLs of the member.")
 @client_command
-def update(client: Client, member_id: int, peer_urls: str) -> None:
+def update(client: Client, member: str, peer_urls: str) -> None:
     """Update a member's peer URLs."""
+    member_id = resolve_member(client, member)
     response = client.member_update(member_id, _peer_urls(peer_urls))
     show_lines(response, f"Member {member_id:x} updated in cluster {_cluster(response.header)}")
 
 
 @member.command()
-@click.argument("member_id", metavar="MEMBER_ID", type=MEMBER_ID)
+@click.argument("member", metavar="NAME|MEMBER_ID")
 @client_command
-def promote(client: Client, member_id: int) -> None:
+def promote(client: Client, member: str) -> None:
     """Promote a learner to a voting member.
 
     The learner must have caught up with the leader. A read replica cannot be promoted.
     """
+    member_id = resolve_member(client, member)
     response = client.member_promote(member_id)
     show_lines(response, f"Member {member_id:x} promoted in cluster {_cluster(response.header)}")
 

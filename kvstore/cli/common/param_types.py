@@ -47,7 +47,6 @@ class HexadecimalId(click.ParamType[int]):
 
 
 LEASE_ID: Final = HexadecimalId("lease", "expected a hexadecimal number")
-MEMBER_ID: Final = HexadecimalId("member", "use an ID from 'kvstore member list'")
 
 reveal_option: Final = click.option(
     "--reveal", is_flag=True, help="Include the values that a policy marks as secret."
@@ -114,3 +113,19 @@ def key_range(
 def encoded(text: str) -> bytes:
     """Return an argument's original bytes, even if they are not UTF-8."""
     return text.encode("utf-8", "surrogateescape")
+
+
+def resolve_member(client: Client, member: str) -> int:
+    """Resolve a name or an ID. Names come first, because one such as db1 is also hexadecimal."""
+    # An unstarted member has no name, and an unset shell variable must not select it.
+    matches = [row.ID for row in client.member_list().members if member and row.name == member]
+    if len(matches) > 1:
+        raise click.UsageError(
+            f"several members are named {member!r}: use an ID from 'kvstore member list'"
+        )
+    try:
+        return matches[0] if matches else int(member, 16)
+    except ValueError:
+        raise click.UsageError(
+            f"no member is named {member!r}: use a name or an ID from 'kvstore member list'"
+        ) from None

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 import click
 
 from kvstore.cli.common.global_options import OPTIONS, ClientCommand, GlobalOptions, shared_values
-from kvstore.cli.common.param_types import LEASE_ID, MEMBER_ID
+from kvstore.cli.common.param_types import LEASE_ID
 from kvstore.cli.common.pflag import FlagsCommand, FlagsGroup, is_switch, options_of, summary_of
 from kvstore.cli.completion import store_lookup as names
 from kvstore.cli.completion.store_lookup import Name, Source
@@ -211,8 +211,6 @@ def _values(cursor: Cursor, parameter: click.Parameter, prefix: str) -> Choices:
 def _source(cursor: Cursor, parameter: click.Parameter) -> Source | None:
     if parameter.type is LEASE_ID:
         return names.leases
-    if parameter.type is MEMBER_ID:
-        return names.members
     if parameter.name == "name":
         return _NAMES.get(cursor.group)
     return _ARGUMENTS.get(parameter.name or "")

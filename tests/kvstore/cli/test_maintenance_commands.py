@@ -22,6 +22,9 @@ from kvstore.types import (
     HashKVResponse,
     Member,
     MemberListResponse,
+    MemberPromoteResponse,
+    MemberRemoveResponse,
+    MemberUpdateResponse,
     MoveLeaderResponse,
     ResponseHeader,
     StatusResponse,
@@ -133,6 +136,22 @@ def test_defrag_calls_each_endpoint(fake, run, quick):
     assert code == 1
     assert out == b"Finished defragmenting member[http://b:2]. took 1ms\n"
     assert err == "error: failed to defragment member[http://a:1]: no answer\n"
+
+
+@pytest.mark.parametrize("command", ["remove", "promote", "update --peer-urls=http://p:1"])
+def test_member_commands_accept_a_unique_name_or_an_id(command, fake, run):
+    names = {1: "db1", 2: "default", 3: "default", 4: ""}
+    fake.responses.update(
+        member_list=MemberListResponse(members=[Member(*each) for each in names.items()]),
+        member_remove=MemberRemoveResponse(),
+        member_promote=MemberPromoteResponse(),
+        member_update=MemberUpdateResponse(),
+    )
+    arguments = ["member", *command.split()]
+    assert run(*arguments, "db1")[1].startswith(b"Member 1 ")
+    assert run(*arguments, "4")[1].startswith(b"Member 4 ")
+    assert "several members" in run(*arguments, "default")[2]
+    assert "no member is named" in run(*arguments, "")[2]
 
 
 def test_move_leader_accepts_a_unique_name(fake, run):
