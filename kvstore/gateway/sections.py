@@ -136,18 +136,19 @@ class Section:
             strings.append(node.text)
         return tuple(strings)
 
-    def sections(self, name: str) -> tuple[Section, ...]:
+    def sections(self, name: str, example: str = "") -> tuple[Section, ...]:
         """Return a list of sections. A single mapping counts as a list of one."""
         sections = []
         for node in self._items(name):
             if not isinstance(node, Mapping):
-                self._fail(node.line, f"{name}: expected a mapping of 'name: value' fields")
+                form = f"such as {example}" if example else "of 'name: value' fields"
+                self._fail(node.line, f"{name}: expected a mapping {form}")
             sections.append(Section(node, self._source))
         return tuple(sections)
 
-    def section(self, name: str) -> Section | None:
-        """Return a nested section, or None if it is absent."""
-        sections = self.sections(name)
+    def section(self, name: str, example: str = "") -> Section | None:
+        """Return a nested section, or None if it is absent. A scalar's error shows the example."""
+        sections = self.sections(name, example)
         if len(sections) > 1:
             self.reject(name, "expected a mapping, not a list")
         return sections[0] if sections else None

@@ -76,6 +76,14 @@ FIELDS: Final = (
 )
 """The top-level fields of a route."""
 
+_SECTION_EXAMPLES: Final = {
+    "timeouts": "{connect: 2s, response: 30s}",
+    "retry": "{times: 2}",
+    "rate_limit": "{requests: 10, per: 1s}",
+    "allow": "{consumers: [ada], groups: [internal]}",
+    "cors": "{origins: ['https://shop.example.com']}",
+}
+
 
 def read_route(name: str, data: bytes, source: str = "") -> GatewayRoute:
     """Parse a route document.
@@ -289,7 +297,7 @@ def _rules(document: Section) -> Rules | None:
 
 
 def _section(document: Section, name: str) -> Section | None:
-    if section := document.section(name):
+    if section := document.section(name, _SECTION_EXAMPLES.get(name, "")):
         _reject_empty(section)
     return section
 

@@ -272,3 +272,11 @@ def test_documented_examples_are_valid_routes() -> None:
     assert len(examples) >= 3
     for example in examples:
         read_route("example", example.encode())
+
+
+@pytest.mark.parametrize("field", ["timeouts", "retry", "rate_limit", "allow", "cors"])
+def test_scalar_in_place_of_a_section_gets_a_valid_example(field):
+    with pytest.raises(ConfigError, match="expected a mapping such as") as raised:
+        read_route("r", f"service: shop\n{field}: 10/s".encode())
+    example = str(raised.value).partition("such as ")[2]
+    read_route("r", f"service: shop\n{field}: {example}".encode())
