@@ -225,7 +225,8 @@ def put(service: Service, request: RestRequest, lease: int, caller: CallContext)
     write = PutRequest(plain.key, request.body, lease, prev_kv=True)
     condition = _condition(request, plain.key, RequestOp(request_put=write))
     if condition is not None:
-        return PendingCall(partial(service.txn, condition, caller), _conditional_response)
+        finish = partial(_conditional_response, request)
+        return PendingCall(partial(service.txn, condition, caller), finish)
     return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
 
 
@@ -295,7 +296,8 @@ def delete(service: Service, request: RestRequest, caller: CallContext) -> Pendi
     write = DeleteRangeRequest(key)
     condition = _condition(request, key, RequestOp(request_delete_range=write))
     if condition is not None:
-        return PendingCall(partial(service.txn, condition, caller), _conditional_response)
+        finish = partial(_conditional_response, request)
+        return PendingCall(partial(service.txn, condition, caller), finish)
     return PendingCall(partial(service.delete_range, write, caller), _deleted)
 
 
@@ -441,14 +443,15 @@ def _deleted(outcome: Outcome) -> HttpResponse:
     return _removed(outcome, revision_of(outcome))
 
 
-def _conditional_response(outcome: Outcome) -> HttpResponse:
+def _conditional_response(request: RestRequest, outcome: Outcome) -> HttpResponse:
     revision, op = revision_of(outcome), _last_op(outcome)
     if op.response_put is not None:
         return stored(revision, is_new=op.response_put.prev_kv is None)
     if op.response_delete_range is not None:
         return _removed(op.response_delete_range, revision)
     assert op.response_range is not None, "a rejected write reads the key"
-    return precondition_failed(revision, op.response_range.kvs)
+    _, if_none_match = conditions_of(request)
+    return precondition_failed(revision, op.response_range.kvs, if_none_match)
 
 
 def _last_op(response: TxnResponse) -> ResponseOp:
@@ -474,11 +477,16 @@ def renewed(response: RangeResponse) -> HttpResponse:
     return HttpResponse(b"", None, 200, CORS + head)
 
 
-def precondition_failed(revision: int, current: list[KeyValue]) -> HttpResponse:
+def precondition_failed(
+    revision: int, current: list[KeyValue], if_none_match: Tags | None = None
+) -> HttpResponse:
     """Build the 412 response, given the key's current record, if any."""
     if not current:
         return precondition_error(revision, "there is no such key")
     tag = b'ETag: "%d"\r\n' % current[0].mod_revision
+    if if_none_match is not None and if_none_match.anything:
+        hint = "Nothing was written. To change an existing key, omit 'If-None-Match: *'."
+        return precondition_error(revision, "the key already exists", tag, hint)
     return precondition_error(revision, f'the key is at "{current[0].mod_revision}"', tag)
 
 

@@ -60,7 +60,7 @@ def _reason(name: str, selected: Mode, modes: Sequence[Mode], names: Sequence[st
     """Explain why the selected mode does not accept a parameter."""
     accepting = [each for each in reversed(modes) if name in each.names]
     reachable = [each for each in accepting if each.names.issuperset(selected.selectors)]
-    if not reachable and len(accepting) == 1:
+    if not reachable and len(accepting) == 1 and name not in accepting[0].selectors:
         reachable = accepting
     missing = [[it for it in each.selectors if it not in names] for each in reachable]
     if fewest := min(map(len, missing), default=0):

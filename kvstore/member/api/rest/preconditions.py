@@ -92,15 +92,16 @@ def reject_conditions(request: RestRequest, subject: str) -> None:
         raise bad_request(f"{subject} cannot be conditional; remove the {header} header")
 
 
-def precondition_error(revision: int, now: str, head: bytes = b"") -> HttpResponse:
+def precondition_error(revision: int, now: str, head: bytes = b"", hint: str = "") -> HttpResponse:
     """Build the 412 response to a failed precondition.
 
     Args:
         revision: The revision at which the condition was evaluated.
         now: A description of the current state.
         head: Extra header lines.
+        hint: Advice that replaces the default, which is to read again and retry.
     """
     message = f"precondition failed: {now}"
     return rest_error(
-        HttpStatusError(412, Code.FAILED_PRECONDITION, message, as_of(revision) + head)
+        HttpStatusError(412, Code.FAILED_PRECONDITION, message, as_of(revision) + head, hint=hint)
     )

@@ -53,7 +53,7 @@ async def put_for(
             raise current
         item = current.kvs[0] if current.kvs else None
         if passes and heartbeat.is_readable and not passes(item.mod_revision if item else 0):
-            return precondition_failed(revision_of(current), current.kvs)
+            return precondition_failed(revision_of(current), current.kvs, if_none_match)
         if item is None and merge is not None and current.header is not None:
             last = service.heartbeats.ended(key, current.header.revision)
             # If the lease still exists, the key was deleted.

@@ -200,6 +200,8 @@ def test_if_none_match_star_creates_and_never_replaces():
     assert created.status == 201
     again = client("PUT", "a", body=b"2", If_None_Match="*")
     assert (again.status, again.etag) == (412, created.etag)
+    assert "the key already exists" in again.message
+    assert b"If-Match" not in again.body
     assert client("GET", "a").body == b"1"
 
 

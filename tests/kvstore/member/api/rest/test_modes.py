@@ -24,6 +24,7 @@ each_route = pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.ha
         ("config?prefix=a/&prefix", "'prefix' is missing"),
         ("config?prefix=a/&format=json&watch&wait=1", "'wait' cannot be combined with 'watch'\\."),
         ("kv/a?prefix&history", "'prefix' cannot be combined with 'history'.*/v1/history/"),
+        ("config?prefix=a/&explain&watch", "'watch' cannot be combined with 'explain'"),
         ("kv/a?prefix&raw", "'raw' cannot be combined with 'prefix'"),
         ("revisions?revision=3&reveal", "'reveal' requires 'changes'"),
         ("revisions?changes", "'changes' requires 'revision' or 'time'"),
@@ -76,3 +77,9 @@ def test_any_combination_is_used_in_full_or_explained(route):
                 assert (other in names) == ("cannot be combined" in outcome.message)
             else:
                 assert outcome.names.issuperset(names)
+
+
+def test_watch_as_a_path_points_to_the_parameter():
+    with pytest.raises(KvError) as raised:
+        Client().router.route("GET", "/v1/watch/a")
+    assert "/v1/kv/KEY?watch" in raised.value.hint
