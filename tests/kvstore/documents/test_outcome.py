@@ -1,6 +1,7 @@
 """After a write without a warning, every format is readable and has the written values."""
 
 import json
+import re
 from functools import cache, partial, reduce
 from typing import Any
 
@@ -156,6 +157,13 @@ def overriding(earlier: Any, later: Any) -> dict[str, str]:
     return filled(kept | properties_of(later))
 
 
+def lists_with_gaps(document: Any) -> set[str]:
+    """Return the properties that have a second item but no first one, at any depth."""
+    names = list(flat(document))
+    lists = {name[: match.start()] for name in names for match in re.finditer(r"\[1]", name)}
+    return {property_of(it) for it in lists if not any(n.startswith(f"{it}[0]") for n in names)}
+
+
 def filled(properties: dict[str, str]) -> dict[str, str]:
     return {name: text for name, text in properties.items() if text}
 
@@ -242,6 +250,7 @@ def test_kept_keys_and_a_patch_update_any_spelling_alike(paths, storage, old, ne
 @given(DOCUMENTS, DOCUMENTS, st.sampled_from(["put", "properties"]))
 @example({"a": {"b": 1}, "b": "x"}, {"a": None, "b": {"a": "y"}}, "put")
 @example({"x-y": 1}, {"x_y": 2}, "put")
+@example({"a": [1, 2]}, {"a[1]": 3}, "put")
 @example({"b.a": 1, "b": 1}, {"b": {"a": 2}}, "put")
 def test_later_layer_overrides_only_its_properties(earlier, later, method):
     base, prod = Stored(None, VARIABLES), Stored(None, VARIABLES)
@@ -250,7 +259,12 @@ def test_later_layer_overrides_only_its_properties(earlier, later, method):
             return
     except Rejected:
         return
-    assert filled(prod.properties(base)) == overriding(earlier, later)
+    merged, expected = filled(prod.properties(base)), overriding(earlier, later)
+    # Items with a gap cannot replace a list, so its other values may remain.
+    updated = lists_with_gaps(later)
+    kept = {it for it in properties_of(earlier).items() if property_of(it[0]) in updated}
+    assert expected.items() <= merged.items()
+    assert merged.items() - expected.items() <= kept
 
 
 @pytest.mark.parametrize("options", [{"patch": True}, {"keep": True}], ids=["patch", "keep"])
