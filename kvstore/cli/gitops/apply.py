@@ -32,12 +32,11 @@ from kvstore.cli.gitops.common import (
     read_options,
     read_source,
     record_sent,
-    show_json,
     show_notices,
-    show_plan,
     source_options,
 )
 from kvstore.cli.keys.lock import terminable
+from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store, attributed
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.plan import Plan

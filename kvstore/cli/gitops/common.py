@@ -1,36 +1,24 @@
-"""The options and plan output shared by ``diff`` and ``apply``."""
+"""The options and checks shared by ``diff`` and ``apply``."""
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
 
-from kvstore.cli.common.escaping import escape_bytes, write_lines
-from kvstore.cli.common.output import write_line
-from kvstore.cli.common.output_json import encode_printable, named
+from kvstore.cli.common.escaping import escape_bytes
 from kvstore.cli.common.param_types import encoded, with_options
-from kvstore.cli.keys.diff import difference, shortened
 from kvstore.documents.parsing.reader import FORMATS
-from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.baseline import write_baseline
 from kvstore.tools.gitops.sources import ReadOptions, read_keys
-from kvstore.types import MASK
 from kvstore.util.quoting import some_of
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-LINES_MAX: Final = 200
-"""The maximum number of diff lines shown per key."""
-
-_COLORS: Final = {"-": "red", "+": "green"}
 
 keys_only_option: Final = click.option(
     "--keys-only", is_flag=True, help="Show keys but not their values, which may be secret."
@@ -80,29 +68,6 @@ def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
     return read_keys(location, options["branch"], read_options(options))
 
 
-def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
-    """Print the changes, in color on a terminal. Secrets are masked unless ``reveal`` is set."""
-    colors = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-    for change in plan.value_changes:
-        lines = [f"{change.kind} {escape_bytes(change.key)}{_lease_note(change)}"]
-        if not keys_only:
-            before = None if change.before is None else change.before.value
-            masked = not reveal and plan.policies.is_secret(change.key)
-            lines += shortened(difference(before, change.value, masked=masked), LINES_MAX)
-        if colors:
-            heading, *rest = lines
-            lines = [click.style(heading, bold=True)]
-            lines += [
-                click.style(line, fg=_COLORS[line[0]]) if line[0] in _COLORS else line
-                for line in rest
-            ]
-        write_lines(*lines)
-    for key, kind in plan.retyped().items():
-        write_lines(f"retyped {escape_bytes(key)}: {kind}")
-    for key in plan.moved():
-        write_lines(f"moved {escape_bytes(key)}")
-
-
 def show_notices(plan: Plan, location: Path) -> None:
     """Print a plan's warnings, and the keys that it keeps, to standard error."""
     for notice in plan.notices:
@@ -133,40 +98,3 @@ def record_sent(plan: Plan, location: Path) -> None:
             write_baseline(location, plan.baseline.after(plan.changes))
         except OSError as error:
             print_status(f"warning: the next change from {location} may need --force: {error}")
-
-
-def _lease_note(change: PlannedChange) -> str:
-    if change.before is None or not change.before.lease:
-        return ""
-    if change.value is None:
-        return " (has a lease)"
-    return f" (keeps lease {change.before.lease:x}, and expires with it)"
-
-
-def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: Any) -> None:
-    """Print the changes and their result as one JSON object, with the REST API's field names."""
-    changes = [
-        _to_object(
-            each, keys_only=keys_only, masked=not reveal and plan.policies.is_secret(each.key)
-        )
-        for each in plan.value_changes
-    ]
-    for key, kind in plan.retyped().items():
-        changes.append({"change": "retyped", **named("key", key), "type": kind})
-    changes += [{"change": "moved", **named("key", key)} for key in plan.moved()]
-    fields = named("prefix", plan.prefix) | {"revision": plan.revision, "changes": changes}
-    if plan.rollouts:
-        fields["rollouts"] = [named("prefix", r.prefix) | r.described() for r in plan.rollouts]
-    write_line(encode_printable(fields | result))
-
-
-def _to_object(change: PlannedChange, *, keys_only: bool, masked: bool) -> dict[str, Any]:
-    fields = {"change": change.kind} | named("key", change.key)
-    if not keys_only:
-        if change.before is not None:
-            fields |= named("old_value", MASK if masked else change.before.value)
-        if change.value is not None:
-            fields |= named("value", MASK if masked else change.value)
-        if masked:
-            fields["masked"] = True
-    return fields

@@ -13,14 +13,8 @@ import click
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
-from kvstore.cli.gitops.common import (
-    keys_only_option,
-    no_types_option,
-    read_source,
-    show_json,
-    show_plan,
-    source_options,
-)
+from kvstore.cli.gitops.common import keys_only_option, no_types_option, read_source, source_options
+from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store
 from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.errors import KvError, KvstoreError

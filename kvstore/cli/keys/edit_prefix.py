@@ -12,7 +12,6 @@ from kvstore import types as t
 from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import current_options
-from kvstore.cli.gitops.common import show_plan
 from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,
@@ -21,6 +20,7 @@ from kvstore.cli.keys.edit_session import (
     report_unchanged,
 )
 from kvstore.cli.keys.editor import Draft
+from kvstore.cli.keys.plan_output import show_plan
 from kvstore.client import Client, Store
 from kvstore.documents.editing.body import parse_body
 from kvstore.documents.keys import completed_prefix

@@ -26,10 +26,10 @@ from kvstore.cli.gitops.common import (
     read_source,
     record_sent,
     show_notices,
-    show_plan,
     source_options,
 )
 from kvstore.cli.keys.lock import terminable
+from kvstore.cli.keys.plan_output import show_plan
 from kvstore.cli.rollout.approve import confirm_review, show_review
 from kvstore.cli.rollout.options import check_option, detach_option, rollout_options
 from kvstore.cli.rollout.output import (

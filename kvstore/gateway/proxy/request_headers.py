@@ -13,8 +13,8 @@ from kvstore.gateway.proxy.response_headers import NOT_FORWARDED
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.shared.http.head_parser import named_by_connection
 from kvstore.shared.http.request_head import RequestHead
+from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.shared.http.trailers import read_trailers, trailer_lines
-from kvstore.shared.tracing.propagation import HEADER_NAMES
 
 _NOT_FORWARDED: Final = (
     NOT_FORWARDED | HEADER_NAMES | {b"cdn-loop", b"expect", b"forwarded", b"host"}

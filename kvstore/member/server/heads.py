@@ -28,7 +28,8 @@ from kvstore.shared.http.h2.messages import TARGET, VALUE, read_request_fields
 from kvstore.shared.http.head_parser import HEAD_BYTES_MAX, HEADERS_MAX, Request, read_request
 from kvstore.shared.http.peer import Peer
 from kvstore.shared.http.timeouts import LATE_HEAD
-from kvstore.shared.tracing.propagation import HEADER_NAMES, read
+from kvstore.shared.http.trace_headers import HEADER_NAMES
+from kvstore.shared.tracing.propagation import read
 
 READ_HEADERS: Final = (
     "accept(?:-encoding)?:",

@@ -18,7 +18,7 @@ import msgspec
 
 from kvstore.shared.http.head_parser import HeadCache, Request, read_request
 from kvstore.shared.http.request_head import RequestHead
-from kvstore.shared.tracing.propagation import HEADER_NAMES
+from kvstore.shared.http.trace_headers import HEADER_NAMES
 
 ID_HEADERS: Final = HEADER_NAMES | {b"x-request-id"}
 """The headers whose values may differ from the template's. They must not affect framing,

@@ -4,27 +4,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
 from typing import Final, TypeAlias
 
+from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.shared.tracing import b3, jaeger, w3c
 from kvstore.shared.tracing.context import CallerTrace, Context
 from kvstore.shared.tracing.sampling import Sampler
 
 Headers: TypeAlias = Iterable[tuple[bytes, bytes]]
 
-HEADER_NAMES: Final = frozenset(
-    {
-        b"traceparent",
-        b"tracestate",
-        b"b3",
-        b"x-b3-traceid",
-        b"x-b3-spanid",
-        b"x-b3-parentspanid",
-        b"x-b3-sampled",
-        b"x-b3-flags",
-        b"uber-trace-id",
-        b"jaeger-debug-id",
-    }
-)
-"""The propagation headers. Forwarding them unchanged would give a backend the wrong parent."""
 
 FORMATS: Final[Mapping[str, Callable[[Context], tuple[tuple[bytes, bytes], ...]]]] = {
     "b3": b3.write_single,

@@ -157,7 +157,7 @@ async def test_stop_under_http2_long_polls_fits_in_the_units_timeout(cluster):
         target = "/v1/config?prefix=shop/&format=json&wait=5m&revision=1"
         fields = {":method": "GET", ":scheme": "http", ":authority": "127.0.0.1", ":path": target}
         flags = frames.END_HEADERS | frames.END_STREAM
-        poll = frames.frame(frames.HEADERS, flags, 1, hpack.Encoder().encode(fields))
+        poll = frames.frame(frames.HEADERS, flags, 1, hpack.Encoder().encode(fields.items()))
         for channel in channels:
             channel.transport.write(poll)
         await asyncio.sleep(1.0)

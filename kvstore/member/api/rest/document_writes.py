@@ -28,7 +28,7 @@ from kvstore.member.api.rest.route import (
 )
 from kvstore.member.api.rest.serialize import joined, json_as_of, opening
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.documents.errors import InvalidBodyError
+from kvstore.member.rpc.document_errors import InvalidBodyError
 from kvstore.types import calls
 
 _PUT, _PATCH = calls.CONFIG_APPLY.rest

@@ -12,7 +12,7 @@ from kvstore.member.api.error_map import error_status, reason
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
-from kvstore.member.rpc.documents.errors import (
+from kvstore.member.rpc.document_errors import (
     BodyViolationError,
     DocumentConflictError,
     InvalidBodyError,

@@ -26,13 +26,13 @@ from kvstore.documents.planning.changes import validation_of
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.documents.calls import DocumentCalls
-from kvstore.member.rpc.documents.errors import (
+from kvstore.member.rpc.document_errors import (
     BodyViolationError,
     DocumentConflictError,
     InvalidBodyError,
     StaleDocumentError,
 )
+from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.documents.prefix import PrefixReader
 from kvstore.member.rpc.documents.write_plan import (
     STATE_TAG_START,

@@ -7,7 +7,7 @@ from typing import TypeVar
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.errors import ConfigError, KvError
-from kvstore.member.rpc.documents.errors import DocumentConflictError, InvalidBodyError
+from kvstore.member.rpc.document_errors import DocumentConflictError, InvalidBodyError
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
 from kvstore.util.cycles import copy_of

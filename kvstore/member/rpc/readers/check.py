@@ -13,7 +13,7 @@ from kvstore.documents.keys import describe_empty_layers
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.documents.errors import DocumentConflictError
+from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.readers.overrides import OverrideCheck, describe_overrides
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.access import SystemAccess

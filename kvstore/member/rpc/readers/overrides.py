@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, TypeAlias
 from kvstore import types as t
 from kvstore.documents.merging import Setting
 from kvstore.documents.properties import Path
-from kvstore.member.rpc.documents.errors import DocumentConflictError
+from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.shared.policy.checker import key_text

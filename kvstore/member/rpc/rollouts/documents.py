@@ -11,7 +11,7 @@ from kvstore import types as t
 from kvstore.documents.explanation import Explanation
 from kvstore.documents.layers import Layer
 from kvstore.errors import KvError
-from kvstore.member.rpc.documents.errors import DocumentConflictError
+from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.spanning_rules import policies_of

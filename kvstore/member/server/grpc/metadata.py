@@ -21,7 +21,7 @@ from kvstore.member.server.grpc.responses import ACCEPTED_ENCODINGS
 from kvstore.member.server.renewals import RENEWAL_PATHS
 from kvstore.shared.http.h2.header_blocks import MalformedHeaders, validate_request_head
 from kvstore.shared.http.h2.hpack_decode import Field
-from kvstore.shared.tracing.propagation import HEADER_NAMES
+from kvstore.shared.http.trace_headers import HEADER_NAMES
 
 _TIMEOUT: Final = re.compile(rb"([0-9]{1,8})([HMSmun])")
 _CONTENT_TYPE: Final = re.compile(rb"application/grpc(?:[+;].*)?")

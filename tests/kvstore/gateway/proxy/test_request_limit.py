@@ -318,7 +318,7 @@ async def test_unfinished_response_counts(monkeypatch: pytest.MonkeyPatch) -> No
     assert b"max_requests" in response
 
 
-async def test_waiting_request_goes_to_an_instance_that_was_deployed_meanwhile() -> None:
+async def test_waiting_request_goes_to_an_instance_that_was_deployed_later() -> None:
     async with occupied() as (proxy, _, _):
         waiting = asyncio.create_task(proxy.send(get("next")))
         await until(lambda: len(proxy.dispatcher.queues))

@@ -2,7 +2,8 @@
 
 import pytest
 
-from kvstore.shared.tracing.propagation import HEADER_NAMES, passed_through
+from kvstore.shared.http.trace_headers import HEADER_NAMES
+from kvstore.shared.tracing.propagation import passed_through
 from kvstore.shared.tracing.settings import read_environment
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call_http1
 from tests.kvstore.gateway.outcomes import SPAN, TRACE

@@ -49,7 +49,9 @@ def headers(encoder: hpack.Encoder, stream_id: int, method: str, target: str) ->
     fields = {":method": method, ":scheme": "http", ":authority": "127.0.0.1", ":path": target}
     if not target.startswith("/v"):
         fields["content-type"] = "application/grpc"
-    return frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, encoder.encode(fields))
+    return frames.frame(
+        frames.HEADERS, frames.END_HEADERS, stream_id, encoder.encode(fields.items())
+    )
 
 
 @scenario(size=1)

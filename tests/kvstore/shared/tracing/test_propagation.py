@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.shared.tracing.context import CallerTrace, Context
-from kvstore.shared.tracing.propagation import FORMATS, HEADER_NAMES, begin, lines, read, write
+from kvstore.shared.tracing.propagation import FORMATS, begin, lines, read, write
 from kvstore.shared.tracing.sampling import sampler
 
 TRACE = b"4bf92f3577b34da6a3ce929d0e0e4736"

@@ -118,7 +118,7 @@ async def test_many_missing_properties_do_not_hide_a_removal(cluster: Cluster) -
 
 
 @scenario(1, size=1)
-async def test_rejected_removal_says_how_to_remove_an_override(cluster: Cluster) -> None:
+async def test_rejected_removal_explains_how_to_remove_an_override(cluster: Cluster) -> None:
     override = {"rps": 1, "db": {"password": "temporary"}}
     client = await layers(cluster, {"db": {"password": "shared"}}, override)
     await set_schema(client, "prod/", NEEDS_PASSWORD)
