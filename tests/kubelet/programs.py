@@ -9,6 +9,7 @@ import signal
 import ssl
 import sys
 import time
+from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -24,8 +25,20 @@ def _send(url: str, body: bytes | None = None, token: str = "") -> str:
         return str(response.read().decode())
 
 
+def _rounds() -> Iterator[None]:
+    """Yield five times a second until standard input closes, and then 50 more times.
+
+    The extra rounds cover Services and gateways, which follow a change with a delay.
+    """
+    while not select.select([sys.stdin], [], [], 0.2)[0]:
+        yield
+    for _ in range(50):
+        select.select([], [], [], 0.2)
+        yield
+
+
 def traffic(token: str, *urls: str) -> None:
-    """Write a key and read each URL five times a second, until standard input closes.
+    """Write a key and read each URL in every round.
 
     Each request has its own connection and no retry. None may fail, and no write may be lost.
     """
@@ -33,7 +46,7 @@ def traffic(token: str, *urls: str) -> None:
     written: set[str] = set()
     failures = []
     os.write(1, b"started\n")
-    while not select.select([sys.stdin], [], [], 0.2)[0]:
+    for _ in _rounds():
         key = f"key-{len(written)}"
         url = prefix + key
         try:

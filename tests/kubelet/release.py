@@ -23,8 +23,6 @@ MEMBERS: Final = "--selector=app.kubernetes.io/component=member"
 PASSWORD: Final = "example"
 WAIT_SECONDS: Final = 480
 TIMEOUT: Final = f"--timeout={WAIT_SECONDS}s"
-SETTLE_SECONDS: Final = 10
-"""How long traffic continues after a change, because Services and gateways follow with a delay."""
 PROGRAMS: Final = ("python", "-c", Path(__file__).with_name("programs.py").read_text("utf-8"))
 
 
@@ -165,7 +163,6 @@ class Release:
             assert process.stdout is not None
             assert process.stdout.readline() == "started\n"
             yield
-            time.sleep(SETTLE_SECONDS)
             summary, _ = process.communicate()
         sys.stdout.write(summary)
         assert process.returncode == 0, summary
