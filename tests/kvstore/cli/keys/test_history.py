@@ -123,7 +123,7 @@ def test_search_shows_progress_on_a_terminal(fake, run, monkeypatch):
             return super().write(text)
 
     class Hits:
-        searched, total, revision, more = 1200, 3000, 7, False
+        searched, total, revision, more, skipped = 1200, 3000, 7, False, ()
 
         def __enter__(self):
             return self

@@ -252,7 +252,7 @@ def test_errors_are_recorded_for_traces_that_start_here():
     new = tracer.begin([])
     continued = tracer.begin([(b"b3", b"1" * 32 + b"-" + b"2" * 16 + b"-0")])
     for context in (new, continued):
-        for status, error in ((200, ""), (404, ""), (502, ""), (0, "reset")):
+        for status, error in ((200, ""), (404, ""), (502, ""), (0, "client_lost")):
             tracer.end(outcome(context=context, status=status, error=error))
     assert [it.status for it in taken.outcomes] == [502, 0]
     assert {it.context.span_id for it in taken.outcomes} == {new.span_id}
