@@ -405,7 +405,7 @@ def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> N
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("Completed changes are kept, and the rest are canceled.")
     dialog.get_by_role("button", name="Leave").click()
-    expect(page.get_by_role("heading", name="Cluster")).to_be_visible()
+    expect(page.get_by_role("heading", name="Members")).to_be_visible()
     assert len(values(db, "copy/")) < 1000
 
 

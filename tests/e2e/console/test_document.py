@@ -65,8 +65,9 @@ def test_readers_are_listed_and_named_in_warnings(shop: Shop) -> None:
     expect(page.get_by_text("The list is complete since")).to_be_visible()
     assert faults(page) == []
     set_text(page, "rps: many\n")
-    expect(review(page)).to_contain_text("ann at ")
-    expect(review(page)).to_contain_text("in json format:")
+    dialog = review(page)
+    expect(dialog).to_contain_text("ann at ")
+    expect(dialog).to_contain_text("in json format:")
 
 
 def test_errors_are_shown_at_their_line(shop: Shop) -> None:
