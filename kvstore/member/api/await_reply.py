@@ -16,6 +16,8 @@ _Request = TypeVar("_Request")
 _Response = TypeVar("_Response")
 
 _NOTHING: Final = object()
+_EXPECTED_ERRORS: Final = (KvError, asyncio.CancelledError)
+"""Outcomes whose tracebacks nobody logs."""
 
 ON_REPLY: Final[ContextVar[Reply | None]] = ContextVar("on_reply", default=None)
 """A hook that gets a task's outcome as soon as it arrives, several loop iterations before the task
@@ -42,7 +44,7 @@ class Waiter:
     def __call__(self, outcome: Outcome) -> None:
         """Store the reply and resume the waiting coroutine."""
         assert self._outcome is _NOTHING, "a call replies only once"
-        if isinstance(outcome, KvError):
+        if isinstance(outcome, _EXPECTED_ERRORS):
             # The frames of a caught error reference this waiter, which would form a cycle.
             drop_frames(outcome)
         self._outcome = outcome
