@@ -115,7 +115,7 @@ def test_non_root_user_sees_only_their_own_permissions(
     expect(page.get_by_text("Yes, through the role ada")).to_be_visible()
     for place, expected in (
         ("leases/", "Listing leases requires"),
-        ("services/", "Listing services requires"),
+        ("services/", "ada cannot read keys under services/"),
         ("services/app", "Permission denied"),
         ("gateway/", "You need read permission on gateway/members/"),
     ):
