@@ -30,7 +30,7 @@ CORS: Final = (
     b"x-kvstore-emergency\r\n"
     b"Access-Control-Expose-Headers: etag, x-kvstore-revision, x-kvstore-create-revision, "
     b"x-kvstore-version, x-kvstore-lease, x-kvstore-rollout, x-kvstore-empty-prefix, "
-    b"x-kvstore-warning\r\n"
+    b"x-kvstore-warning, x-kvstore-more\r\n"
 )
 # Stops browsers from sniffing a value as HTML and running it.
 NO_SNIFF: Final = b"X-Content-Type-Options: nosniff\r\n"

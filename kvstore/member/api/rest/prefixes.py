@@ -33,7 +33,7 @@ from kvstore.types import (
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + CORS
 MORE: Final = "X-Kvstore-More"
-_MORE_HEAD: Final = b"X-Kvstore-More: true\r\nAccess-Control-Expose-Headers: x-kvstore-more\r\n"
+_MORE_HEAD: Final = b"X-Kvstore-More: true\r\n"
 
 
 class Deleted(msgspec.Struct):
