@@ -12,6 +12,7 @@ import pytest
 
 from kvstore.cli.keys import search as searching
 from kvstore.client import SearchResult
+from kvstore.tools.common.policies import Policies
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -137,6 +138,7 @@ def test_search_shows_progress_on_a_terminal(fake, run, monkeypatch):
 
     terminal = Terminal()
     monkeypatch.setattr(searching, "REPORT_SECONDS", 0.001)
+    monkeypatch.setattr(Policies, "read", lambda *_: Policies())
     monkeypatch.setattr(sys, "stderr", terminal)
     fake.responses["search"] = Hits()
     assert run("search", "a")[:2] == (0, b"a\n")
