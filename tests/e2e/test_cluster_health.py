@@ -113,5 +113,5 @@ def test_top_restores_terminal(shared_cluster: Cluster, number: signal.Signals) 
 
 def test_top_prints_one_table_when_it_cannot_redraw(shared_cluster: Cluster) -> None:
     with top(shared_cluster, TERM="dumb") as terminal:
-        terminal.wait("| leader")
+        terminal.wait(" leader ")
         assert terminal.end() == 0
