@@ -60,6 +60,7 @@ class PeriodicRule(Rule):
         self._samples: deque[tuple[float, int]] = deque()
         self._recalled: deque[tuple[float, int]] | None = None
         self._started = now
+        self._expired_revision = 0
 
     def due_in(self, now: float, store: Store, past_seconds: Callable[[], float]) -> int | None:
         """See ``Rule``."""
@@ -106,11 +107,11 @@ class PeriodicRule(Rule):
         self._next_sample = max(self._next_sample + self._sample_seconds, now)
         samples = self._samples
         samples.append((now, revision))
-        due = 0
         for each in (self._recalled, samples):
             while each and each[0][0] <= now - self._seconds:
-                due = max(due, each.popleft()[1])
-        return due or None
+                self._expired_revision = max(self._expired_revision, each.popleft()[1])
+        # It stays due, because a long pause expires all samples at once, often without a leader.
+        return self._expired_revision or None
 
 
 def _history_at(store: Store, time: int) -> int:

@@ -54,6 +54,14 @@ def test_full_period_is_always_retained(seconds: float) -> None:
     assert min(when for when, _ in results) <= 1.2 * seconds
 
 
+def test_revision_stays_due_after_a_pause_longer_than_the_period() -> None:
+    rule = PeriodicRule(HOUR, 0.0)
+    assert rule.due(0.0, 7) is None
+    assert rule.due(5 * HOUR, 8) == 7
+    assert rule.due(5.1 * HOUR, 9) == 7
+    assert rule.due(6 * HOUR, 9) == 8
+
+
 def test_revision_rule_retains_the_configured_count():
     assert compactions(RevisionRule(100, 0.0), 110, 1) == [(100, 100), (110, 100)]
     assert compactions(RevisionRule(5000, 0.0), 1000, 10) == []
