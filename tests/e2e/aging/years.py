@@ -211,15 +211,19 @@ class AgingSite:
         return [pattern.sub(lambda match: numbers[int(match[0]) - 1], each) for each in lines]
 
     def _check_healthy(self) -> None:
-        for machine in self.members:
-            request(self._target(machine), "GET", f"/v1/kv/{KNOWN_KEY}")
+        self._read_from_each_member()
         members = request(self._target(self.members[0]), "GET", "/v1/cluster").json()["members"]
         voters = {each["name"] for each in members if not each.get("is_learner")}
         assert voters == {machine.name for machine in self.members}
 
     def _advance(self, seconds: int) -> None:
         """Advance the clocks, and wait until every member serves again."""
+        # Any member may lead afterward, so each must have the last write when it takes its sample.
+        self._read_from_each_member()
         clock.advance(seconds)
+        self._read_from_each_member()
+
+    def _read_from_each_member(self) -> None:
         for machine in self.members:
             request(self._target(machine), "GET", f"/v1/kv/{KNOWN_KEY}")
 
