@@ -30,7 +30,8 @@ CLIENTS_QUICK: Final = 60
 CLIENTS_PER_SERVICE: Final = 30
 CLIENTS_PER_PROCESS: Final = 2_500
 """Each client may connect to every member, and a process has a limit on open files."""
-START_RATE: Final = 100
+START_RATE: Final = 65
+"""Clients per second. Two slow cores cannot do 100 TLS handshakes beside 1,000 renewals."""
 CHANGES: Final = 4
 CHANGE_PAUSE_SECONDS: Final = 3.0
 WAIT_SECONDS_MAX: Final = 100.0
