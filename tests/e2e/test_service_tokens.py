@@ -25,7 +25,7 @@ from tests.kvstore.gateway.auth.support import public_jwk, token
 
 ETCDCTL: Final = shutil.which("etcdctl")
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 
 def as_root(cluster: Cluster, *arguments: str) -> str:

@@ -363,7 +363,6 @@ def test_services_need_permissions_on_their_keys(anonymous: ConsulApi, root: Cli
     assert anonymous.get("status/leader").json().startswith("127.0.0.1:")
 
 
-@pytest.mark.long
 def test_registration_expires_when_its_token_is_revoked(
     anonymous: ConsulApi, root: Client, monkeypatch, caplog
 ):

@@ -226,7 +226,6 @@ requests = st.one_of(
 )
 
 
-@pytest.mark.long
 @settings(max_examples=25, deadline=None)
 @given(st.lists(st.tuples(requests, st.booleans()), min_size=20, max_size=20))
 def test_no_request_changes_a_protected_key(calls: list[tuple[tuple[str, Any], bool]]) -> None:
