@@ -15,6 +15,12 @@ from kvstore.types.service_drain import OUTAGE_SECONDS_MAX
 
 SWEEP_SECONDS: Final = 0.125
 """A request is delayed if two consecutive sweeps find it waiting."""
+EARLY_RENEWAL_SHARE: Final = 0.1
+EARLY_RENEWAL_SECONDS_MAX: Final = 3.0
+"""After an early renewal, a request may wait for this share of its TTL before it is delayed.
+
+A delay costs the leader two more renewals, which would triple its work just when it is busy.
+"""
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 
@@ -95,7 +101,7 @@ class Heartbeats:
         for heartbeat, due in self._due.items():
             if due is None:
                 self._due[heartbeat] = now
-            elif due <= now:
+            elif due <= now and not heartbeat.may_wait(now - due):
                 self._due[heartbeat] = now + heartbeat.seconds / 3
                 delayed.append(heartbeat)
         for heartbeat in delayed:
@@ -120,6 +126,7 @@ class Heartbeat:
         "_current",
         "_early_lease",
         "_early_outcome",
+        "_early_term",
         "_heartbeats",
         "_is_delayed",
         "_key",
@@ -147,6 +154,7 @@ class Heartbeat:
         self._caller = caller
         self._passes = passes
         self._is_delayed = False
+        self._early_lease = self._early_term = 0
         self._early_outcome: LeaseKeepAliveResponse | KvError | None = None
         self._current: RangeResponse | None = None
         """The read's response, while it waits for a renewal."""
@@ -163,8 +171,23 @@ class Heartbeat:
         is_early = not self._term and self._passes is None and self._reader() is not None
         self._early_lease = lease = self._local_lease() if is_early else 0
         if lease:
+            self._early_term = heartbeats.backend.raft.term
             heartbeats.keep_alive(LeaseKeepAliveRequest(lease), caller, self._on_early_renewal)
         heartbeats.get(self._key, caller, self._on_read, is_serializable=False)
+
+    def may_wait(self, waited_seconds: float) -> bool:
+        """Return whether the early renewal still protects the lease of a waiting request."""
+        limit = min(EARLY_RENEWAL_SHARE * self.seconds, EARLY_RENEWAL_SECONDS_MAX)
+        return waited_seconds < limit and self._early_renewal_counts()
+
+    def _early_renewal_counts(self) -> bool:
+        """Return False after a delay, a failure or an election, which all require a new renewal."""
+        return (
+            bool(self._early_lease)
+            and not self._is_delayed
+            and not isinstance(self._early_outcome, KvError)
+            and self._early_term == self._heartbeats.backend.raft.term
+        )
 
     def on_delay(self) -> None:
         """Renew the lease of a delayed request. It may be stale, so the outcome is ignored."""
@@ -210,8 +233,7 @@ class Heartbeat:
         item = outcome.kvs[0] if outcome.kvs else None
         if item is None or not item.lease:
             self._reply(outcome)
-        # After a delay, much of the TTL that the early renewal gave may already have passed.
-        elif item.lease == self._early_lease and not self._is_delayed:
+        elif item.lease == self._early_lease and self._early_renewal_counts():
             self._current = outcome
             if self._early_outcome is not None:
                 self._on_renewal(self._early_outcome)

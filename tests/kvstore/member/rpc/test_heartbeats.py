@@ -111,6 +111,32 @@ async def test_delayed_heartbeat_ends_with_the_full_ttl(cluster: Cluster) -> Non
 
 
 @scenario()
+async def test_briefly_delayed_heartbeat_renews_only_once(cluster: Cluster) -> None:
+    leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+    await RestClient(leader)("PUT", TARGET, ADDRESS)
+    await asyncio.sleep(10)
+    renewals = spy_on_renewals(follower)
+    cluster.loop.call_later(2, await stall(cluster, [follower], ANONYMOUS_CALLER))
+    assert (await RestClient(follower)("PUT", TARGET, ADDRESS)).status == 200
+    assert renewals.call_count == 1
+    assert await leader.time_to_live(lease_of(leader)) >= 27
+
+
+@scenario(1, 2, 3)
+async def test_heartbeat_does_not_wait_for_a_former_leader(cluster: Cluster) -> None:
+    leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+    await RestClient(leader)("PUT", TARGET, ADDRESS)
+    await cluster.wait_equal()
+    renewals = spy_on_renewals(follower)
+    # The first renewal never gets a response.
+    renewals.side_effect = lambda *_: None if renewals.call_count == 1 else mock.DEFAULT
+    cluster.wire.isolate(leader.member_id)
+    response = await asyncio.wait_for(RestClient(follower)("PUT", TARGET, ADDRESS), 10)
+    assert response.status == 200
+    cluster.wire.heal()
+
+
+@scenario()
 async def test_isolated_member_confirms_no_heartbeat(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     register = partial(RestClient(leader), "PUT", TARGET, ADDRESS)
