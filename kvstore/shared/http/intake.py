@@ -34,6 +34,13 @@ CHECK_EVERY: Final = 16
 """The number of reads between two checks of the clock, which a lone caller should not pay for."""
 OVERLOAD_SECONDS: Final = 0.1
 """The server is overloaded while input has waited this long."""
+LATE_RENEWAL_SECONDS: Final = 0.25
+CATCH_UP_SECONDS: Final = 0.03
+"""The additional time in one loop iteration for renewals that are late.
+
+Work outside the passes, such as responding to thousands of long polls, can take most of each
+iteration. Their share of a pass is then too short for the renewals that arrive.
+"""
 SPARE_OPENS: Final = 4
 """The opens that each pass's worth of time earns in which no input had to wait."""
 NEWEST_FIRST_SECONDS: Final = 1.0
@@ -316,6 +323,10 @@ class Intake:
         """Run a pass. Each queue gets to do one job, however late it is."""
         until = self._begin_pass()
         now = self._loop.time()
+        renewals, catch_up_end = self._queues[Priority.RENEWAL], until + CATCH_UP_SECONDS
+        while _waited(now, renewals) >= LATE_RENEWAL_SECONDS and until < catch_up_end:
+            self._serve(Priority.RENEWAL, [renewals], now)
+            until = self._clock()
         for priority, share in _PASS_SHARES:
             until += share * PASS_SECONDS
             while queues := self._ready(priority):

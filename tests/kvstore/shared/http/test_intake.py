@@ -11,8 +11,10 @@ from hypothesis import strategies as st
 
 from kvstore.shared.http.handshake_window import HANDSHAKE_SECONDS_MAX, HANDSHAKES_MAX
 from kvstore.shared.http.intake import (
+    CATCH_UP_SECONDS,
     CHECK_EVERY,
     DEPARTED_SECONDS,
+    LATE_RENEWAL_SECONDS,
     NEWEST_FIRST_SECONDS,
     PASS_SECONDS,
     SPARE_OPENS,
@@ -135,6 +137,29 @@ async def test_renewals_come_first_but_every_kind_advances_in_each_pass(server):
         kinds = [b"call" if name == b"filler" else name for name in server.done]
         assert list(dict.fromkeys(kinds)) == [b"renewal", b"call", b"close", b"open"]
         assert kinds.count(b"renewal") > kinds.count(b"call") > kinds.count(b"close")
+
+
+@with_server
+async def test_renewals_keep_up_while_other_work_takes_most_of_each_iteration(server):
+    server.use_up_pass()
+    clients = []
+    for _ in range(100):
+        clients += [server.send(b"renewal") for _ in range(20)]
+        server.loop.now += 5 * PASS_SECONDS
+        await asyncio.sleep(0)
+    await asyncio.sleep(10)
+    assert max(client.received[0][1] for client in clients) < 2 * LATE_RENEWAL_SECONDS
+
+
+@with_server
+async def test_late_renewals_leave_time_for_calls_and_timers(server):
+    server.use_up_pass()
+    for _ in range(1000):
+        server.send(b"renewal")
+    server.loop.now += 2 * LATE_RENEWAL_SECONDS
+    await asyncio.sleep(0)
+    assert b"filler" in server.done
+    assert len(server.done) * READ_SECONDS <= CATCH_UP_SECONDS + PASS_SECONDS
 
 
 @with_server
