@@ -98,17 +98,16 @@ class Fleet:
             totals.update(json.loads(line))
         return totals[event]
 
-    def wait_for(self, event: str, seconds: float = WAIT_SECONDS_MAX) -> None:
-        """Wait until an event has occurred in every client."""
-        if seconds_until(lambda: self.count(event) >= self._clients, seconds) is None:
-            raise BenchError(f"only {self.count(event)} clients got {event!r} in {seconds:.0f} s")
+    def wait_for(self, event: str, seconds: float) -> bool:
+        """Wait until an event has occurred in every client, and return whether it has."""
+        return seconds_until(lambda: self.count(event) >= self._clients, seconds) is not None
 
 
 def measure(options: Options, base_dir: Path) -> Section:
     """Run each fleet against a new cluster.
 
     Raises:
-        BenchError: The cluster or a fleet did not start, or a change did not arrive.
+        BenchError: The cluster or a fleet did not start.
     """
     go.build(SOURCES, ".", PROGRAM)
     ca_file, flags = write_certificates(base_dir)
@@ -125,7 +124,8 @@ def run(system: System, base_dir: Path, workload: Workload) -> Run:
     with running(system, base_dir):
         api = _set_up(system, workload.clients // CLIENTS_PER_SERVICE, base_dir / "tokens")
         with _started(system, workload, base_dir / "tokens") as fleet:
-            fleet.wait_for("registered", workload.clients / START_RATE + WAIT_SECONDS_MAX)
+            if not fleet.wait_for("registered", workload.clients / START_RATE + WAIT_SECONDS_MAX):
+                raise BenchError(f"only {fleet.count('registered'):,} clients registered in time")
             rate, cores = _steady_load(system, fleet, workload.ttl_seconds)
             at_start = _registrations(api)
             slowest = max(_change(api, fleet, number + 1) for number in range(CHANGES))
@@ -189,10 +189,10 @@ def _steady_load(system: System, fleet: Fleet, seconds: int) -> tuple[float, flo
 
 
 def _change(api: HttpApi, fleet: Fleet, version: int) -> float:
-    """Change the shared layer, and return the time until every client has it."""
+    """Change the shared layer, and return the time until every client has it, or the wait ends."""
     began = time.monotonic()
     _call(api, "PATCH", "/v1/config?prefix=config/base/", version=version)
-    fleet.wait_for(f"version {version}")
+    fleet.wait_for(f"version {version}", WAIT_SECONDS_MAX)
     seconds = time.monotonic() - began
     time.sleep(CHANGE_PAUSE_SECONDS)
     return seconds
@@ -226,7 +226,9 @@ def table(runs: Sequence[Run]) -> Table:
                 f"{each.workload.clients:,}",
                 f"{each.requests_per_second:,.0f}",
                 f"{each.cores:.2f}",
-                f"{each.slowest_change_seconds:.1f}",
+                f"{each.slowest_change_seconds:.1f}"
+                if each.slowest_change_seconds < WAIT_SECONDS_MAX
+                else f"over {WAIT_SECONDS_MAX:.0f}",
                 f"{each.expired_in_changes:,}",
                 f"{each.expired_in_restart:,}",
                 f"{each.longest_stop_seconds:.1f}",
