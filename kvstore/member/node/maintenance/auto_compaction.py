@@ -110,7 +110,7 @@ class PeriodicRule(Rule):
         for each in (self._recalled, samples):
             while each and each[0][0] <= now - self._seconds:
                 self._expired_revision = max(self._expired_revision, each.popleft()[1])
-        # It stays due, because a long pause expires all samples at once, often without a leader.
+        # It stays due, because a long pause expires all samples together, often without a leader.
         return self._expired_revision or None
 
 
