@@ -14,7 +14,7 @@ from kvstore.member.api.event_cache import EVENTS_MAX
 from kvstore.member.api.rest.body_cache import ENTRIES_MAX
 from kvstore.member.node.maintenance.member_health import SAMPLES_MAX
 from kvstore.member.server.heads import CACHED_HEADS_MAX
-from kvstore.store.mvcc.revision_log import BLOCK_SLOTS
+from kvstore.store.mvcc.revision_log import BLOCK_SLOTS, SHARED_MAX
 
 WARM_UP_SAMPLES: Final = 2
 """A process loads modules and fills caches during its first periods."""
@@ -50,6 +50,7 @@ BOUNDED: Final = {
     "kvstore.member.server.grpc.metadata.CallHead": GRPC_HEADS_MAX,
     "items of Indexes.": RESULTS_MAX,
     "items of _Block.": 2 * BLOCK_SLOTS,
+    "items of RevisionLog._shared": SHARED_MAX,
     "items of RequestHeads.": CACHED_HEADS_MAX,
     "items of KnownServices.": 2 * EMPTY_SERVICES_MAX,
     "kvstore.member.server.rest_requests.RestEndpoint": CACHED_HEADS_MAX,
