@@ -22,15 +22,6 @@ def has_marker(directory: Path) -> bool:
     return any(MARKER.encode() in path.read_bytes() for path in files)
 
 
-def doctor_after_restarts(site: Site) -> str:
-    """Return the report. Each restart may have hit the leader, but nothing else may be wrong."""
-    done = kvstore("doctor", environ={"KVSTORE_CONFIG": str(site.admin)})
-    report = done.stdout.decode()
-    has_only_elections = "The leader changed" in report and "\n1 problem found" in report
-    assert done.returncode == 0 or has_only_elections, done.stdout + done.stderr
-    return report
-
-
 def rotate_under_load(site: Site) -> None:
     def write_and_read() -> None:
         db.put(MARKER, MARKER)
@@ -45,7 +36,7 @@ def rotate_under_load(site: Site) -> None:
             db.put(f"after/{name}", MARKER)
             file.write_bytes(base64.b64encode(key))
             site.members[name].wait_output("all log segments and snapshots are encrypted")
-    wait_for("doctor", lambda: doctor_after_restarts(site).count("(key ") == 3, READY_SECONDS)
+    wait_for("doctor", lambda: site.run("doctor").count("(key ") == 3, READY_SECONDS)
 
 
 def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) -> None:

@@ -324,14 +324,14 @@ def unknown_backups(cluster: ClusterHealth) -> str:
 
 
 def _elections(cluster: ClusterHealth) -> Iterator[Problem]:
-    # A replica also counts each time that it reconnects to the same leader.
+    # Before 0.8.0, a replica also counted each time that it reconnected to the same leader.
     changes = max([each.leader_changes for each in cluster.members if each.votes], default=0)
     if changes > LEADER_CHANGES_MAX:
         yield warning(
             id="leader-changes",
             title=f"The leader changed {changes} times in 15 minutes",
             advice="Clients wait during each election. A disk, the network or a CPU is too slow, "
-            "or members are restarting: fix the other problems first.",
+            "or members are crashing: fix the other problems first.",
             command="kvstore top",
             runbook="docs/runbooks/slow.md#etcdhighnumberofleaderchanges",
         )

@@ -41,9 +41,6 @@ RATE_SECONDS: Final = 2.0
 """The minimum window for a current rate."""
 FREE_SPACE_SECONDS: Final = 30.0
 """The interval between checks of the volume's free space."""
-ELECTION_SECONDS: Final = 900.0
-"""How long a leader change counts as recent."""
-ELECTIONS_MAX: Final = 100
 _SHARED_FLAGS: Final = (
     "heartbeat-interval",
     "election-timeout",
@@ -137,8 +134,6 @@ class MemberHealthSampler:
         self._backup_at: float | None = None
         self._compacted_revision = view.machine.store.compacted_revision
         self._compaction_at: float | None = None
-        self._leader_changes_total = 0
-        self._elections: deque[float] = deque(maxlen=ELECTIONS_MAX)
         view.on_tick(self._tick)
 
     # --- history ----------------------------------------------------------------------------------
@@ -161,10 +156,6 @@ class MemberHealthSampler:
         if compacted != self._compacted_revision:
             self._compacted_revision = compacted
             self._compaction_at = now
-        changes = self._driver.leader_changes_total
-        if changes != self._leader_changes_total:
-            self._elections += [now] * min(changes - self._leader_changes_total, ELECTIONS_MAX)
-            self._leader_changes_total = changes
 
     def _on_free_bytes(self, result: int | BaseException) -> None:
         self._free_bytes = None if isinstance(result, BaseException) else result
@@ -229,7 +220,7 @@ class MemberHealthSampler:
             plaintext_urls=self._exposure.plaintext,
             open_client_urls=() if machine.auth.enabled else self._exposure.clients,
             open_peer_urls=self._exposure.peers,
-            leader_changes=sum(now - at < ELECTION_SECONDS for at in self._elections),
+            leader_changes=self._driver.elections.count_recent(),
             rebuilding=self._rebuild.active,
             stale=view.is_replica and view.is_stale,
             damaged_files=max(0, self._scrub.damaged_total - self._scrub.repaired_total),

@@ -121,6 +121,7 @@ class LeadershipTransfer:
         """
         self._view.is_stopping = True
         self._driver.decline_transfers()
+        self._driver.elections.on_stopping(self._view.member_id)
         for member in filter(self._view.is_linked, self._view.others):
             self._announce_stop(member)
         if not self._leads or not self.begin():
@@ -146,6 +147,7 @@ class LeadershipTransfer:
     def _on_stopping(self, body: bytes, reply: CallReply) -> None:
         member = _decode(body)
         reply(b"")
+        self._driver.elections.on_stopping(member)
         if self._view.is_linked(member):
             self._stopping.add(member)
             self._priority.forget(member)

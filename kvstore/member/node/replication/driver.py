@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from kvstore.member.node.formatting import named
 from kvstore.member.node.replication.batching import ProposalBatches
 from kvstore.member.node.replication.commit_notification import CommitNotification
+from kvstore.member.node.replication.elections import Elections
 from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.member.node.replication.rtt import RoundTrips
 from raft.errors import CodecError, PeerError
@@ -113,6 +114,7 @@ class Driver:
         self.round_trips = round_trips
         self.times = times
         self._commit_notification = CommitNotification(loop, raft, self.step)
+        self.elections = Elections(loop.time)
         self.leader_changes_total = 0
         self.iterations_total = 0
         self.slow_ticks_total = 0
@@ -409,6 +411,7 @@ class Driver:
             else:
                 name = named(self.applier.machine.roster, change.leader)
                 log.info("term %d: leader is %s", change.term, name)
+        self.elections.on_leader(change.leader, change.term)
         self.role = change.role
         self.round_trips.forget()
         self.leader = change.leader

@@ -228,6 +228,24 @@ async def test_recent_elections_are_counted(cluster: Cluster) -> None:
     assert "leader-changes" in ids(await ask(cluster[0]))
 
 
+@scenario(1, 2)
+async def test_crash_counts_as_a_leader_change_but_a_restart_does_not(cluster: Cluster) -> None:
+    async def counts() -> list[int]:
+        await asyncio.sleep(3.0)
+        return sorted(member.leader_changes for member in (await ask(cluster[0])).members)
+
+    for _ in range(4):
+        leader = await cluster.wait_leader()
+        await leader.stop()
+        await leader.start()
+        assert await counts() == [0, 0, 0]
+    leader = await cluster.wait_leader()
+    leader.crash()
+    await cluster.wait_leader(other_than=leader)
+    await leader.start()
+    assert await counts() == [0, 1, 1]
+
+
 @scenario()
 async def test_members_report_their_settings_and_compactions(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
