@@ -30,6 +30,7 @@ from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.node.membership.peer_handler import PeerHandler
 from kvstore.member.node.membership.peer_set import PeerSet
+from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.membership.reachability import Reachability
 from kvstore.member.node.membership.reconciler import MembershipReconciler
 from kvstore.member.node.membership.reconfig_check import ReconfigCheck
@@ -273,10 +274,11 @@ class Coordination:
         self.cluster_health = ClusterHealthCollector(
             view, peers, storage.health_sampler, wall_clock, is_restored=bootstrap_info.is_restored
         )
+        planned = PlannedTransfers(view, peers, core.driver.elections)
         self.priority = LeaderPriority(
-            config, view, core.driver, peers, self.cluster_health.failed_checks
+            config, view, core.driver, peers, self.cluster_health.failed_checks, planned=planned
         )
-        self.transfer = LeadershipTransfer(view, core.driver, peers, self.priority)
+        self.transfer = LeadershipTransfer(view, core.driver, peers, self.priority, planned)
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)
         self.reconfig_check = ReconfigCheck(config, view, self.lost_members, wall_clock)
         self.membership_changes = MembershipChanges(

@@ -22,6 +22,7 @@ import msgspec
 
 from kvstore.errors import Code, KvError
 from kvstore.member.config.server import ServerConfig
+from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
@@ -87,6 +88,8 @@ class LeaderPriority:
         driver: Driver,
         peers: Peers,
         check_readiness: Callable[[Callable[[tuple[str, ...]], None]], None],
+        *,
+        planned: PlannedTransfers,
     ) -> None:
         self._priority = config.leader_priority
         self._election_seconds = config.election_timeout_ms / 1000
@@ -94,6 +97,7 @@ class LeaderPriority:
         self._view = view
         self._driver = driver
         self._peers = peers
+        self._planned = planned
         self._check_readiness = check_readiness
         self._next_offer = 0.0
         self._is_checking = False
@@ -231,4 +235,5 @@ class LeaderPriority:
             self._candidates.pop(member).priority,
             self._priority,
         )
+        self._planned.announce()
         self._driver.step(TransferLeader(NodeId(member)))

@@ -8,6 +8,7 @@ import msgspec
 
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.membership.leader_priority import LeaderPriority
+from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.sliced_task import deliver
 from kvstore.member.node.status import NodeStatus
@@ -35,12 +36,18 @@ class LeadershipTransfer:
     """Transfers this member's leadership to another voter."""
 
     def __init__(
-        self, view: NodeStatus, driver: Driver, peers: Peers, priority: LeaderPriority
+        self,
+        view: NodeStatus,
+        driver: Driver,
+        peers: Peers,
+        priority: LeaderPriority,
+        planned: PlannedTransfers,
     ) -> None:
         self._view = view
         self._driver = driver
         self._peers = peers
         self._priority = priority
+        self._planned = planned
         self._retry_at = 0.0
         self._target = NO_NODE
         """The member that ``begin`` chose last."""
@@ -79,6 +86,13 @@ class LeadershipTransfer:
         self._driver.step(TransferLeader(self._target))
         return True
 
+    def begin_planned(self) -> bool:
+        """Call ``begin`` for routine maintenance, which ``doctor`` does not report."""
+        has_begun = self.begin()
+        if has_begun:
+            self._planned.announce()
+        return has_begun
+
     def on_no_descriptors(self) -> None:
         """Transfer leadership if a voter has no link, because this member cannot open one."""
         view = self._view
@@ -101,7 +115,7 @@ class LeadershipTransfer:
             return True
         slot_start = voters.index(NodeId(view.member_id)) * PAUSE_SLOT_SECONDS
         await asyncio.sleep((slot_start - wall_clock()) % (len(voters) * PAUSE_SLOT_SECONDS))
-        if self._leads and self._is_spare() and self.begin():
+        if self._leads and self._is_spare() and self.begin_planned():
             log.info("transferring leadership before a long garbage collection")
             await asyncio.sleep(TRANSFER_SECONDS_MAX)
         return view.leader not in (NO_NODE, view.member_id) and self._is_spare()
@@ -121,7 +135,7 @@ class LeadershipTransfer:
         """
         self._view.is_stopping = True
         self._driver.decline_transfers()
-        self._driver.elections.on_stopping(self._view.member_id)
+        self._driver.elections.on_announcement(self._view.member_id)
         for member in filter(self._view.is_linked, self._view.others):
             self._announce_stop(member)
         if not self._leads or not self.begin():
@@ -147,7 +161,7 @@ class LeadershipTransfer:
     def _on_stopping(self, body: bytes, reply: CallReply) -> None:
         member = _decode(body)
         reply(b"")
-        self._driver.elections.on_stopping(member)
+        self._driver.elections.on_announcement(member)
         if self._view.is_linked(member):
             self._stopping.add(member)
             self._priority.forget(member)
@@ -179,6 +193,7 @@ class LeadershipTransfer:
         if target not in view.raft.configuration.voters or target in self._stopping:
             reply(ErrorKind.BAD_LEADER_TRANSFEREE.error())
             return
+        self._planned.announce()
         self._driver.step(TransferLeader(NodeId(target)))
         limit = view.timeout_seconds
         seconds = limit if timeout_seconds is None else min(limit, timeout_seconds)

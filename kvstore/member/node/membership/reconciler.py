@@ -79,7 +79,7 @@ class MembershipReconciler:
         if is_leaving and self._transfers < TRANSFERS_MAX:
             # A transfer avoids the downtime of an election. The new leader completes the removal.
             self._transfers += 1
-            if self._transfer.begin():
+            if self._transfer.begin_planned():
                 log.info("this member is being removed: transferring leadership first")
                 return
         log.info(

@@ -50,7 +50,7 @@ async def begin_stop(host: Host) -> None:
 
 def ignore_priorities(host: Host) -> None:
     """Reject the peer calls that 0.6.0 does not know."""
-    for method in ("leader.offer", "leader.hold", "leader.stopping"):
+    for method in ("leader.offer", "leader.hold", "leader.stopping", "leader.planned"):
         del host.node.peers._handlers[method]
 
 

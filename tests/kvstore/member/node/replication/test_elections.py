@@ -1,4 +1,6 @@
-"""An election counts for 15 minutes, unless the previous leader announced its shutdown."""
+"""A leader change counts for 15 minutes, unless the previous leader announced it."""
+
+import pytest
 
 from kvstore.member.node.replication.elections import Elections
 from raft.types import NO_NODE
@@ -7,43 +9,46 @@ from raft.types import NO_NODE
 def led_by_member_1(clock=lambda: 0.0) -> Elections:
     elections = Elections(clock)
     elections.on_leader(1, term=5)
+    assert elections.count_recent() == 1
     return elections
 
 
-def test_first_leader_and_reconnections_do_not_count() -> None:
+@pytest.mark.parametrize(("term", "count"), [(5, 1), (6, 2)])
+def test_same_leader_counts_again_only_in_a_new_term(term: int, count: int) -> None:
     elections = led_by_member_1()
-    elections.on_leader(NO_NODE, term=5)
-    elections.on_leader(1, term=5)
-    assert elections.count_recent() == 0
+    elections.on_leader(NO_NODE, term)
+    elections.on_leader(1, term)
+    assert elections.count_recent() == count
 
 
-def test_reelection_of_the_same_leader_counts() -> None:
+def test_announcement_covers_one_change() -> None:
     elections = led_by_member_1()
-    elections.on_leader(NO_NODE, term=6)
-    elections.on_leader(1, term=6)
-    assert elections.count_recent() == 1
-
-
-def test_shutdown_of_the_leader_excuses_one_election() -> None:
-    elections = led_by_member_1()
-    elections.on_stopping(1)
+    elections.on_announcement(1)
     elections.on_leader(2, term=6)
-    assert elections.count_recent() == 0
+    assert elections.count_recent() == 1
     elections.on_leader(3, term=7)
-    assert elections.count_recent() == 1
+    assert elections.count_recent() == 2
 
 
-def test_shutdown_of_a_follower_excuses_no_election() -> None:
+def test_shutdown_of_a_follower_covers_no_change() -> None:
     elections = led_by_member_1()
-    elections.on_stopping(3)
+    elections.on_announcement(3)
     elections.on_leader(2, term=6)
-    assert elections.count_recent() == 1
+    assert elections.count_recent() == 2
 
 
-def test_election_counts_for_15_minutes() -> None:
+def test_announcement_of_a_failed_transfer_expires() -> None:
+    now = 0.0
+    elections = led_by_member_1(lambda: now)
+    elections.on_announcement(1)
+    now = 60.0
+    elections.on_leader(2, term=6)
+    assert elections.count_recent() == 2
+
+
+def test_change_counts_for_15_minutes() -> None:
     now = 100.0
     elections = led_by_member_1(lambda: now)
-    elections.on_leader(2, term=6)
     now = 999.0
     assert elections.count_recent() == 1
     now = 1000.0
