@@ -16,7 +16,7 @@ def other_programs(current_format: int, newest_format: int) -> list[str]:
     if current_format < max(newest_format, FORMAT_WITH_HINTS):
         programs.append(
             "every host that runs 'kvstore backup' or 'kvstore snapshot': older versions cannot "
-            "verify the new state format, so their backups fail"
+            "verify or restore backups in the new state format, and 'kvstore backup' fails"
         )
     if current_format < FORMAT_WITH_HINTS:
         programs.append(
