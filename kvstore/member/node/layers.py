@@ -25,6 +25,7 @@ from kvstore.member.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.member.node.membership.changes import MembershipChanges
 from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.node.membership.data_loss import LostMembers
+from kvstore.member.node.membership.election_history import ElectionHistory
 from kvstore.member.node.membership.freshness import Freshness
 from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
@@ -312,6 +313,7 @@ class Coordination:
                 self.reachability.on_link,
                 self.priority.on_link,
                 self.transfer.on_link,
+                ElectionHistory(peers, core.driver.elections).on_link,
             ),
         )
 

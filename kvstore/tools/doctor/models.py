@@ -144,8 +144,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         clock_seconds: How far its clock is ahead of the reporting member's.
         up_seconds: Its uptime.
         learner_seconds: How long it has been known as a learner.
-        leader_changes: Unplanned leader changes in the last 15 minutes, including the first
-            leader that the member saw.
+        leader_changes: Unplanned leader changes in the last 15 minutes.
         rebuilding: Whether it is waiting for a snapshot to replace corrupt files.
         stale: Whether it is a replica that rejects reads because it has not caught up.
         has_diverged: Whether it stopped because its state differs from the majority's.

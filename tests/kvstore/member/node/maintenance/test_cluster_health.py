@@ -236,12 +236,12 @@ async def test_crash_counts_as_a_leader_change_but_a_restart_does_not(cluster: C
         leader = await cluster.wait_leader()
         await leader.stop()
         await leader.start()
-        assert await counts() == [1, 1, 1]
+        assert await counts() == [0, 0, 0]
     leader = await cluster.wait_leader()
     leader.crash()
     await cluster.wait_leader(other_than=leader)
     await leader.start()
-    assert await counts() == [1, 2, 2]
+    assert await counts() == [1, 1, 1]
 
 
 @scenario()

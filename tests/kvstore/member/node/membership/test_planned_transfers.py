@@ -1,4 +1,4 @@
-"""No member counts a planned transfer as a leader change. Each counts its first leader."""
+"""No member counts a planned transfer as a leader change."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ async def test_only_an_older_member_counts_move_leader(cluster: Cluster) -> None
     leader, (target, older) = await cluster.wait_leader(), await cluster.followers()
     del older.node.peers._handlers["leader.planned"]
     await leader.call("move_leader", MoveLeaderRequest(target.member_id))
-    assert await counts(leader, target, older) == [1, 1, 2]
+    assert await counts(leader, target, older) == [0, 0, 1]
 
 
 @scenario(1, 2, heartbeat_interval_ms=100, election_timeout_ms=500)
@@ -31,7 +31,7 @@ async def test_return_to_the_preferred_leader_does_not_count(cluster: Cluster) -
     preferred.config = msgspec.structs.replace(preferred.config, leader_priority=1)
     await preferred.start()
     await cluster.wait(lambda: preferred.leads, 15.0)
-    assert await counts(*cluster.hosts) == [1, 1, 1]
+    assert await counts(*cluster.hosts) == [0, 0, 0]
 
 
 @scenario(1, 2)
@@ -39,4 +39,4 @@ async def test_transfer_after_a_fault_counts(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     await cluster.wait_equal()
     leader.run(leader.node.coordination.transfer.begin)
-    assert await counts(*cluster.hosts) == [2, 2, 2]
+    assert await counts(*cluster.hosts) == [1, 1, 1]
