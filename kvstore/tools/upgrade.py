@@ -57,7 +57,7 @@ def is_rolling_back(members: Sequence[MemberHealth]) -> bool:
 def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
     """Describe the next step of a rollback, or else toward the newest version that is in use."""
     if problems := _problems(members):
-        return f"wait, because {', and '.join(problems)}; if that persists, run 'kvstore doctor'"
+        return _wait_step(", and ".join(problems))
     versions = sorted({member.version for member in members}, key=_version_order)
     if is_rolling_back(members):
         return (
@@ -90,8 +90,13 @@ def _install_step(members: Sequence[MemberHealth], target: str) -> str:
     if member.votes and sum(each.votes for each in members) < 3:
         return f"{step}; with fewer than three voters, the cluster is briefly unavailable"
     if obstacle := stop_obstacle(members, member):
-        return f"run 'kvstore doctor', because {name} cannot be stopped: {obstacle}"
+        # A member that has just restarted can be ready before its last peer has reconnected.
+        return _wait_step(f"{name} cannot be stopped: {obstacle}")
     return step
+
+
+def _wait_step(reason: str) -> str:
+    return f"wait, because {reason}; if that persists, run 'kvstore doctor'"
 
 
 def _problems(members: Sequence[MemberHealth]) -> list[str]:

@@ -69,7 +69,7 @@ def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
         (({}, NEW, {}), "install 0.10.0 on n3,"),
         (({}, NEW, NEW), "install 0.10.0 on n1,"),
         (({}, {"version": "1.0.0"}, {}), "install 1.0.0 on n3,"),
-        (({}, NEW, NEW | {"not_linked": ("n2",)}), "n1 cannot be stopped"),
+        (({}, NEW, NEW | {"not_linked": ("n2",)}), "wait, because n1 cannot be stopped"),
         (({}, {"startup_errors": ("no key",)}, {}), "n2, which would not restart: no key"),
         (({},), "briefly unavailable"),
         ((NEW, NEW, NEW, {"role": "replica"}), "install 0.10.0 on n4,"),
