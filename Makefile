@@ -153,10 +153,11 @@ durations: $(DEV_STAMP) ## Update tests/durations.txt from the last runs of test
 	@$(BIN)/python -m tests.support.durations $(DURATIONS)/e2e.tsv $(DURATIONS)/extended.tsv
 
 # Run a target while the static checks run in the background, and fail if either fails. The checks
-# print their findings last, where they cannot scroll out of sight.
+# print their findings last, where they cannot scroll out of sight. With a low priority, they use
+# the CPU time that waiting tests leave idle.
 define beside_static_checks
 findings=$$(mktemp) && trap 'rm -f "$$findings"' EXIT || exit; \
-$(MAKE) --no-print-directory --keep-going lint layers types >"$$findings" 2>&1 & checks=$$!; \
+nice -n 19 $(MAKE) --no-print-directory --keep-going lint layers types >"$$findings" 2>&1 & checks=$$!; \
 status=0; \
 $(MAKE) --no-print-directory $(1) || status=1; \
 wait $$checks || status=1; \
