@@ -5,6 +5,7 @@
 - ``first``: log 1, snapshot file 1, state 2, commands 1 and 2. Revisions have no timestamps.
 - ``second`` and ``third``: the same, but with state 3, which adds timestamps.
 - ``fourth`` to ``seventh``: states 4 to 7. ``eighth`` and ``ninth`` have state 7 too.
+- ``tenth``: state 8.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ HAS_TIMES = {
     "seventh": True,
     "eighth": True,
     "ninth": True,
+    "tenth": True,
 }
 
 

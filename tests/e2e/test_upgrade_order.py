@@ -21,7 +21,7 @@ from tests.e2e.versions import START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-PREVIOUS_RELEASE: Final = "3d5b0532"
+PREVIOUS_RELEASE: Final = "aaf8a96c"
 PAUSE_SECONDS: Final = 0.05
 SERVICE: Final = "/v1/health/service/web?passing"
 

@@ -28,6 +28,7 @@ FORMER = {
     "a65fbefd": 7,
     "85b42300": 7,
     "3d5b0532": 7,
+    "aaf8a96c": 8,
 }
 """The commits to upgrade from, and their state formats."""
 ROOT = Path(__file__).resolve().parents[2]
