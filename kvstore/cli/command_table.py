@@ -57,7 +57,7 @@ SECTIONS: Final = {
         "readers": Entry("readers:readers", "Show who reads the configuration under PREFIX."),
         "run": Entry(
             "programs.run:run",
-            "Run a command with keys as environment variables, and restart it when they change.",
+            "Run a command with keys in a file or in variables, and apply their changes.",
         ),
         "render": Entry(
             "programs.render:render",

@@ -104,7 +104,7 @@ def render(
     rejected change is retried. If DEST is -, the result is printed once.
     """
     # Imported lazily for `kvstore --help`.
-    from kvstore.tools.programs.document import DocumentWriter
+    from kvstore.tools.programs.document import document_of
     from kvstore.tools.programs.template import Template, with_checksum
 
     queue_stderr()
@@ -113,7 +113,6 @@ def render(
     _check_service(service, instance, no_report=no_report)
     source, dest = None if format_name else Path(paths[0]), paths[-1]
     template = None if source is None else Template(source)
-    document = DocumentWriter(client, prefixes, format_name or "")
     follow_cluster(client, *([partial(_check_template, source)] if source else []))
     destination = Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
@@ -137,7 +136,7 @@ def render(
     def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
         keys = merged_keys(view, len(prefixes))
         output = (
-            document.render(view)
+            document_of(view, prefixes, format_name or "")
             if template is None
             else template.render(keys, instances, health.statuses)
         )
@@ -160,7 +159,13 @@ def render(
     record = _record(destination, prefixes, once=once, has_services=bool(services))
     with (
         open_feed(
-            client, prefixes + services, name, wait_seconds, service=service, is_optional=may_retry
+            client,
+            prefixes + services,
+            name,
+            wait_seconds,
+            service=service,
+            is_optional=may_retry,
+            with_rules=template is None,
         ) as feed,
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
         ChildProcess(owns_descendants=False) as process,

@@ -1,4 +1,4 @@
-"""``kvstore run``: run a command with keys as its environment variables."""
+"""``kvstore run``: run a command with keys in its configuration file or its environment."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import os
 import shlex
 import signal
 import tempfile
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +23,17 @@ from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.turns import Turns
+from kvstore.documents.output import FORMATS
+from kvstore.documents.parsing.reader import format_of
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
+from kvstore.tools.programs.config_file import ConfigFile
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import log, open_feed
 from kvstore.tools.programs.registrar import Registrar
-from kvstore.tools.programs.supervisor import RunOptions, Supervisor
+from kvstore.tools.programs.supervisor import RunOptions, Supervisor, Values
 
 
 class _SignalType(click.ParamType[int]):
@@ -49,6 +54,18 @@ class _SignalType(click.ParamType[int]):
 
 @click.command(cls=ClientCommand, forms=("simple",), plain_after=1)
 @feed_options
+@click.option(
+    "--file",
+    type=click.Path(dir_okay=False, readable=False),
+    metavar="FILE",
+    help="Write the merged document to FILE, instead of setting variables.",
+)
+@click.option(
+    "--format",
+    "format_name",
+    type=click.Choice(list(FORMATS)),
+    help="Format of --file.  [default: from its extension]",
+)
 @click.option("--env-prefix", default="", help="Prepend this to each variable name, such as APP_.")
 @click.option(
     "--allow", multiple=True, metavar="NAME", help="Let a key set this protected variable."
@@ -58,7 +75,13 @@ class _SignalType(click.ParamType[int]):
     "reload_signal",
     type=_SignalType(),
     help="Send this signal on a change instead of restarting. COMMAND reads the new values from "
-    "the file $KVSTORE_ENV_FILE.",
+    "--file, or else from the file $KVSTORE_ENV_FILE.",
+)
+@click.option(
+    "--no-restart",
+    "watches_file",
+    is_flag=True,
+    help="Only replace --file on a change, because COMMAND watches it.",
 )
 @click.option(
     "--cache",
@@ -133,6 +156,8 @@ def run(
     prefixes: list[bytes],
     instance: str | None,
     no_report: bool,
+    file: str | None,
+    format_name: str | None,
     env_prefix: str,
     allow: tuple[str, ...],
     cache: str | None,
@@ -141,22 +166,35 @@ def run(
     service: str | None,
     **settings: Any,
 ) -> int:
-    """Run a command with keys as environment variables, and restart it when they change.
+    """Run a command with keys in a file or in variables, and apply their changes.
 
-    The key db/host under the prefix becomes DB_HOST. Instances take turns to restart. If
+    With --file, COMMAND reads the merged document from that file. Otherwise, the key db/host
+    under the prefix becomes the variable DB_HOST.
+
+    On a change, instances take turns to restart, unless you pass --signal or --no-restart. If
     COMMAND fails soon after a change or does not become ready, the change is rejected and COMMAND
     restarts with the last good values. Otherwise, this command exits when COMMAND does, with the
     same code. Signals are forwarded.
     """
     queue_stderr()
     follow_cluster(client)
-
-    def convert(view: ConfigView) -> dict[str, str]:
-        return variables_of(flat_keys(view), env_prefix, allow)
-
     options = RunOptions(
         **{field.name: settings.pop(field.name) for field in dataclasses.fields(RunOptions)}
     )
+    convert: Callable[[ConfigView], Values]
+    if file is None:
+        if format_name or options.watches_file:
+            option = "--format" if format_name else "--no-restart"
+            raise click.UsageError(f"{option} requires --file, such as --file config.json")
+        convert = partial(_variables, name_prefix=env_prefix, allowed=allow)
+    else:
+        if env_prefix or allow:
+            raise click.UsageError("--file sets no variables; omit --env-prefix and --allow")
+        _check_file(file, cache)
+        format_name = format_name or _format_of(file)
+        convert = partial(
+            ConfigFile.of, path=Path(file), prefixes=prefixes, format_name=format_name
+        )
     registrar = _registrar(client, service, instance, settings)
     if ready is None and registrar is not None:
         ready = registrar.tcp_url("--service without --ready")
@@ -167,14 +205,14 @@ def run(
     turns = _turns(options, max_down, readiness, registrar)
     name = instance_name(instance, no_report=no_report)
     with (
-        open_feed(client, prefixes, name, cache=cache, turns=turns) as feed,
+        open_feed(client, prefixes, name, cache=cache, turns=turns, with_rules=bool(file)) as feed,
         ChildProcess(
             stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
         ) as child,
         contextlib.ExitStack() as stack,
     ):
         env_file = None
-        if options.reload_signal is not None:
+        if options.reloads and file is None:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvstore-"))
             env_file = Path(directory, "env")
         view = feed.poll()
@@ -182,6 +220,8 @@ def run(
         for prefix, layer in zip(prefixes, view.layers, strict=False):
             if not layer:
                 log(f"warning: no key begins with '{os.fsdecode(prefix)}'; check --prefix")
+        if file and view.rules is None:
+            log(f"warning: {cache} was saved without --file, so {file} lacks the schemas' types")
         return Supervisor(
             options,
             feed,
@@ -191,6 +231,28 @@ def run(
             readiness=readiness,
             registrar=registrar,
         ).run(view)
+
+
+def _variables(view: ConfigView, *, name_prefix: str, allowed: tuple[str, ...]) -> dict[str, str]:
+    return variables_of(flat_keys(view), name_prefix, allowed)
+
+
+def _check_file(file: str, cache: str | None) -> None:
+    if file in ("", "-"):
+        raise click.UsageError("--file must name the file that COMMAND reads, such as config.json")
+    if cache and os.path.realpath(cache) == os.path.realpath(file):
+        raise click.UsageError("--cache and --file are the same file; name another for --cache")
+
+
+def _format_of(file: str) -> str:
+    name = format_of(Path(file).name)
+    if name not in FORMATS:
+        raise click.UsageError(
+            f"the extension of {file} names no supported format; add --format with one of "
+            f"{', '.join(FORMATS)}, or use a template with 'kvstore render'"
+        )
+    # Programs read a .env file with a dotenv library, whose quoting differs from the shell's.
+    return "dotenv" if name == "env" else name
 
 
 def _registrar(
@@ -211,7 +273,7 @@ def _registrar(
 def _turns(
     options: RunOptions, max_down: str, readiness: Readiness | None, registrar: Registrar | None
 ) -> Turns | None:
-    """Return the restart turns, or None for a command that is only signaled."""
+    """Return the restart turns, or None for a command that reloads in place."""
     restart_seconds = options.stop_seconds + options.min_uptime_seconds
     restart_seconds += 0 if readiness is None else options.ready_seconds
     restart_seconds += 0 if registrar is None else registrar.drain_seconds
@@ -220,4 +282,4 @@ def _turns(
         turns = Turns(shlex.join(options.command), 2 * restart_seconds, max_down)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--max-down") from error
-    return turns if options.reload_signal is None else None
+    return None if options.reloads else turns

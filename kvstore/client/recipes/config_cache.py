@@ -15,6 +15,7 @@ import msgspec
 from kvstore.atomic_file import replace_file
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_view import ConfigView
+from kvstore.client.recipes.document_rules import DocumentRule
 
 log = logging.getLogger("kvstore.client")
 
@@ -28,12 +29,13 @@ class _Layer(msgspec.Struct, frozen=True, omit_defaults=True):
     hints: list[tuple[bytes, str]] = []
 
 
-class _Content(msgspec.Struct, frozen=True):
+class _Content(msgspec.Struct, frozen=True, omit_defaults=True):
     cluster_id: str
     revision: int
     saved_at: datetime
     layers: list[_Layer]
     secrets: list[bytes]
+    rules: tuple[DocumentRule, ...] | None = None
 
 
 class _File(msgspec.Struct, frozen=True):
@@ -85,6 +87,7 @@ class ConfigCache:
             cluster_id=int(content.cluster_id, 16),
             is_cached=True,
             hints=hints if any(hints) else (),
+            rules=content.rules,
         )
         saved_at = f"{content.saved_at:%Y-%m-%d %H:%M:%S} UTC"
         return CachedView(view, f"{self.path} (revision {view.revision}, saved {saved_at})")
@@ -152,7 +155,9 @@ class ConfigCache:
         ]
         now = datetime.now(UTC).replace(microsecond=0)
         content = msgspec.json.encode(
-            _Content(f"{view.cluster_id:x}", view.revision, now, layers, sorted(view.secrets))
+            _Content(
+                f"{view.cluster_id:x}", view.revision, now, layers, sorted(view.secrets), view.rules
+            )
         )
         return msgspec.json.encode(_File(FORMAT, zlib.crc32(content), msgspec.Raw(content))) + b"\n"
 

@@ -50,6 +50,7 @@ class BaseConfigFeed:
         turns: The turns of an instance that restarts for a change.
         service: The instance's registration, by which rollouts judge its health and traffic:
             ``SERVICE/INSTANCE``, or ``SERVICE`` if it is registered under the name ``instance``.
+        with_rules: Whether views and the cache include the ``rules`` for building a document.
 
     Raises:
         ValueError: A prefix, the name or the TTL is invalid.
@@ -66,6 +67,7 @@ class BaseConfigFeed:
         cache: str | os.PathLike[str] | None = None,
         turns: Turns | None = None,
         service: str = "",
+        with_rules: bool = False,
     ) -> None:
         self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
         if problem := self._reporter.problem():
@@ -80,6 +82,7 @@ class BaseConfigFeed:
             raise ValueError(problem)
         self._transport = transport
         self._service = service
+        self._with_rules = with_rules
         self._ttl = ttl
         self._turns = turns
         subject = f"the configuration in {', '.join(map(quote_key, self._reporter.prefixes))}"
@@ -162,7 +165,9 @@ class BaseConfigFeed:
         """Return the cached view to start from instead of a rejected first view, if any."""
         cached = None if rejected.is_cached else self._load()
         if cached is None or (
-            cached.view.contents() == rejected.contents() and not rejected.violations
+            cached.view.contents() == rejected.contents()
+            and rejected.rules in (None, cached.view.rules)
+            and not rejected.violations
         ):
             return None
         if cached.view.cluster_id != rejected.cluster_id:
@@ -246,7 +251,9 @@ class BaseConfigFeed:
 
     def _new_reader(self) -> ViewReader:
         self._reporter.session = os.urandom(8).hex()
-        return ViewReader(self._transport, self._reporter, self._status)
+        return ViewReader(
+            self._transport, self._reporter, self._status, with_rules=self._with_rules
+        )
 
     async def _read_briefly(self, reader: ViewReader) -> ConfigView | KvError:
         """Read in the background, because no timeout covers a blocking DNS lookup."""

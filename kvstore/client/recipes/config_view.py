@@ -13,6 +13,7 @@ import msgspec
 
 import kvstore.types as t
 from kvstore.client.models import Pages, range_of
+from kvstore.client.recipes.document_rules import DocumentRule, read_rules
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import Connection, Failover, Rest, headers
@@ -29,6 +30,8 @@ SLACK_SECONDS: Final = 4
 """How much longer than its wait a long poll may take before the member counts as frozen."""
 PROBE_SECONDS: Final = 30
 """How often to check whether a cluster without views has been upgraded."""
+RULES_SECONDS: Final = 45
+"""How often to reread the rules of unchanged values, because a policy change ends no poll."""
 
 _DENIED_CODES: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT)
 """As in etcd, a wrong password or a missing user is an invalid argument."""
@@ -45,6 +48,7 @@ class ConfigView(msgspec.Struct, frozen=True):
         secret_values: Their values.
         is_cached: Whether the values come from a cache file instead of the cluster.
         hints: The types and positions of the values in ``layers``, if any has them.
+        rules: The policies that give the merged document its types, or None if they were not read.
     """
 
     revision: int
@@ -56,6 +60,7 @@ class ConfigView(msgspec.Struct, frozen=True):
     cluster_id: int = 0
     is_cached: bool = False
     hints: tuple[dict[bytes, str], ...] = ()
+    rules: tuple[DocumentRule, ...] | None = None
 
     def __repr__(self) -> str:
         return f"<ConfigView of {sum(map(len, self.layers))} keys at revision {self.revision}>"
@@ -70,7 +75,7 @@ class ConfigView(msgspec.Struct, frozen=True):
 
     def has_values_of(self, other: ConfigView | None) -> bool:
         """Return whether two views have the same values, and both or neither are cached."""
-        if other is None or self.is_cached != other.is_cached:
+        if other is None or self.is_cached != other.is_cached or self.rules != other.rules:
             return False
         return self.contents() == other.contents() and self.violations == other.violations
 
@@ -94,7 +99,12 @@ class ViewReader:
     """Reads an instance's views with long polls, or with watches if the cluster has no views."""
 
     def __init__(
-        self, transport: Failover[Any], reporter: t.Reporter, status: FollowStatus
+        self,
+        transport: Failover[Any],
+        reporter: t.Reporter,
+        status: FollowStatus,
+        *,
+        with_rules: bool = False,
     ) -> None:
         self._transport = transport
         self._reporter = reporter
@@ -106,6 +116,8 @@ class ViewReader:
         self._changed = transport.signal()
         self._closed = False
         self._is_supported = True
+        self._with_rules = with_rules
+        self._rules_due_at = 0.0
 
     @property
     def has_read(self) -> bool:
@@ -138,9 +150,11 @@ class ViewReader:
                 raise
             self._is_supported, self._digest = False, ""
             self._view = await _read_keys(self._transport, self._reporter.prefixes)
+            if self._with_rules:
+                self._view = msgspec.structs.replace(self._view, rules=())
             return self._view
         self._is_supported = True
-        return self._accept(response)
+        return await self._accept(response, seconds)
 
     async def wait(self) -> ConfigView | None:
         """Wait for a while for a newer view. Return None if the caller must ``read`` instead.
@@ -154,7 +168,7 @@ class ViewReader:
         with contextlib.suppress(OSError, KvError):
             # ``read`` finds another member, refreshes the token, or raises the error.
             if (body := await self._poll()) is not None:
-                return self._accept(json_codec.decode(t.ConfigViewResponse, body))
+                return await self._accept(json_codec.decode(t.ConfigViewResponse, body))
         self.disconnect()
         return None
 
@@ -180,15 +194,23 @@ class ViewReader:
         await connection.send(json_codec.path_of(calls.CONFIG_VIEW), body, headers(token))
         return await connection.read() if await connection.status() == http.HTTPStatus.OK else None
 
-    def _accept(self, response: t.ConfigViewResponse) -> ConfigView:
-        self._digest = response.digest
+    async def _accept(
+        self, response: t.ConfigViewResponse, seconds: float | None = None
+    ) -> ConfigView:
+        """Make a response the current view. If its rules cannot be read, nothing changes."""
         if response.unchanged:
-            self._view = msgspec.structs.replace(
+            view = msgspec.structs.replace(
                 self._view, revision=response.revision, rollout=response.rollout
             )
         else:
-            self._view = _view_of(response)
-        return self._view
+            view = _view_of(response)
+        clock = self._transport.call_clock
+        if self._with_rules and (view.rules is None or clock() >= self._rules_due_at):
+            rules = await read_rules(self._transport, self._reporter.prefixes, seconds)
+            view = msgspec.structs.replace(view, rules=rules)
+            self._rules_due_at = clock() + RULES_SECONDS
+        self._view, self._digest = view, response.digest
+        return view
 
     async def _watch(self) -> None:
         """Wait until a key under any prefix changes, or it is time to probe for views again."""

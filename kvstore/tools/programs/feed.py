@@ -68,6 +68,7 @@ def open_feed(
     turns: Turns | None = None,
     service: str = "",
     is_optional: bool = False,
+    with_rules: bool = False,
 ) -> Iterator[Feed]:
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
 
@@ -78,7 +79,13 @@ def open_feed(
     """
     try:
         source = BaseConfigFeed(
-            client.transport, prefixes, instance=instance, cache=cache, turns=turns, service=service
+            client.transport,
+            prefixes,
+            instance=instance,
+            cache=cache,
+            turns=turns,
+            service=service,
+            with_rules=with_rules,
         )
     except ValueError as error:
         raise ArgumentError(str(error)) from error

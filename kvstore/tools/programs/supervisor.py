@@ -9,18 +9,22 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.processes.signals import QUIT
+from kvstore.tools.programs.config_file import ConfigFile
 from kvstore.tools.programs.feed import Feed, Rejected, describe, log
 from kvstore.tools.programs.files import replace_file
 from kvstore.tools.programs.registrar import Registrar
 
 ENV_FILE_VARIABLE: Final = "KVSTORE_ENV_FILE"
+
+Values: TypeAlias = Mapping[str, str] | ConfigFile
+"""A view in the form that the command reads: environment variables or a file."""
 
 
 @dataclass(frozen=True)
@@ -34,15 +38,21 @@ class RunOptions:
     min_uptime_seconds: float
     splay_seconds: float
     ready_seconds: float
+    watches_file: bool = False
+
+    @property
+    def reloads(self) -> bool:
+        """Whether the command loads a change without a restart."""
+        return self.watches_file or self.reload_signal is not None
 
 
 class Supervisor:
-    """Runs a command, and restarts or signals it when its variables change.
+    """Runs a command, and restarts or reloads it when its values change.
 
     Args:
         options: The command and its timing.
         feed: The source of changes and restart turns, which also receives the results.
-        convert: Returns the variables of a view, or raises ``Rejected``.
+        convert: Returns the values of a view, or raises ``Rejected``.
         child: Starts and stops the command.
         env_file: The file that receives the variables, for a command that is not restarted.
         readiness: Decides when the command has started. Without it, that is immediate.
@@ -53,7 +63,7 @@ class Supervisor:
         self,
         options: RunOptions,
         feed: Feed,
-        convert: Callable[[ConfigView], dict[str, str]],
+        convert: Callable[[ConfigView], Values],
         child: ChildProcess,
         *,
         env_file: Path | None = None,
@@ -69,12 +79,17 @@ class Supervisor:
         self._registrar = registrar
         self._view = ConfigView(0, ())
         """The newest view."""
-        self._converted: tuple[ConfigView, Mapping[str, str] | None] = self._view, None
+        self._converted: tuple[ConfigView, Values | None] = self._view, None
         self._is_pending = False
         """Whether the newest view still needs a result."""
-        self._good: Mapping[str, str] = {}
-        self._current: Mapping[str, str] | None = None
-        """The variables that the command was last given."""
+        self._good: Values = {}
+        """The values that the command last accepted, which may be a rollout's candidates."""
+        self._rollout = ""
+        """The rollouts whose candidates were in the last accepted view."""
+        self._stable: ConfigFile | None = None
+        """The file that was good before those rollouts, until they end."""
+        self._current: Values | None = None
+        """The values that the command was last given."""
         self._is_ready = False
         self._unready = ""
         """Why a canary is no longer ready. It is kept until the rollout ends for this instance."""
@@ -91,8 +106,11 @@ class Supervisor:
         self._view = view
         try:
             self._begin(view)
-            while self._idle_until(self._has_change):
-                self._change()
+            while True:
+                if self._idle_until(self._has_change):
+                    self._change()
+                elif not self._recover_canary():
+                    break
         finally:
             self._forget_readiness()
             if self._registrar is not None:
@@ -127,20 +145,49 @@ class Supervisor:
         if not self._await_turn():
             return
         view, self._is_pending = self._view, False
+        previous = self._current
         try:
-            variables = self._convert(view)
-            if variables != self._current and not self._try(view, variables):
+            values = self._convert(view)
+            if values == self._stable:
+                # The candidates were rolled back, so a failure must not bring them back.
+                self._good = values
+            if values == self._current:
+                if isinstance(values, ConfigFile):
+                    values.install()  # A value may have become secret.
+            elif not self._try(view, values):
                 return
             if self._is_ready:
-                self._good = variables
-                self._feed.applied(view)
+                self._accept(view, values)
         except Rejected as error:
             self._feed.rejected(view, error.message)
-            if self._current != self._good or not self._child.is_running:
+            has_failed_reload = self._options.reloads and self._current != previous
+            if self._current != self._good or has_failed_reload or not self._child.is_running:
                 log("restarting with the last good values")
                 self._recover()
+                if has_failed_reload and self._is_ready and self._values() == self._current:
+                    self._is_pending = True
         if self._is_ready:
             self._feed.turns.release()
+
+    def _accept(self, view: ConfigView, values: Values) -> None:
+        if not view.rollout:
+            self._stable = None
+        elif view.rollout != self._rollout and isinstance(self._good, ConfigFile):
+            self._stable = self._good
+        self._good, self._rollout = values, view.rollout
+        self._feed.applied(view)
+
+    def _recover_canary(self) -> bool:
+        """Restore the stable file if the command crashed with candidates, and return whether so."""
+        child, stable = self._child, self._stable
+        if stable is None or stable == self._current or child.is_ending or child.exit_code == 0:
+            return False
+        name = self._options.command[0]
+        self._feed.rejected(self._view, f"{name} exited with code {child.exit_code}")
+        log("restarting with the last good values")
+        self._good = stable
+        self._recover()
+        return True
 
     def _await_turn(self) -> bool:
         """Wait until the newest view may be applied, and return False if this process must exit."""
@@ -148,7 +195,7 @@ class Supervisor:
 
         def is_needless() -> bool:
             self._has_change()
-            return self._variables() in (None, self._current)
+            return self._values() in (None, self._current)
 
         is_due = self._idle_until(
             lambda: is_needless() or feed.turns.request(failing=not self._is_ready)
@@ -160,22 +207,19 @@ class Supervisor:
         # A program that crashed needs no turn, and the change may be its fix.
         return child.exit_code != 0 and not is_needless()
 
-    def _try(self, view: ConfigView, variables: Mapping[str, str]) -> bool:
-        """Give new variables to the command, and return whether it is running with them.
+    def _try(self, view: ConfigView, values: Values) -> bool:
+        """Give new values to the command, and return whether it is running with them.
 
         Raises:
             Rejected: The command did not start, failed soon after the change, or is unregistered.
         """
         options = self._options
         uptime_seconds = options.min_uptime_seconds
-        if options.reload_signal is None or not self._child.is_running:
+        if not options.reloads or not self._child.is_running:
             log(f"restarting for {describe(view)}")
-            self._start(variables)
+            self._start(values)
         else:
-            log(f"sending {signal.Signals(options.reload_signal).name} for {describe(view)}")
-            self._write_env_file(variables)
-            self._current = variables
-            self._child.send(options.reload_signal)
+            self._reload(view, values)
             # Until the command has reloaded, its old values would pass the check.
             self._child.survives(uptime_seconds)
             self._forget_readiness()
@@ -185,6 +229,15 @@ class Supervisor:
         if is_up and self._registrar is not None and (reason := self._registrar.rejection):
             raise Rejected(f"cannot register the instance: {reason}")
         return is_up
+
+    def _reload(self, view: ConfigView, values: Values) -> None:
+        self._write(values)
+        self._current = values
+        if (number := self._options.reload_signal) is None:
+            log(f"replaced the file for {describe(view)}")
+        else:
+            log(f"sending {signal.Signals(number).name} for {describe(view)}")
+            self._child.send(number)
 
     def _recover(self) -> None:
         """Restart the command with the last good values. If they fail too, nothing else is left."""
@@ -209,7 +262,7 @@ class Supervisor:
 
         def is_undone() -> bool:
             is_trial = self._current != self._good
-            return is_trial and self._has_change() and self._variables() == self._good
+            return is_trial and self._has_change() and self._values() == self._good
 
         if not child.wait(
             lambda: self._has_ended() or self._poll_readiness() or is_undone(),
@@ -242,7 +295,7 @@ class Supervisor:
                 return True
             if not self._is_ready and self._poll_readiness():
                 log(f"{self._options.command[0]} is ready")
-                self._is_pending |= self._variables() == self._current
+                self._is_pending |= self._values() == self._current
                 self._feed.turns.release()
             self._monitor()
             return condition()
@@ -256,10 +309,12 @@ class Supervisor:
         """Keep checking a canary's readiness, and report it with the registration."""
         if not self._feed.source.has_candidates:
             self._unready = ""
+            if self._stable is not None and not self._has_change():
+                self._stable = None  # The rollout was committed.
         elif self._is_ready and self._readiness is not None and not self._unready:
             # The values in effect are the candidates only once they have been applied.
-            is_applied = not self._is_pending and self._variables() == self._current
-            if is_applied and (problem := self._readiness.monitor(self._current or {})):
+            is_applied = not self._is_pending and self._values() == self._current
+            if is_applied and (problem := self._readiness.monitor(_variables(self._current))):
                 log(f"{self._options.command[0]} is no longer ready: {problem}")
                 self._unready = problem
         self._feed.source.describe(self._registrar.name if self._registrar else "", self._unready)
@@ -277,8 +332,8 @@ class Supervisor:
             self._view, self._is_pending = view, True
         return self._is_pending
 
-    def _variables(self) -> Mapping[str, str] | None:
-        """Return the variables of the newest view, or None if it is invalid."""
+    def _values(self) -> Values | None:
+        """Return the values of the newest view, or None if it is invalid."""
         if self._converted[0] is not self._view:
             try:
                 self._converted = self._view, self._convert(self._view)
@@ -288,7 +343,9 @@ class Supervisor:
 
     def _poll_readiness(self) -> bool:
         if not self._is_ready:
-            self._is_ready = self._readiness is None or self._readiness.poll(self._current or {})
+            self._is_ready = self._readiness is None or self._readiness.poll(
+                _variables(self._current)
+            )
             if self._is_ready and self._registrar is not None:
                 self._registrar.register()
         return self._is_ready
@@ -302,8 +359,8 @@ class Supervisor:
         if self._registrar is not None:
             self._registrar.drain()
 
-    def _start(self, variables: Mapping[str, str]) -> None:
-        """Stop the command and whatever it left running, and start it with these variables.
+    def _start(self, values: Values) -> None:
+        """Stop the command and whatever it left running, and start it with these values.
 
         Raises:
             Rejected: The command cannot be started.
@@ -313,17 +370,22 @@ class Supervisor:
         if self._registrar is not None and not self._child.is_running:
             self._registrar.deregister()
         self._child.stop()
-        extra = {}
-        if self._env_file is not None:
-            self._write_env_file(variables)
-            extra[ENV_FILE_VARIABLE] = str(self._env_file)
+        self._write(values)
+        extra = {} if self._env_file is None else {ENV_FILE_VARIABLE: str(self._env_file)}
         try:
-            self._child.start(self._options.command, {**variables, **extra})
+            self._child.start(self._options.command, {**_variables(values), **extra})
         except ToolError as error:
             raise Rejected(error.message) from error
-        self._current = variables
+        self._current = values
 
-    def _write_env_file(self, variables: Mapping[str, str]) -> None:
-        assert self._env_file is not None, "the command is restarted instead"
-        lines = [f"{name}={shlex.quote(value)}\n" for name, value in variables.items()]
-        replace_file(self._env_file, os.fsencode("".join(lines)), is_private=True)
+    def _write(self, values: Values) -> None:
+        """Update the file that the command reads, if it has one."""
+        if isinstance(values, ConfigFile):
+            values.install()
+        elif self._env_file is not None:
+            lines = [f"{name}={shlex.quote(value)}\n" for name, value in values.items()]
+            replace_file(self._env_file, os.fsencode("".join(lines)), is_private=True)
+
+
+def _variables(values: Values | None) -> Mapping[str, str]:
+    return {} if values is None or isinstance(values, ConfigFile) else values

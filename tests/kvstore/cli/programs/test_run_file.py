@@ -1,0 +1,136 @@
+"""``run --file`` against an in-memory server."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from kvstore.client import Client
+from kvstore.client.recipes import config_feed
+from kvstore.errors import ErrorKind
+from kvstore.types import Policy, calls
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+SCHEMA = '{"properties": {"port": {"type": "integer"}}}'
+RUN = ("run", "--prefix=a/", "--prefix=b/")
+DOCUMENT = {"name": "it's", "port": 80}
+
+
+@pytest.fixture(autouse=True)
+def client(db, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
+    db.put("a/port", "80")
+    db.put("b/name", "it's")
+    client = Client.of(db.transport)
+    client.policy_set(Policy(b"a/", schema=SCHEMA))
+    return client
+
+
+def fail_call(monkeypatch, db, failing):
+    invoke = db.transport.invoke
+
+    async def fail(call, *arguments, **options):
+        if call is failing:
+            raise ErrorKind.NO_LEADER.error()
+        return await invoke(call, *arguments, **options)
+
+    monkeypatch.setattr(db.transport, "invoke", fail)
+
+
+@pytest.mark.parametrize(
+    ("file", "options", "format_name"),
+    [
+        ("config.json", [], "json"),
+        ("new/folder/application.YML", [], "yaml"),
+        ("application.properties", [], "properties"),
+        (".env.local", [], "dotenv"),
+        (".env", ["--format=env"], "env"),
+        ("config", ["--format=yaml"], "yaml"),
+    ],
+)
+def test_extension_selects_the_format_unless_one_is_given(run, file, options, format_name):
+    expected = run("render", *RUN[1:], f"--format={format_name}", "-")[1]
+    assert run(*RUN, f"--file={file}", *options, "cat", file)[:2] == (0, expected)
+
+
+@pytest.mark.parametrize("mode", [[], ["--signal=HUP"], ["--no-restart"]])
+def test_no_variables_are_set(run, mode):
+    output = run(*RUN, "--file=c.json", *mode, "env", "-0")[1].decode()
+    assert {each.partition("=")[0] for each in output.split("\0")[:-1]} == set(os.environ)
+
+
+@pytest.mark.parametrize("call", [calls.CONFIG_VIEW, calls.POLICY_LIST], ids=["view", "policies"])
+def test_cache_keeps_the_types_and_replaces_a_leftover_file(db, run, monkeypatch, call):
+    command = (*RUN, "--file=c.json", "--cache=cache", "cat", "c.json")
+    online = run(*command)[1]
+    assert json.loads(online) == DOCUMENT
+    Path("c.json").write_text('{"port": "rolled back"}')
+    fail_call(monkeypatch, db, call)
+    code, offline, error = run(*command)
+    assert (code, offline, "starting from the cached values" in error) == (0, online, True)
+
+
+def test_cache_of_variables_is_used_with_a_warning(db, run, monkeypatch):
+    run(*RUN, "--cache=cache", "true")
+    fail_call(monkeypatch, db, calls.CONFIG_VIEW)
+    code, _, error = run(*RUN, "--cache=cache", "--file=c.json", "true")
+    assert (code, "lacks the schemas' types" in error) == (0, True)
+
+
+def test_schema_that_the_command_rejects_falls_back_to_the_cached_one(client, run):
+    command = (*RUN, "--file=c.json", "--cache=cache", "grep", ":80", "c.json")
+    before = run(*command)[1]
+    client.policy_set(Policy(b"a/"))
+    assert run(*command)[:2] == (0, before)
+
+
+def test_existing_file_keeps_its_mode_until_it_has_a_secret(client, run):
+    target = Path("target")
+    target.write_text("old")
+    target.chmod(0o664)
+    Path("c.json").symlink_to(target)
+    with target.open() as reader:
+        run(*RUN, "--file=c.json", "true")
+        assert reader.read() == "old"
+    assert (json.loads(target.read_text()), target.stat().st_mode & 0o777) == (DOCUMENT, 0o664)
+
+    client.policy_set(Policy(b"b/", secret=True))
+    for file in ("c.json", "new.json"):
+        run(*RUN, f"--file={file}", "true")
+        assert Path(file).stat().st_mode & 0o777 == 0o600
+
+
+def test_file_is_emptied_only_on_purpose(run):
+    Path("c.json").write_text("mine")
+    command = ("run", "--prefix=typo/", "--file=c.json", "cat", "c.json")
+    code, output, error = run(*command)
+    assert (code, output, Path("c.json").read_text()) == (1, b"", "mine")
+    assert "kvstore put typo/ '{}'" in error
+    run("put", "typo/", "{}")
+    assert run(*command)[:2] == (0, b"{}\n")
+    assert run(*RUN, "--prefix=no-overrides/", "--file=c.json", "true")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "message"),
+    [
+        (["--format=json"], 2, "--format requires --file"),
+        (["--no-restart"], 2, "--no-restart requires --file"),
+        (["--file=c.toml"], 2, "add --format"),
+        (["--file=-", "--format=json"], 2, "must name the file"),
+        (["--file=c.json", "--env-prefix=A_"], 2, "sets no variables"),
+        (["--file=c.json", "--cache=./c.json"], 2, "the same file"),
+        (["--file=pipe.json"], 1, "not a regular file"),
+        (["--file=pipe.json/c.json"], 1, "cannot update"),
+    ],
+)
+def test_unusable_options_fail_before_the_command_runs(run, options, code, message):
+    os.mkfifo("pipe.json")
+    result, output, error = run(*RUN, *options, "echo", "started")
+    assert (result, output) == (code, b"")
+    assert message in error
