@@ -75,6 +75,9 @@ def matches_openapi_document(context: Any, response: Any, case: Any) -> None:
             assert not found, f"{found}: {line!r}"
         return
     response_schema_conformance(context, response, case)
+    # Unlike the published schemas, this rejects undocumented fields.
+    errors = faults(response.json(), schema, case.operation.schema.raw_schema)
+    assert not errors, f"{errors}: {response.content!r}"
     if response.status_code == 500:
         value = response.json()
         # A stream's error is nested in another object.

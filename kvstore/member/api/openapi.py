@@ -1,8 +1,10 @@
 """The OpenAPI 3.1 document, generated from the same tables and messages that serve the API.
 
 Request schemas are as lenient as the decoder, allowing nulls and numbers for strings. Response
-schemas are exact and forbid extra properties. A message used in both directions therefore has two
-schemas, and validating responses against the document reveals undocumented fields.
+schemas have exact types, so a message used in both directions has two schemas.
+
+Responses allow additional properties, so that a generated client accepts a later release's fields.
+They say so explicitly, because openapi-generator otherwise rejects them.
 """
 
 from collections.abc import Iterable
@@ -11,7 +13,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from kvstore.member.api.error_map import HTTP_STATUS, reason
-from kvstore.member.api.openapi_operational import PLAIN_PATHS, STRING, closed_object
+from kvstore.member.api.openapi_operational import PLAIN_PATHS, STRING, response_object
 from kvstore.member.api.rest.openapi import TAG, RestDescription
 from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
@@ -59,9 +61,9 @@ _STREAM_NOTES: Final = {
 _DETAILS: Final[Json] = {
     "type": "array",
     "description": "A hint for fixing the error, as a google.rpc.LocalizedMessage.",
-    "items": closed_object({"@type": STRING, "locale": STRING, "message": STRING}),
+    "items": response_object({"@type": STRING, "locale": STRING, "message": STRING}),
 }
-_ERROR: Final = closed_object(
+_ERROR: Final = response_object(
     {
         "error": STRING,
         "message": STRING,
@@ -79,8 +81,8 @@ _STREAM_ERROR_FIELDS: Final[Json] = {
     "code": {"type": "integer", "minimum": 1, "maximum": 16},
     "details": _DETAILS,
 }
-_STREAM_ERROR: Final = closed_object(
-    {"error": closed_object(_STREAM_ERROR_FIELDS, optional=["details"])},
+_STREAM_ERROR: Final = response_object(
+    {"error": response_object(_STREAM_ERROR_FIELDS, optional=["details"])},
     description="The error that ends a stream. `code` and `grpc_code` are equal.",
 )
 _PARAMETERS: Final[Json] = {
@@ -152,7 +154,7 @@ def _operation(row: Row, schemas: "_Schemas") -> Json:
     if row.shape.is_stream:
         # An error before the first message sets the status but uses the stream error format.
         failure = {"anyOf": [failure, _schema_reference("StreamError")]}
-        line = closed_object({"result": response})
+        line = response_object({"result": response})
         response = {"anyOf": [line, _schema_reference("StreamError")]}
     responses = {
         "200": _response("Success." if not row.shape.is_stream else "Lines of JSON.", response)
@@ -224,7 +226,7 @@ class _Schemas:
         if oneof and len(oneof) == len(fields):
             schema["maxProperties"] = 1
         if not incoming:
-            schema["additionalProperties"] = False
+            schema["additionalProperties"] = True
         return schema
 
     def _field(self, field: Field, incoming: bool) -> Json:

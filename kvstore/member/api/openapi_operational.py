@@ -11,14 +11,14 @@ _OBJECT: Final[Json] = {"type": "object"}
 STRING: Final[Json] = {"type": "string"}
 
 
-def closed_object(properties: Json, optional: Container[str] = (), **annotations: str) -> Json:
-    """Return the schema of an object that has these properties and no others."""
+def response_object(properties: Json, optional: Container[str] = (), **annotations: str) -> Json:
+    """Return the schema of a response with these properties, to which releases may add."""
     return {
         "type": "object",
         **annotations,
         "properties": properties,
         "required": [name for name in properties if name not in optional],
-        "additionalProperties": False,
+        "additionalProperties": True,
     }
 
 
@@ -87,7 +87,7 @@ PLAIN_PATHS: Final[Json] = {
     "/version": _read(
         "Version of the member and of the cluster",
         "application/json",
-        closed_object({"etcdserver": STRING, "etcdcluster": STRING, "storage": STRING}),
+        response_object({"etcdserver": STRING, "etcdcluster": STRING, "storage": STRING}),
     ),
     "/metrics": _read("Metrics: Prometheus text", "text/plain"),
     "/debug/vars": _read("Variables: the metrics as JSON", "application/json", _OBJECT),

@@ -105,6 +105,8 @@ def _place(value: bytes, what: str) -> SearchPlace:
 
 
 _Place = Annotated[SearchPlace, Syntax(_place, {"type": "string", "enum": ["", "keys", "values"]})]
+_AnyFlag = Annotated[bool, Syntax(lambda *_: True, {"type": "boolean"})]
+"""A flag whose value does not matter, as in Consul: its clients also send ``raw=True``."""
 _BROWSING: Final = "limit revision|time serializable reveal skip_reserved"
 _LISTING: Final = "from limit keys_only serializable"
 
@@ -129,7 +131,7 @@ class KeyQuery(Query, frozen=True):
     skip_reserved: Annotated[Flag, "omit __kvstore/ from children or a search"] = False
     time: Annotated[UnixMs, "read at this time, such as 2026-12-22T14:03:00Z"] = 0
     reveal: Annotated[Flag, "with 'history', 'children' or 'search', do not mask secrets"] = False
-    raw: Annotated[Flag, "return only the value (the default)"] = False
+    raw: Annotated[_AnyFlag, "return only the value (the default)"] = False
 
     modes = (
         Mode("children", f"separator from {_BROWSING}", "list one level of keys"),
@@ -140,8 +142,18 @@ class KeyQuery(Query, frozen=True):
             "revision limit serializable reveal",
             "list one key's versions; /v1/history/PREFIX lists those of a prefix",
         ),
-        Mode("prefix wait", f"{_LISTING} revision", "list the keys after their next change"),
-        Mode("prefix", f"{_LISTING} revision|time", "list the keys that start with the path"),
+        Mode(
+            "prefix wait",
+            f"{_LISTING} revision",
+            "list the keys after their next change",
+            ignores="raw",
+        ),
+        Mode(
+            "prefix",
+            f"{_LISTING} revision|time",
+            "list the keys that start with the path",
+            ignores="raw",
+        ),
         Mode("wait", "revision serializable raw", "read the value after its next change"),
         Mode("", "revision|time serializable raw", "read the value"),
     )

@@ -8,6 +8,9 @@ mode whose selectors it sets, and any parameter that this mode does not accept i
     Mode("", "revision|time", "read the value")
 
 Here, ``?limit=5`` requires ``prefix``, and cannot be combined with ``watch``.
+
+A combination that a release has accepted must keep working. The mode then ``ignores`` the
+parameter, and the response names it in a warning.
 """
 
 from collections.abc import Sequence
@@ -23,15 +26,23 @@ class Mode:
         options: The other parameters that it accepts. ``a|b`` accepts either, but not both.
         summary: The request's effect, starting with a verb. OpenAPI and errors show it.
         streams: Whether the response is ``Streaming``, which a HEAD request cannot get.
+        ignores: The parameters that have no effect, and get a warning instead of an error.
     """
 
     def __init__(
-        self, selectors: str, options: str, summary: str, *, streams: bool = False
+        self,
+        selectors: str,
+        options: str,
+        summary: str,
+        *,
+        streams: bool = False,
+        ignores: str = "",
     ) -> None:
         self.selectors = selectors.split()
         self.options = [each.split("|") for each in options.split()]
         self.summary = summary
         self.streams = streams
+        self.ignores = ignores.split()
         self.names = frozenset(self.selectors).union(*self.options)
 
     def describe_options(self) -> str:
@@ -43,11 +54,11 @@ def select_mode(modes: Sequence[Mode], names: Sequence[str]) -> Mode:
     """Return the mode of a request that sets these parameters. The last mode has no selectors.
 
     Raises:
-        KvError: The mode would ignore one of the parameters.
+        KvError: The mode does not accept one of the parameters.
     """
     mode = next(each for each in modes if all(name in names for name in each.selectors))
     for name in names:
-        if name not in mode.names:
+        if name not in mode.names and name not in mode.ignores:
             raise _misplaced(name, _reason(name, mode, modes, names), mode)
     for group in mode.options:
         given = [name for name in group if name in names]
@@ -56,8 +67,18 @@ def select_mode(modes: Sequence[Mode], names: Sequence[str]) -> Mode:
     return mode
 
 
+def ignored_warnings(mode: Mode, modes: Sequence[Mode], names: Sequence[str]) -> list[str]:
+    """Return a warning for each of a request's parameters that its mode ignores."""
+    return [
+        f"parameter {name!r} had no effect: it {_reason(name, mode, modes, names)}. "
+        f"This request asks to {mode.summary}."
+        for name in names
+        if name in mode.ignores
+    ]
+
+
 def _reason(name: str, selected: Mode, modes: Sequence[Mode], names: Sequence[str]) -> str:
-    """Explain why the selected mode does not accept a parameter."""
+    """Explain why the selected mode does not use a parameter."""
     accepting = [each for each in reversed(modes) if name in each.names]
     reachable = [each for each in accepting if each.names.issuperset(selected.selectors)]
     if not reachable and len(accepting) == 1 and name not in accepting[0].selectors:

@@ -16,6 +16,7 @@ from kvstore.member.api.rest.modes import Mode, select_mode
 from kvstore.member.api.rest.rollouts import ConfigView
 from kvstore.member.api.rest.route import JSON, REVISION, TAGGED, Returns, Route
 from kvstore.member.api.rest.router import GROUPS
+from kvstore.member.api.rest.type_warnings import WARNING
 from kvstore.types import FrozenRecord, Record
 
 Json: TypeAlias = dict[str, Any]
@@ -48,7 +49,7 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "X-Kvstore-Version": (int, "The number of writes since the key was created."),
     "X-Kvstore-Lease": (str, "The decimal ID of the key's lease."),
     "X-Kvstore-More": (str, "`true` if 'limit' ends a list of lines before its last key."),
-    "X-Kvstore-Warning": (str, "A written value does not have its key's type; one for each."),
+    "X-Kvstore-Warning": (str, "A parameter had no effect, or a value lacks its key's type."),
     "X-Kvstore-Empty-Prefix": (str, "A prefix that has no keys, percent-encoded; one for each."),
     "X-Kvstore-Rollout": (str, "The rollouts whose candidates a document includes, if any."),
     "X-Kvstore-Lost-Rules": (str, "The rules that keys lost."),
@@ -109,7 +110,9 @@ class RestDescription:
         ]
         parameters += [{"name": it, "in": "header", **self._header(it)} for it in route.headers]
         declared = {it.status for it in route.returns}
-        responses = (*route.returns, *(it for it in _FAILURES if it.status not in declared))
+        warning = (WARNING,) if route.query.may_warn else ()
+        responses = [it._replace(headers=it.headers + warning) for it in route.returns]
+        responses += [it for it in _FAILURES if it.status not in declared]
         operation: Json = {
             "operationId": route.handler.__name__,
             "tags": [TAG],
@@ -155,7 +158,22 @@ class RestDescription:
         if returns.headers:
             response["headers"] = {name: self._header(name) for name in returns.headers}
         bodies = ({JSON: returns.json} if returns.json else {}) | dict.fromkeys(returns.media, str)
-        return response | {"content": self._content(bodies)} if bodies else response
+        if bodies:
+            response["content"] = self._content(bodies)
+            for media in response["content"].values():
+                self._open(media["schema"])
+        return response
+
+    def _open(self, schema: Json) -> None:
+        """Allow additional properties in the parts that a response shares with request bodies."""
+        if "$ref" in schema:
+            schema = self.schemas[schema["$ref"].rpartition("/")[2]]
+        if schema.get("additionalProperties") is False:
+            schema["additionalProperties"] = True
+        parts = [*schema.get("properties", {}).values(), *schema.get("anyOf", ())]
+        for part in (*parts, schema.get("items"), schema.get("additionalProperties")):
+            if isinstance(part, dict):
+                self._open(part)
 
     def _content(self, bodies: Mapping[str, object]) -> Json:
         # Some generators decode every body by the first media type, so raw values go first.
@@ -205,16 +223,17 @@ class RestDescription:
                 properties[name] = self.schema(field.type)
                 if field.required if is_request else msgspec.UnsetType not in get_args(field.type):
                     required.append(name)
-        closed = {"type": "object", "additionalProperties": False}
-        return closed | {"properties": properties, "required": required}
+        schema: Json = {"type": "object", "properties": properties, "required": required}
+        return schema | {"additionalProperties": not is_request}
 
 
 def _describe_modes(modes: Sequence[Mode]) -> str:
     """Return a route's modes as a Markdown table."""
-    lines = ["| Mode | Effect | Options |", "|---|---|---|"]
+    lines = ["| Mode | Effect | Options | Ignored, with a warning |", "|---|---|---|---|"]
     for mode in reversed(modes):
         selectors = " and ".join(mode.selectors) or "default"
-        lines.append(f"| {selectors} | {mode.summary} | {mode.describe_options()} |")
+        ignored = ", ".join(mode.ignores)
+        lines.append(f"| {selectors} | {mode.summary} | {mode.describe_options()} | {ignored} |")
     return "\n".join([*lines, "", "Any other combination of parameters gets 400."])
 
 

@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
@@ -12,7 +12,7 @@ import msgspec
 
 from kvstore.errors import KvError
 from kvstore.member.api.rest.fields import INT64_MAX
-from kvstore.member.api.rest.modes import Mode, select_mode
+from kvstore.member.api.rest.modes import Mode, ignored_warnings, select_mode
 from kvstore.member.api.rest.request import DECIMAL, bad_request, parse_lease, percent_decoded
 from kvstore.util.durations import nanoseconds
 
@@ -154,14 +154,18 @@ class Query(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         modes: The valid combinations of parameters. Without a table, all of them combine.
+        head_ignores: The parameters that a HEAD request ignores, with a warning.
         given: The decoded values in the request, by name.
         mode: The row of ``modes`` that the request selects.
+        warnings: One for each parameter that has no effect.
     """
 
     modes: ClassVar[tuple[Mode, ...]] = ()
+    head_ignores: ClassVar[tuple[str, ...]] = ()
 
     given: dict[str, Any]
     mode: Mode
+    warnings: Sequence[str]
 
 
 class Parameter(NamedTuple):
@@ -194,6 +198,7 @@ class QueryParser:
         declared = {name for mode in self.modes for name in mode.names}
         assert declared == self.parameters.keys(), f"the modes of {kind} list all its parameters"
         assert not self.modes[-1].selectors, "the last mode is the default"
+        self.may_warn = bool(kind.head_ignores) or any(mode.ignores for mode in self.modes)
 
     def parse(self, text: str) -> Any:
         """Parse an undecoded query string.
@@ -204,15 +209,28 @@ class QueryParser:
         """
         query = self._parsed.get(text)
         if query is None:
-            given = self._split_with_lists(text) if self._lists else self._split(text)
-            query = self._convert(given)
+            query = self._convert(self._decode(text))
             if len(text) <= CACHED_LENGTH_MAX:
                 if len(self._parsed) >= CACHED_QUERIES_MAX:
                     self._parsed.clear()
                 self._parsed[text] = query
         return query
 
-    def _convert(self, given: dict[str, Any]) -> Query:
+    def parse_head(self, text: str) -> Any:
+        """Like ``parse``, but for a HEAD request."""
+        given = self._decode(text)
+        ignored = {name: given.pop(name) for name in self._kind.head_ignores if name in given}
+        warnings = [
+            f"parameter {name!r} had no effect: it requires GET."
+            for name, value in ignored.items()
+            if not self._is_off(name, value)
+        ]
+        return self._convert(given, warnings)
+
+    def _decode(self, text: str) -> dict[str, Any]:
+        return self._split_with_lists(text) if self._lists else self._split(text)
+
+    def _convert(self, given: dict[str, Any], warnings: Sequence[str] = ()) -> Query:
         """Build the query. A misplaced parameter is reported before a malformed value."""
         names = [name for name, value in given.items() if not self._is_off(name, value)]
         mode = select_mode(self.modes, names)
@@ -220,7 +238,8 @@ class QueryParser:
         for name, value in given.items():
             parameter = self.parameters[name]
             values[parameter.attribute] = parameter.syntax.parse(value, parameter.label)
-        return self._kind(given, mode, **values)
+        warnings = (*warnings, *ignored_warnings(mode, self.modes, names))
+        return self._kind(given, mode, warnings, **values)
 
     def _is_off(self, name: str, value: object) -> bool:
         """Return whether a parameter asks for nothing, like ``watch=false`` or ``limit=0``."""

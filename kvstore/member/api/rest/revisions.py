@@ -59,7 +59,12 @@ class _RevisionsQuery(Query, frozen=True):
     modes = (
         Mode("changes time", _WITH_CHANGES, "list the keys of the last write before a time"),
         Mode("changes revision", _WITH_CHANGES, "list the keys that a revision changed"),
-        Mode("", "revision|time revisions serializable", "map between revisions and times"),
+        Mode(
+            "",
+            "revision|time revisions serializable",
+            "map between revisions and times",
+            ignores="reveal for_revert",
+        ),
     )
 
 

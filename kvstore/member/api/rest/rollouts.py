@@ -108,15 +108,21 @@ class _ConfigQuery(_ReporterQuery, frozen=True):
     ] = ()
     reveal: Annotated[Flag, "with 'explain', do not mask secrets"] = False
 
+    head_ignores = ("watch",)
     modes = (
         Mode("explain", "prefix format against reveal", "list each property with its origin"),
         Mode("stored format", "prefix", "read one prefix's text for editing"),
         Mode("watch format", f"{_READER} required", "stream each document", streams=True),
         Mode("wait format", f"{_READER} required revision", "wait for the next document"),
-        Mode("format", f"{_READER} required", f"read the current document; {_PAST}"),
+        Mode(
+            "format",
+            f"{_READER} required",
+            f"read the current document; {_PAST}",
+            ignores="revision",
+        ),
         Mode("digest", f"{_READER} revision wait", "read the layers if they have changed"),
         Mode("wait", f"{_READER} revision", "wait for the layers to change"),
-        Mode("", _READER, f"read the current layers; {_PAST}"),
+        Mode("", _READER, f"read the current layers; {_PAST}", ignores="revision"),
     )
 
 
@@ -141,7 +147,8 @@ class _RolloutsQuery(Query, frozen=True):
 
     modes = (
         Mode("history", "keys_only id wait", "list past rollouts, which keep no secret values"),
-        Mode("", "reveal|keys_only id wait", "list the instances and the latest rollouts"),
+        Mode("keys_only", "id wait", "list the latest rollouts without values", ignores="reveal"),
+        Mode("", "reveal id wait", "list the instances and the latest rollouts"),
     )
 
 

@@ -15,6 +15,7 @@ from kvstore.member.api.rest.key_routes import RestKeys
 from kvstore.member.api.rest.leases import RestLeases
 from kvstore.member.api.rest.policies import RestPolicies
 from kvstore.member.api.rest.prefix_history import RestPrefixHistory
+from kvstore.member.api.rest.query import Query
 from kvstore.member.api.rest.readers import RestReaders
 from kvstore.member.api.rest.request import PATH, RestRequest, bad_request
 from kvstore.member.api.rest.revisions import RestRevisions
@@ -24,6 +25,7 @@ from kvstore.member.api.rest.service_states import RestServiceStates
 from kvstore.member.api.rest.services import RestServices
 from kvstore.member.api.rest.top import RestTop
 from kvstore.member.api.rest.txn import RestTxn
+from kvstore.member.api.rest.type_warnings import warning_headers, with_warnings
 from kvstore.member.api.rest.watch import IdleTimeout, RestWatches, Run, Streaming, after_revision
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
@@ -82,7 +84,9 @@ class RestRoute(NamedTuple):
             KvError: The query string is invalid.
         """
         if request.parsed is None:
-            request.parsed = self.declared.query.parse(request.query)
+            parser = self.declared.query
+            parse = parser.parse_head if request.method == "HEAD" else parser.parse
+            request.parsed = parse(request.query)
         return request.parsed
 
     def handle(self, request: RestRequest, caller: CallContext) -> Coroutine[Any, Any, Response]:
@@ -94,7 +98,17 @@ class RestRoute(NamedTuple):
         query = self.query(request)
         if query.mode.streams and request.method == "HEAD":
             raise bad_request(f"parameter {query.mode.selectors[0]!r} requires GET")
+        if query.warnings:
+            return self._handle_and_warn(request, query, caller)
         return self.declared.handler(self.handlers, request, query, caller)
+
+    async def _handle_and_warn(
+        self, request: RestRequest, query: Query, caller: CallContext
+    ) -> Response:
+        response = await self.declared.handler(self.handlers, request, query, caller)
+        if isinstance(response, Streaming):
+            return response._replace(head=response.head + warning_headers(query.warnings))
+        return with_warnings(response, query.warnings) if response.code is Code.OK else response
 
     def streams(self, request: RestRequest) -> bool:
         """Return whether the response may be ``Streaming``."""

@@ -89,6 +89,7 @@ class _ReadQuery(Query, frozen=True):
     wait: Wait = 0
     revision: Annotated[Number, "with 'watch' or 'wait', report changes after this revision"] = 0
 
+    head_ignores = ("watch",)
     modes = (
         Mode("watch", "revision", "stream the changes", streams=True),
         Mode("wait", "revision", "read the instance after its next change"),

@@ -1,4 +1,4 @@
-"""The header that warns about a value that does not have the type of its key."""
+"""The warning header, as for a value that does not have the type of its key."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -15,11 +15,15 @@ WARNING: Final = "X-Kvstore-Warning"
 _HEADER_BYTES_MAX: Final = 600
 
 
-def with_warnings(response: HttpResponse, warnings: Sequence[str]) -> HttpResponse:
-    """Add a header for each warning. Characters other than printable ASCII are escaped."""
+def warning_headers(warnings: Sequence[str]) -> bytes:
+    """Return a header for each warning. Characters other than printable ASCII are escaped."""
     escaped = [each.encode("unicode_escape")[:_HEADER_BYTES_MAX] for each in warnings]
-    lines = [b"%b: %b\r\n" % (WARNING.encode(), text) for text in escaped]
-    return replace(response, head=response.head + b"".join(lines))
+    return b"".join(b"%b: %b\r\n" % (WARNING.encode(), text) for text in escaped)
+
+
+def with_warnings(response: HttpResponse, warnings: Sequence[str]) -> HttpResponse:
+    """Add a header for each warning."""
+    return replace(response, head=response.head + warning_headers(warnings))
 
 
 async def with_type_warnings(

@@ -1,4 +1,7 @@
-"""A validator for the subset of JSON Schema that the OpenAPI document uses."""
+"""A validator for the subset of JSON Schema that the OpenAPI document uses.
+
+It closes the document's open objects, so that an undocumented field of a response fails a test.
+"""
 
 import re
 from typing import Any
@@ -65,7 +68,7 @@ def _parts(value, schema, document, where):
         for name, item in value.items():
             if name in properties:
                 yield from faults(item, properties[name], document, f"{where}.{name}")
-            elif schema.get("additionalProperties") is False:
+            elif "properties" in schema and isinstance(schema.get("additionalProperties"), bool):
                 yield f"{where}: {name} is unknown"
             elif isinstance(others := schema.get("additionalProperties"), dict):
                 yield from faults(item, others, document, f"{where}.{name}")

@@ -181,3 +181,31 @@ def test_schema_invalid_requests_are_rejected(name, value):
 
 def test_document_is_deterministic():
     assert msgspec.json.encode(document("3.7.1")) == msgspec.json.encode(DOCUMENT)
+
+
+def objects_in(node, seen):
+    """Yield the schemas with properties in a part of the document, following references once."""
+    if isinstance(node, dict):
+        if node.get("type") == "object" and "properties" in node:
+            yield node
+        name = node.get("$ref", "").rpartition("/")[2]
+        if name and name not in seen:
+            seen.add(name)
+            yield from objects_in(DOCUMENT["components"]["schemas"][name], seen)
+        node = list(node.values())
+    if isinstance(node, list):
+        for part in node:
+            yield from objects_in(part, seen)
+
+
+def test_every_response_explicitly_allows_the_fields_of_later_releases():
+    responses = [each["responses"] for item in DOCUMENT["paths"].values() for each in item.values()]
+    responses += [{"$ref": name} for name in ("ConfigView", "ConfigExplanation", "GatewayAnswer")]
+    objects = list(objects_in(responses, set()))
+    assert len(objects) > 100
+    assert [each for each in objects if each.get("additionalProperties") is not True] == []
+
+
+def test_rest_request_bodies_forbid_unknown_fields_as_the_member_does():
+    body = DOCUMENT["paths"]["/v1/txn"]["post"]["requestBody"]
+    assert {each["additionalProperties"] for each in objects_in(body, set())} == {False}

@@ -6,7 +6,7 @@ from itertools import combinations
 import pytest
 
 from kvstore.errors import KvError
-from kvstore.member.api.rest.modes import Mode, select_mode
+from kvstore.member.api.rest.modes import Mode, ignored_warnings, select_mode
 from kvstore.member.api.rest.router import GROUPS
 from tests.kvstore.member.api.rest.watch_client import Client
 from tests.kvstore.member.api.rest_conformance import DOCUMENT
@@ -18,17 +18,12 @@ each_route = pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.ha
 @pytest.mark.parametrize(
     ("target", "message"),
     [
-        ("config?prefix=a/&revision=3", "'revision' requires 'wait'.*/v1/state/"),
-        ("config?prefix=a/&format=json&revision=3", "'revision' requires 'wait'.*/v1/state/"),
         ("config?prefix=a/&stored", "'stored' requires 'format'"),
         ("config?prefix=a/&prefix", "'prefix' is missing"),
         ("config?prefix=a/&format=json&watch&wait=1", "'wait' cannot be combined with 'watch'\\."),
         ("kv/a?prefix&history", "'prefix' cannot be combined with 'history'.*/v1/history/"),
         ("config?prefix=a/&explain&watch", "'watch' cannot be combined with 'explain'"),
-        ("kv/a?prefix&raw", "'raw' cannot be combined with 'prefix'"),
-        ("revisions?revision=3&reveal", "'reveal' requires 'changes'"),
         ("revisions?changes", "'changes' requires 'revision' or 'time'"),
-        ("rollouts/a?reveal&keys_only", "'reveal' cannot be combined with 'keys_only'"),
     ],
 )
 @pytest.mark.parametrize("accept", ["*/*", "application/x-ndjson"])
@@ -37,6 +32,22 @@ async def test_parameter_without_an_effect_is_rejected(target, message, accept):
     with pytest.raises(KvError) as raised:
         await Client().ask("GET", f"/v1/{path}", query, Accept=accept)
     assert re.search(message, raised.value.hint or raised.value.message)
+
+
+@pytest.mark.parametrize(
+    ("target", "message"),
+    [
+        ("config?prefix=a/&revision=3", "'revision' requires 'wait'.*/v1/state/"),
+        ("config?prefix=a/&format=json&revision=3", "'revision' requires 'wait'.*/v1/state/"),
+        ("kv/a?prefix&raw", "'raw' cannot be combined with 'prefix'"),
+        ("revisions?revision=3&reveal", "'reveal' requires 'changes'"),
+        ("rollouts/a?reveal&keys_only", "'reveal' cannot be combined with 'keys_only'"),
+    ],
+)
+def test_parameter_that_a_release_accepted_gets_a_warning(target, message):
+    path, _, query = target.partition("?")
+    (warning,) = Client().router.route("GET", f"/v1/{path}").declared.query.parse(query).warnings
+    assert re.search(message, warning.replace("had no effect: it ", ""))
 
 
 @pytest.mark.parametrize(
@@ -76,7 +87,9 @@ def test_any_combination_is_used_in_full_or_explained(route):
                 assert misplaced in names
                 assert (other in names) == ("cannot be combined" in outcome.message)
             else:
-                assert outcome.names.issuperset(names)
+                warnings = ignored_warnings(outcome, route.query.modes, names)
+                unused = [name for name in names if name not in outcome.names]
+                assert [warning.split("'")[1] for warning in warnings] == unused
 
 
 def test_watch_as_a_path_points_to_the_parameter():
