@@ -33,6 +33,9 @@ SWITCHES: Final = frozenset(
 _ARGUMENT_OPTIONS: Final = {"prefix": ("--prefix",), "location": ("--file", "-f")}
 """Arguments that are options in other commands, and so can be given either way."""
 
+_LATER_COMMANDS: Final = frozenset({"explain", "deregister"})
+"""These yield an abbreviation to the older command that had it: ``exp`` still means ``export``."""
+
 
 class _ArgumentOption(click.Option):
     """An option that supplies the argument at a position."""
@@ -192,6 +195,7 @@ class FlagsGroup(CommandWithExample, click.Group):
         names = self.list_commands(ctx)
         if args[0] not in names:
             matches = [name for name in names if name.startswith(args[0])]
+            matches = [name for name in matches if name not in _LATER_COMMANDS] or matches
             args = [*matches, *args[1:]] if len(matches) == 1 else args
         if not ctx.resilient_parsing:
             check_supported(ctx, args[0])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import groupby
@@ -31,6 +32,7 @@ from kvstore.documents.planning.changes import PlannedChange, batch_of
 from kvstore.documents.type_markers import is_implied, is_marker
 from kvstore.errors import ErrorKind
 from kvstore.tools.common.consequences import KeyChanges
+from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types import MASK, calls
@@ -59,7 +61,8 @@ from kvstore.types import MASK, calls
     "differences",
     type=bool,
     metavar="",
-    help="Show the changes between versions.  [default: if any has a user, message or commit]",
+    help="Show the changes between versions.  [default: if any has a message or commit, or has a "
+    "user and is under a policy or shown at a terminal]",
 )
 @click.option(
     "--restore",
@@ -143,7 +146,7 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
         raise click.ClickException(f"no history for the key {shown}; {hint}")
     _explain_missing_authors(versions)
     if differences is None:
-        differences = any(map(attribution, versions))
+        differences = _shows_diffs(store, name, [(name, each) for each in versions])
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
@@ -178,7 +181,7 @@ def _show_prefix(
         raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")
     _explain_missing_authors([change.written for change in changes])
     if differences is None:
-        differences = any(attribution(change.written) for change in changes)
+        differences = _shows_diffs(store, prefix, [(it.key_bytes, it.written) for it in changes])
     if current_options().write_out == "json":
         for change in changes:
             fields = _to_object(change.written, _diff_of(change) if differences else None)
@@ -200,6 +203,18 @@ def _show_prefix(
                 value = "" if item is None else f"  {escape_truncated(item.value, VALUE_WIDTH)}"
                 write_lines(f"{kind} {name}{value}")
         write_lines("")
+
+
+def _shows_diffs(store: Store, prefix: bytes, versions: Sequence[tuple[bytes, KeyVersion]]) -> bool:
+    """Choose the default of ``--diff``, given each version with its key."""
+    if any(version.message or version.commit for _, version in versions):
+        return True
+    authored = [key for key, version in versions if version.user]
+    if not authored or sys.stdout.isatty() or current_options().write_out == "json":
+        return bool(authored)
+    # Scripts rely on the form from before state format 8, when only a policy recorded a bare user.
+    policies = Policies.read(store.transport, prefix)
+    return any(policies.match(key) != t.Policy() for key in authored)
 
 
 def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) -> list[PrefixChange]:

@@ -11,8 +11,10 @@ import threading
 import pytest
 
 from kvstore.cli.keys import search as searching
-from kvstore.client import SearchResult
+from kvstore.client import Client, SearchResult
 from kvstore.tools.common.policies import Policies
+from kvstore.types import Policy
+from tests.kvstore.cli.conftest import ask_in_memory
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -36,6 +38,28 @@ def test_each_version_is_listed_on_one_line(run, written):
         ("2", r"host=a\nport=1"), ("3", r"host=b\nport=1"), ("4", r"\x1b[31m\xff"),
         ("5", "(deleted)"), ("6", "new"),
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize("arguments", [["app/db"], ["--prefix", "app/"]])
+def test_author_alone_selects_diffs_only_at_a_terminal_or_under_a_policy(
+    arguments, run, db, kvstore_server, monkeypatch
+):
+    admin = Client.of(db.transport)
+    admin.user_add("root", "secret")
+    admin.role_add("root")
+    admin.user_grant_role("root", "root")
+    admin.auth_enable()
+    with kvstore_server.connect(user="root", password="secret") as store:
+        ask_in_memory(store, monkeypatch)
+        store.put("app/db", "db1")
+        values, diffs = (run("history", *arguments, f"--diff={it}") for it in (False, True))
+        assert b"user: root" in values[1]
+        assert run("history", *arguments) == values != diffs
+        with monkeypatch.context() as terminal:
+            terminal.setattr(sys.stdout, "isatty", lambda: True)
+            assert run("history", *arguments) == diffs
+        Client.of(store.transport).policy_set(Policy(b"app/", keep_versions=2))
+        assert run("history", *arguments) == diffs
 
 
 def test_diff_shows_changes_between_versions(run, written):
