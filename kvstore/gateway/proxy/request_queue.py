@@ -1,9 +1,9 @@
 """The queues of requests whose instances are all at their ``max_requests``.
 
-Each service has a queue, which is served in order of arrival while it is short. Under lasting
-overload, that order would send only requests whose clients are about to give up. So while a slow
-queue grows or loses requests, the newest go first. A queue that does neither, as with a batch job's
-eight threads and four slots, returns to the order of arrival, so that no request starves.
+Each service has a queue, which is served in order of arrival. Under lasting overload, that order
+would send only requests whose clients are about to give up. So the newest go first while a slow
+queue loses clients, or holds more than it can serve in time. A queue that is merely long, as with a
+batch job's 32 patient threads and four slots, keeps its order, so that no request starves.
 
 Workers cannot wake each other, so a worker polls while it has waiting requests. It reuses a slot
 that it has released immediately only if no other worker is waiting, which would otherwise starve.
@@ -23,7 +23,7 @@ WAIT_SECONDS: Final = 10.0
 SLOW_QUEUE_SECONDS: Final = 0.5
 """A queue is slow if its oldest request has waited this long."""
 OVERLOAD_SECONDS: Final = 4.0
-"""How long a queue counts as overloaded after it has reached a new length or lost a request."""
+"""How long a queue counts as overloaded after the last sign of it."""
 WAITING_MAX: Final = 256
 """The limit on a worker's waiting requests for one service."""
 POLL_SECONDS: Final = 0.002
@@ -49,10 +49,15 @@ class Waiter:
 
 @dataclass(slots=True)
 class _Queue:
-    """One service's waiting requests, oldest first."""
+    """One service's waiting requests.
 
-    waiters: dict[Waiter, None] = field(default_factory=dict)
-    peak_length: int = 0
+    Attributes:
+        waiters: The requests, oldest first, each with the value of ``sent`` when it arrived.
+        sent: How many requests have left the queue for an instance.
+    """
+
+    waiters: dict[Waiter, int] = field(default_factory=dict)
+    sent: int = 0
     overloaded_until: float = 0.0
 
     def in_serving_order(self, now: float) -> list[Waiter]:
@@ -60,6 +65,16 @@ class _Queue:
         if waiters[0].since + SLOW_QUEUE_SECONDS <= now < self.overloaded_until:
             waiters.reverse()
         return waiters
+
+    def remove(self, waiter: Waiter, now: float, *, is_sent: bool) -> None:
+        sent_meanwhile = self.sent - self.waiters.pop(waiter)
+        if is_sent:
+            self.sent += 1
+            return
+        has_given_up = now < waiter.since + WAIT_SECONDS
+        # Newest-first order itself sheds requests, so shedding alone must not sustain that order.
+        if has_given_up or len(self.waiters) > sent_meanwhile:
+            self.overloaded_until = now + OVERLOAD_SECONDS
 
 
 class RequestQueues:
@@ -86,13 +101,11 @@ class RequestQueues:
     def add(self, waiter: Waiter) -> None:
         """Queue a request, or shed it if its service's queue is full."""
         queue = self._queues.setdefault(waiter.service, _Queue())
-        if len(queue.waiters) >= queue.peak_length:
-            queue.overloaded_until = waiter.since + OVERLOAD_SECONDS
         if len(queue.waiters) >= WAITING_MAX:
+            queue.overloaded_until = waiter.since + OVERLOAD_SECONDS
             waiter.shed()
             return
-        queue.waiters[waiter] = None
-        queue.peak_length = max(queue.peak_length, len(queue.waiters))
+        queue.waiters[waiter] = queue.sent
         self.counts.set_waiting(is_waiting=True)
         if not self._is_polling:
             self._is_polling = True
@@ -102,9 +115,7 @@ class RequestQueues:
         """Remove a request, if it is in a queue."""
         if self._has(waiter):
             queue = self._queues[waiter.service]
-            del queue.waiters[waiter]
-            if not is_sent:
-                queue.overloaded_until = self._loop.time() + OVERLOAD_SECONDS
+            queue.remove(waiter, self._loop.time(), is_sent=is_sent)
             if not queue.waiters:
                 del self._queues[waiter.service]
                 self.counts.set_waiting(is_waiting=bool(self._queues))

@@ -48,6 +48,10 @@ class Request:
         self.attempts.end()
         self.finish(error.status)
 
+    def leave_if_queued(self) -> None:
+        if self.attempts.is_queued:
+            self.finish(0)
+
     def finish(self, status: int = 200) -> None:
         self.status, self.seconds = status, self._service.timers.now - self.began
         self.attempts.complete(status)
@@ -104,10 +108,39 @@ async def test_lasting_overload_serves_at_capacity_and_without_long_waits() -> N
     service, requests = Service(a="2"), []
     for _ in range(280):
         requests += service.send(seconds=0.2)
+        service.timers.call_later(0.7, requests[-1].leave_if_queued)
         service.wait(1 / 14)
     served = [each.seconds for each in requests if each.status == 200]
     assert len(served) >= 195
     assert sum(seconds > 0.8 for seconds in served) < 10
+
+
+@pytest.mark.parametrize("rate", [25, 60])
+async def test_overload_by_patient_clients_ends_in_short_waits(rate: int) -> None:
+    service, requests = Service(a="2"), []
+    for _ in range(30 * rate):
+        requests += service.send(seconds=0.2)
+        service.wait(1 / rate)
+    served = [each.seconds for each in requests if each.status == 200 and each.began > 20]
+    assert len(served) >= 95
+    assert max(served) < 0.8
+
+
+@pytest.mark.parametrize("is_disturbed", [False, True])
+async def test_long_queue_of_a_batch_job_keeps_or_regains_its_order(
+    is_disturbed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(request_queue, "POLL_SECONDS", 0.05)
+    service = Service(a="4")
+    requests: list[Request] = []
+    for step in range(600):
+        threads = min(step, 64)
+        requests += service.send(threads - sum(not each.status for each in requests), seconds=0.5)
+        if is_disturbed and step == 100:
+            service.send()[0].leave_if_queued()
+        service.wait(0.1)
+    shed = [each.began for each in requests if each.status == 503]
+    assert max(shed) < 20 if is_disturbed else not shed
 
 
 async def test_requests_wait_behind_slow_ones() -> None:
