@@ -105,6 +105,9 @@ class Server:
         if not error:
             await asyncio.sleep(min(seconds, SECONDS_MAX))
             return web.Response(status=status)
+        if status == 504:
+            # The gateway sends this status.
+            await asyncio.sleep(SECONDS_MAX)
         response = web.StreamResponse(status=status, headers={"Content-Length": "100"})
         await response.prepare(request)
         await response.write(b"partial")
@@ -134,6 +137,8 @@ class Service:
 
     async def run(self) -> t.Rollout:
         route = {"path": f"/{self.name}/*", "service": self.name, "timeouts": {"idle": "2s"}}
+        if self.name == "times-out":
+            route["timeouts"] = {"response": "2s"}
         if self.plan.is_sticky:
             route["sticky"] = "header:client"
         await self.db.put(f"gateway/routes/{self.name}", json.dumps(route))

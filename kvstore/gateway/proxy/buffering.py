@@ -1,8 +1,8 @@
 """Request buffering: the gateway reads a whole body first, so a slow client occupies no instance.
 
 A small body stays in memory, and a large one goes to an unnamed temporary file. One thread per
-worker performs all file operations in order, so the event loop never waits for the disk, and a
-file is never closed during a write. Spooled responses (``response_spool.py``) use the same space.
+space performs all file operations in order, so the event loop never waits for the disk, and a
+file is never closed during a write. Spooled responses (``response_spool.py``) have their own space.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ SMALL_BYTES_MAX: Final = 64 * 1024
 MEMORY_BYTES_MAX: Final = 64 * _MIB
 """For all bodies of a worker. Beyond it, small bodies go to files too."""
 DISK_BYTES_MAX: Final = 1024 * _MIB
-"""For all bodies of a worker."""
+"""For all uploads of a worker, and again for its responses."""
 CALLER_BYTES_MAX: Final = DISK_BYTES_MAX // 2
 """For the bodies of one caller, which must leave room for the others."""
 BODY_BYTES_MAX: Final = CALLER_BYTES_MAX
@@ -51,7 +51,7 @@ TOO_LARGE: Final = GatewayError(
 
 
 class BufferSpace:
-    """The memory, the disk space and the thread that a worker's buffered bodies share."""
+    """The memory, the disk space and the thread that a worker's uploads or responses share."""
 
     def __init__(self) -> None:
         self.memory_bytes = self.disk_bytes = 0
@@ -63,11 +63,11 @@ class BufferSpace:
         """Let the thread end after its pending work."""
         self.thread.shutdown(wait=False)
 
-    def reserve(self, caller: str, size_bytes: int, share: float) -> bool:
-        """Count more disk space, or return False if that would exceed this share of a limit."""
+    def reserve(self, caller: str, size_bytes: int) -> bool:
+        """Count more disk space, or return False if that would exceed a limit."""
         if (
-            self.disk_bytes + size_bytes > share * DISK_BYTES_MAX
-            or self._by_caller[caller] + size_bytes > share * CALLER_BYTES_MAX
+            self.disk_bytes + size_bytes > DISK_BYTES_MAX
+            or self._by_caller[caller] + size_bytes > CALLER_BYTES_MAX
         ):
             return False
         self.disk_bytes += size_bytes
@@ -145,10 +145,10 @@ class BufferFile:
         self._file = _TemporaryFile()
         self.reserved_bytes = 0
 
-    def reserve(self, size_bytes: int, share: float = 1.0) -> bool:
-        """Let the file grow to a length, or return False if that exceeds this share of a limit."""
+    def reserve(self, size_bytes: int) -> bool:
+        """Let the file grow to a length, or return False if that exceeds a limit."""
         missing = size_bytes - self.reserved_bytes
-        if missing > 0 and self._space.reserve(self._caller, missing, share):
+        if missing > 0 and self._space.reserve(self._caller, missing):
             self.reserved_bytes = size_bytes
         return size_bytes <= self.reserved_bytes
 

@@ -106,6 +106,8 @@ class Dispatcher:
         self._in_flight: set[InFlightRequest] = set()
         self.retry_budgets = RetryBudgets()
         self.buffer_space = BufferSpace()
+        self.spool_space = BufferSpace()
+        """Separate from the uploads' space, because only a response can wait for its client."""
         self._timer = loop.call_later(TICK_SECONDS, self._tick)
 
     def send_error(self, exchange: Exchange, rejection: GatewayError, request: Request) -> int:
@@ -232,6 +234,7 @@ class Dispatcher:
             task.cancel()
         self.balancer.close()
         self.buffer_space.close()
+        self.spool_space.close()
 
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_SECONDS, self._tick)

@@ -1,9 +1,9 @@
 """Load balancing: the less busy of two instances drawn by weight (power of two choices).
 
 Only the instances with the best ``Health`` are candidates. Among them, an instance is ejected
-temporarily if its connections keep failing or timing out. If most are ejected, the fault probably
-lies elsewhere, so all candidates that accept connections are used. A status never ejects: an
-instance that returns only server errors rests (``resting.py``), unless most candidates do.
+temporarily if its connections keep failing. If most are ejected, the fault probably lies elsewhere,
+so all candidates that accept connections are used. A status or a slow response never ejects: an
+instance that only returns server errors or hangs rests (``resting.py``), unless most candidates do.
 
 A new instance may start with a part of its weight (``slow_start.py``), and any instance may limit
 its concurrent requests (``request_limit.py``).

@@ -15,7 +15,7 @@ import msgspec
 from kvstore.gateway import grpc_status
 from kvstore.gateway.errors import GatewayError, date_line
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedBody
-from kvstore.gateway.proxy.request_headers import forwarded_trailers
+from kvstore.gateway.proxy.request_headers import forwarded_trailers, has_connection_login
 from kvstore.gateway.proxy.response_headers import (
     MOVED,
     HeaderEdits,
@@ -229,7 +229,7 @@ class Relay:
 
     def _start_spool(self, server: ClientConnection | ClientStream) -> bool:
         """Start spooling the response, or return False if there is no space."""
-        spool = ResponseSpool(self._dispatcher.buffer_space, self._caller, server, self.client)
+        spool = ResponseSpool(self._dispatcher.spool_space, self._caller, server, self.client)
         if not spool.open():
             return False
         self._spool = spool
@@ -240,7 +240,7 @@ class Relay:
         try:
             await spool.drain(self._send_spooled)
         except OSError as error:
-            self._dispatcher.buffer_space.log_file_error("response", error)
+            self._dispatcher.spool_space.log_file_error("response", error)
             if self._server is not None:
                 self._server.abort()
                 self._server = None
@@ -270,6 +270,8 @@ class Relay:
             return
         self._decision = decision
         self._head = head
+        if has_connection_login(head):
+            self._attempts.owner = self.client.peer
         self._body_bytes_max = limit = decision.policy.body_bytes_max
         if limit is not None and self._is_too_long(max(self.request.length, self._received_bytes)):
             return
@@ -340,6 +342,8 @@ class Relay:
 
     def _send(self, connection: ClientConnection | ClientStream, state: InstanceState) -> None:
         self._server = connection
+        if self._attempts.owner is not None and isinstance(connection, ClientConnection):
+            connection.owner = self._attempts.owner
         request = self.request
         head = self._head + self._trace_lines(state)
         if request.upgrade:
@@ -660,7 +664,10 @@ class Relay:
             self._end()
             return
         is_draining = self.request.is_grpc and self._must_drain_grpc(self._dispatcher.now())
-        self._attempts.end("" if self.client.is_awaited else "response timed out")
+        if self.client.is_awaited or is_draining:
+            self._attempts.end()
+        else:
+            self._attempts.time_out()
         if self.status:
             self._abort("left" if is_draining else "timeout")
             return

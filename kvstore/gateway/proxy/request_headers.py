@@ -24,6 +24,9 @@ _OWN_NAME: Final = b"kvstore-gateway"
 GATEWAYS_MAX: Final = 10
 """A request that has passed through this many gateways is considered to be in a loop."""
 
+has_connection_login: Final = re.compile(rb"\nauthorization: (?i:ntlm|nego|kerberos)").search
+"""Finds credentials in a forwarded head that authenticate the whole connection (RFC 4559 §6)."""
+
 
 def forwarded_request_headers(
     head: RequestHead, decision: Decision, consumer: Consumer | None, reserved: ReservedHeaders

@@ -24,8 +24,6 @@ from kvstore.shared.http.interfaces import Exchange
 BLOCK_BYTES: Final = READ_BYTES
 SPOOL_BYTES_MIN: Final = 4 * BLOCK_BYTES
 """A spool counts as at least this long, which limits their number, and so their tails' memory."""
-SPACE_SHARE: Final = 0.75
-"""Responses leave the rest of each limit to uploads, which cannot fall back to backpressure."""
 
 
 def is_live(response: ResponseHead) -> bool:
@@ -131,7 +129,7 @@ class ResponseSpool:
         return True
 
     def _reserve(self, size_bytes: int) -> bool:
-        has_room = self._file.reserve(size_bytes, SPACE_SHARE)
+        has_room = self._file.reserve(size_bytes)
         if not has_room:
             self._space.log_full("a slow download keeps its instance busy")
         return has_room

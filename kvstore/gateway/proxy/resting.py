@@ -8,9 +8,12 @@ is too long to be chance, given the other instances' responses since the run beg
     5 errors      0 of  10 failed    (1/12)^5 = 1 in 250,000    It rests.
     20 errors    36 of  40 failed    (37/42)^20 = 1 in 13       It does not.
 
-A sticky client's requests are not spread, so its errors count once per run. A request that hangs
-until its client leaves is an error too. An impatient client leaves every instance, so it is no
-different from one that sends bad requests.
+A request that hangs until it times out or its client leaves is an error too. An impatient client
+leaves every instance, so it is no different from one that sends bad requests.
+
+A sticky client's requests are not spread, so its errors count once per run. Its successive timeouts
+all count, or a hung instance with few clients would keep them forever. Parallel ones, as from one
+slow page, count once.
 
 Unlike an ejection, a rest never stops all requests. The remaining ones, its *trials*, end it at the
 first success. They follow the gateway's schedule (``trials.py``), except while a rollout needs them
@@ -68,8 +71,8 @@ class Rest:
         self.errors = 0
         self._before = Responses()
         """The service's counts when the run began."""
-        self._clients: set[int] = set()
-        """The sticky clients that the run has counted."""
+        self._clients: dict[int, float] = {}
+        """When the run last counted an error of each sticky client."""
         self._trials = 0
         """The trials that this worker has sent."""
         self._paused_at = 0.0
@@ -92,17 +95,21 @@ class Rest:
         """Whether the instance rests, and the schedule has begun to space out its trials."""
         return self.is_resting and self._schedule.trials > LASTING_TRIALS
 
-    def record_error(self, now: float, client: int | None = None) -> bool:
+    def record_error(
+        self, now: float, client: int | None = None, hung_since: float = -math.inf
+    ) -> bool:
         """Count a server error, and return whether to report that the instance rests.
 
         Args:
             now: The current time.
             client: The affinity of a sticky client, or None.
+            hung_since: When the request was sent, if it has timed out.
         """
-        if client in self._clients:
-            return False
-        if client is not None and len(self._clients) < CLIENTS_MAX:
-            self._clients.add(client)
+        if client is not None:
+            if hung_since < self._clients.get(client, -math.inf):
+                return False
+            if client in self._clients or len(self._clients) < CLIENTS_MAX:
+                self._clients[client] = now
         if not self.errors:
             self._before = Responses(self.service.successes, self.service.errors)
         if not self._trials:

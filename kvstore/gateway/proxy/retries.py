@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kvstore.gateway.routing.policy import Decision
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.head_parser import Request
+    from kvstore.shared.http.peer import Peer
 
 REPLAY_BYTES_MAX: Final = 64 * 1024
 """The longest request body that is kept for a retry."""
@@ -44,11 +45,12 @@ class Attempts:
         failure: The error of the last attempt.
         retries: The failed attempts before the last one.
         slot: The current attempt's part of its instance's ``max_requests``, or None.
+        owner: The client, if its request logs in on the instance's connection; otherwise None.
     """
 
     __slots__ = (
         "_began", "_decision", "_dispatcher", "_ended", "_full", "_refusals", "_tried", "_waiter",
-        "failure", "retries", "slot", "state", "was_idle",
+        "failure", "owner", "retries", "slot", "state", "was_idle",
     )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher) -> None:
@@ -64,6 +66,7 @@ class Attempts:
         """The instance that the last ``begin`` chose, if it failed for lack of room."""
         self._waiter: Waiter | None = None
         self.slot: Slot | None = None
+        self.owner: Peer | None = None
         self.was_idle = False
         self.state: InstanceState | None = None
         self.failure = _NO_INSTANCE
@@ -192,11 +195,14 @@ class Attempts:
         self, state: InstanceState, decision: Decision, request: Request
     ) -> ClientConnection | ClientStream | None:
         """Return a pooled connection, or None if the request needs a new one."""
-        connection = None
+        connection: ClientConnection | ClientStream | None = None
         # If one pooled connection was closed, the others may have been closed too.
         if state not in self._tried[:-1]:
             pool = state.pool_for(request)
-            connection = pool.take(self._dispatcher.now(), is_repeatable=False)
+            if self.owner is not None and pool is state.pool:
+                connection = state.pool.take_reserved(self.owner)
+            if connection is None:
+                connection = pool.take(self._dispatcher.now(), is_repeatable=False)
             if connection is None and self._can_repeat(decision, request):
                 connection = pool.take(self._dispatcher.now(), is_repeatable=True)
         self.was_idle = connection is not None
@@ -269,12 +275,19 @@ class Attempts:
         if self.state is not None and seconds >= SLOW_SECONDS:
             self._record_error(self.state)
 
-    def _record_error(self, state: InstanceState) -> None:
+    def time_out(self) -> None:
+        """End the current attempt after a timeout, which may be the request's own fault."""
+        if self.state is not None:
+            waited = self.seconds(self._dispatcher.clock())
+            self._record_error(self.state, hung_since=self._dispatcher.now() - waited)
+        self.end()
+
+    def _record_error(self, state: InstanceState, hung_since: float = -math.inf) -> None:
         decision, dispatcher = self._decision, self._dispatcher
         assert decision is not None, "an attempt is in progress"
         # If no other instance gets such requests, nothing shows that they would succeed elsewhere.
         has_peers = len(decision.instances) > 1
-        if has_peers and state.rest.record_error(dispatcher.now(), decision.affinity):
+        if has_peers and state.rest.record_error(dispatcher.now(), decision.affinity, hung_since):
             dispatcher.on_resting(state.instance)
 
     def end(self, fault: str = "") -> None:

@@ -38,6 +38,7 @@ IDLE_SECONDS_MAX: Final = 60.0
 """Many servers keep idle connections open forever, and each costs a file descriptor."""
 _CONTINUE: Final = 100
 _FINAL: Final = 200
+_UNAUTHORIZED: Final = 401
 _SERVER_ERROR: Final = 500
 SUCCESSES: Final = range(200, 300)
 _READ_BYTES: Final = 64 * 1024
@@ -111,6 +112,8 @@ class ClientConnection(asyncio.Protocol):
         self.ip = ""
         self.idle_since = 0.0
         """The loop time at which its last response completed."""
+        self.owner: object = None
+        """The client that has begun to log in on this connection, which no other may then use."""
         self._receiver: ResponseReceiver | None = None
         self._method = b""
         self._head = b""
@@ -350,7 +353,7 @@ class ClientConnection(asyncio.Protocol):
         self._receiver = None
         self._body = None
         is_reusable = self._keeps_alive and not rest
-        if is_reusable and self._is_plain and self._status < _SERVER_ERROR:
+        if is_reusable and self._is_plain and self._status < _SERVER_ERROR and self.owner is None:
             self._pool.release(self)
             return True
         self.resume()
@@ -360,6 +363,11 @@ class ClientConnection(asyncio.Protocol):
             return False
         if not (is_uploaded and is_reusable):
             self.abort()
+        elif self.owner is not None and self._status == _UNAUTHORIZED:
+            self._pool.reserve(self)
+        elif self.owner is not None:
+            # The login is complete. Even its owner may be a proxy that has several users.
+            self.reset()
         elif self._status == _SERVER_ERROR:
             # uvicorn closes the connection shortly after an unhandled exception, without notice.
             self.reset()
@@ -456,6 +464,8 @@ class Pool:
         self.host = host
         self.port = port
         self._idle: list[ClientConnection] = []
+        self._reserved: list[ClientConnection] = []
+        """The idle connections that await the next step of their owners' logins, oldest first."""
         self._heads = heads
         self._tls = tls
         self._now = asyncio.get_running_loop().time
@@ -505,6 +515,22 @@ class Pool:
         else:
             connection.abort()
 
+    def reserve(self, connection: ClientConnection) -> None:
+        """Keep a connection for its owner, who must respond to the server's challenge on it."""
+        connection.idle_since = self._now()
+        self._reserved.append(connection)
+        if len(self._reserved) > IDLE_CONNECTIONS_MAX:
+            self._reserved.pop(0).reset()
+
+    def take_reserved(self, owner: object) -> ClientConnection | None:
+        """Take the connection on which a client has begun to log in, if there is one."""
+        for connection in self._reserved:
+            transport = connection.transport
+            if connection.owner is owner and transport is not None and not transport.is_closing():
+                self._reserved.remove(connection)
+                return connection
+        return None
+
     def read(self, raw: bytes, method: bytes) -> ResponseHead:
         """Parse a response head.
 
@@ -518,15 +544,17 @@ class Pool:
 
     def forget(self, connection: ClientConnection) -> None:
         """Remove a closed connection."""
-        if connection in self._idle:
-            self._idle.remove(connection)
+        idle = self._idle if connection.owner is None else self._reserved
+        if connection in idle:
+            idle.remove(connection)
 
     def close_expired(self, now: float) -> None:
         """Close connections that have been idle for too long."""
-        while self._idle and now - self._idle[0].idle_since > IDLE_SECONDS_MAX:
-            self._idle.pop(0).abort()
+        for idle in (self._idle, self._reserved):
+            while idle and now - idle[0].idle_since > IDLE_SECONDS_MAX:
+                idle.pop(0).abort()
 
     def close(self) -> None:
         """Close all idle connections."""
-        for connection in list(self._idle):
+        for connection in (*self._idle, *self._reserved):
             connection.abort()

@@ -142,8 +142,10 @@ class _Request:
 
     def finish(self, response: Response) -> None:
         status, seconds, error = response
-        if error in ("backend_lost", "timeout"):
+        if error == "backend_lost":
             self.attempts.end(error)
+        elif error == "timeout":
+            self.attempts.time_out()
         elif error == "client_lost":
             self.attempts.abandon(seconds)
         self.attempts.complete(status)

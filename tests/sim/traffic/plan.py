@@ -13,6 +13,7 @@ HARMFUL = {
     "errors": "30% or all of the requests get 500 or 503",
     "unavailable": "every request gets 503",
     "hangs": "30% or all of the requests get no response",
+    "times-out": "30% or all of the requests hang until the route's timeout",
     "breaks-off": "30% or all of the responses end after their status line",
     "stalls": "30% or all of the responses time out after their status line",
     "rejects": "every request gets 401",
@@ -46,6 +47,7 @@ OLD, BAD, NEW = "old", "bad", "new"
 
 _SHARED = ("incident", "shared-check", "shared-slowness", "during-incident")
 _WITH_SICK = ("beside-sick", "already-sick")
+_UNFINISHED = ("hangs", "times-out", "breaks-off", "stalls")
 _FAILING = ("errors", "beside-sick", "during-incident", "during-outage", "retried")
 
 
@@ -100,7 +102,7 @@ class Plan(msgspec.Struct, frozen=True):
     @property
     def is_masked(self) -> bool:
         """Whether the change fails too few requests to stand out from the steady errors."""
-        is_partial = self.share < 1 and self.kind in (*_FAILING, "hangs", "breaks-off", "stalls")
+        is_partial = self.share < 1 and self.kind in (*_FAILING, *_UNFINISHED)
         return is_partial and self.steady_share > 0 and self._requests_per_bake < 300
 
     @property
@@ -188,6 +190,8 @@ class Behavior:
                 return usual._replace(status=503)
             case "hangs" if is_hit:
                 return usual._replace(seconds=math.inf)
+            case "times-out" if is_hit:
+                return Response(504, 2.0, "timeout")
             case "breaks-off" if is_hit:
                 return usual._replace(error="backend_lost")
             case "stalls" if is_hit:

@@ -55,7 +55,7 @@ async def _unread(
             await until(lambda: client.is_slow)
             yield front, head, reader
         await until(
-            lambda: not (front.dispatcher._in_flight or front.dispatcher.buffer_space.disk_bytes)
+            lambda: not (front.dispatcher._in_flight or front.dispatcher.spool_space.disk_bytes)
         )
 
 
@@ -78,7 +78,7 @@ async def test_trailers_follow_the_spooled_body() -> None:
 
 async def test_client_that_leaves_frees_its_space() -> None:
     async with _unread(_large()) as (front, _, _):
-        await until(lambda: front.dispatcher.buffer_space.disk_bytes > SPOOL_BYTES_MIN)
+        await until(lambda: front.dispatcher.spool_space.disk_bytes > SPOOL_BYTES_MIN)
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ async def test_streams_and_other_routes_keep_backpressure(
     buffer: bytes, header: tuple[bytes, bytes]
 ) -> None:
     async with _unread(Message(b"200", [header], bytes(SIZE)), buffer) as (front, _, _):
-        assert not front.dispatcher.buffer_space.disk_bytes
+        assert not front.dispatcher.spool_space.disk_bytes
 
 
 @pytest.mark.parametrize(
@@ -125,23 +125,42 @@ async def test_unreadable_file_aborts_the_response(monkeypatch: pytest.MonkeyPat
     async with _unread(_large()) as (front, head, reader):
         await until(
             lambda: (
-                front.dispatcher.buffer_space.disk_bytes > SPOOL_BYTES_MIN
+                front.dispatcher.spool_space.disk_bytes > SPOOL_BYTES_MIN
                 or not front.dispatcher._in_flight
             )
         )
         assert not (await read_message(head, reader)).is_complete
 
 
-def test_downloads_leave_room_for_other_callers_and_for_uploads() -> None:
+def test_downloads_leave_room_for_other_callers() -> None:
     def spools(caller: str) -> int:
         unused: Any = None
-        return sum(ResponseSpool(space, caller, unused, unused).open() for _ in range(400))
+        return sum(ResponseSpool(space, caller, unused, unused).open() for _ in range(600))
 
     with closing(BufferSpace()) as space:
-        assert [spools(caller) for caller in "abc"] == [384, 384, 0]
-        assert BufferFile(space, "a").reserve(128 << 20)
-        assert not BufferFile(space, "a").reserve(1)
-        assert BufferFile(space, "c").reserve(128 << 20)
+        assert [spools(caller) for caller in "abc"] == [512, 512, 0]
+
+
+async def test_download_takes_no_space_from_uploads() -> None:
+    async with _unread(_large()) as (front, _, _):
+        await until(lambda: front.dispatcher.spool_space.disk_bytes)
+        for caller in ("127.0.0.1", "other"):
+            upload = BufferFile(front.dispatcher.buffer_space, caller)
+            assert upload.reserve(buffering.BODY_BYTES_MAX)
+
+
+@pytest.mark.parametrize(("is_last", "trailers"), [(False, b""), (True, b""), (True, b"a: 1\r\n")])
+async def test_finished_response_does_not_resume_a_connection_that_another_may_have_paused(
+    is_last: bool, trailers: bytes
+) -> None:
+    source, sent = mock.Mock(), bytearray()
+    with (
+        closing(BufferSpace()) as space,
+        closing(ResponseSpool(space, "a", source, mock.Mock(is_slow=False))) as spool,
+    ):
+        spool.add(b"data", is_last=is_last, trailers=trailers)
+        await spool.drain(sent.extend)
+    assert (sent, source.resume.called) == (b"data", not is_last)
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from kvstore import types as t
+from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.load_balancer import RESTING
 from kvstore.gateway.proxy.resting import CLIENTS_MAX, ERRORS_MIN
@@ -26,6 +27,7 @@ from tests.support.waiting import until
 
 HANGS = 0
 """The status of a request that gets no response before its client leaves."""
+TIMES_OUT = -1
 
 
 class Service:
@@ -50,6 +52,8 @@ class Service:
         status = status_of(attempts.instance)
         if status == HANGS:
             attempts.abandon(2.0)
+        elif status == TIMES_OUT:
+            attempts.time_out()
         attempts.complete(status)
         return attempts.instance
 
@@ -135,7 +139,7 @@ async def test_instance_is_published_as_failing_for_as_long_as_it_rests() -> Non
     assert service.dispatcher.errors.measure(service.timers.now) == {}
 
 
-@pytest.mark.parametrize("error", [502, 503, 504, HANGS])
+@pytest.mark.parametrize("error", [502, 503, 504, HANGS, TIMES_OUT])
 async def test_every_kind_of_error_makes_an_instance_rest(error: int) -> None:
     service = Service("abc", error=error)
     service.load(3, "a")
@@ -158,6 +162,46 @@ async def test_errors_of_one_sticky_client_move_no_other(error: int) -> None:
     for _ in range(50):
         service.send(lambda _: error, affinity=99)
     assert [service.send(lambda _: 200, affinity=client) for client in range(40)] == before
+
+
+@pytest.mark.parametrize("clients", [1, 3, 30])
+async def test_hung_instance_loses_its_sticky_clients_however_few(clients: int) -> None:
+    service = Service("abc")
+    homes = {client: service.send(lambda _: 200, affinity=client) for client in range(200)}
+    stuck = [client for client, home in homes.items() if home == "a"][:clients]
+    others = [client for client, home in homes.items() if home != "a"][:5]
+    chosen = []
+    for _ in range(90):
+        service.timers.now += 1
+        for client in stuck + others:
+            name = service.send(lambda it: TIMES_OUT if it == "a" else 200, affinity=client)
+            chosen.append(name)
+    assert service.resting == "a"
+    assert chosen[len(chosen) // 2 :].count("a") <= 2
+
+
+@pytest.mark.parametrize("start", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
+async def test_timeouts_of_one_page_count_once_and_do_not_eject(start: bytes) -> None:
+    async def hang(_head: bytes, reader: Reader, writer: Writer) -> None:
+        writer.write(start)
+        await reader.read()
+
+    fakes = [await FakeInstance(hang).start() for _ in range(2)]
+    async with gateway(*fakes) as front:
+        route = read_route("web", b"service: web\nsticky: address\ntimeouts: {response: 1h}")
+        front.proxy.table = front.proxy.table.with_routes({"web": route})
+        dispatcher, now = front.dispatcher, front.dispatcher.now()
+        dispatcher.now = lambda: now
+        request = b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n"
+        page = asyncio.gather(*(front.send(request) for _ in range(8)))
+        await until(lambda: sum(len(each.heads) for each in fakes) == 8)
+        await until(lambda: not (start and any(each.wait(now) for each in dispatcher._in_flight)))
+        for relay in list(dispatcher._in_flight):
+            relay.expire()
+        await page
+        states = map(dispatcher.balancer.of, front.proxy.table.services.instances("web"))
+        assert sum(each.rest.errors for each in states) == 1
+        assert dispatcher.balancer.ejected_keys(now) == []
 
 
 @pytest.mark.parametrize("failing", ["ab", "abc"])
