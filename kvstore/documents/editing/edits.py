@@ -11,6 +11,7 @@ from kvstore.documents.layers import type_warning
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import DEPTH_MAX, NamePath
 from kvstore.documents.planning.respelling import respelled
+from kvstore.documents.planning.unchanged import by_owner
 from kvstore.util.quoting import escape_bytes
 
 
@@ -137,7 +138,7 @@ def edited(stored: Tree, shown: Sequence[Leaf], saved: Sequence[Leaf]) -> list[L
         saved: The text after the edit.
     """
     originals = {leaf.path: leaf for leaf in leaves_of(stored)}
-    before, after = _by_owner(shown, originals), _by_owner(saved, originals)
+    before, after = by_owner(shown, originals), by_owner(saved, originals)
     result = []
     for path, group in after.items():
         original, first = originals.get(path), group[0]
@@ -167,18 +168,6 @@ def edited_properties(stored: Tree, saved: Sequence[Leaf]) -> list[Leaf]:
             kind = "" if type_warning(original.hint.kind, leaf.value) else original.hint.kind
             result.append(_replacing(original, leaf, kind or leaf.hint.kind))
     return list(leaves_of(tree_of(result)))
-
-
-def _by_owner(
-    leaves: Sequence[Leaf], originals: dict[NamePath, Leaf]
-) -> dict[NamePath, list[Leaf]]:
-    """Group the leaves that are members of one stored value, which is then an object."""
-    groups: dict[NamePath, list[Leaf]] = {}
-    for leaf in leaves:
-        parents = (leaf.path[:depth] for depth in range(1, len(leaf.path)))
-        owner = next((path for path in parents if path in originals), leaf.path)
-        groups.setdefault(owner, []).append(leaf)
-    return groups
 
 
 def _content(leaves: Sequence[Leaf]) -> list[tuple[NamePath, bytes, str]]:

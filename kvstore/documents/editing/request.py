@@ -9,7 +9,7 @@ from kvstore import types as t
 from kvstore.documents.editing.body import Body, parse_body
 from kvstore.documents.editing.edits import edited, edited_properties, patched
 from kvstore.documents.editing.stored import stored_text, stored_tree
-from kvstore.documents.editing.whole_file import whole_file_leaves
+from kvstore.documents.editing.whole_file import check_edited_files, whole_file_leaves
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.parsing.key_file import FIELDS, HEADING
 from kvstore.documents.parsing.leaves import Leaf
@@ -36,7 +36,10 @@ def requested_document(
         return body._replace(leaves=whole_file_leaves(request, body, listing, policies))
     warnings = list(body.warnings)
     leaves = _leaves(request, body, listing, policies, warnings.append)
-    return Body(_unmasked(request, leaves, listing, policies), warnings)
+    leaves = _unmasked(request, leaves, listing, policies)
+    if request.stored:
+        check_edited_files(request.prefix, leaves, listing)
+    return Body(leaves, warnings)
 
 
 def _export_warnings(request: t.ConfigApplyRequest, body: Body, listing: Listing) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from kvstore import types as t
@@ -9,7 +10,9 @@ from kvstore.documents.editing.body import Body, parse_body
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
+from kvstore.documents.planning.unchanged import is_file
 from kvstore.documents.whole_file import whole_file_problem
 from kvstore.util.quoting import escape_bytes
 
@@ -22,8 +25,7 @@ def whole_file_leaves(
     Raises:
         FormatError: Readers could not read the file, or it would expose a secret or store a mask.
     """
-    if problem := whole_file_problem(request.document):
-        raise FormatError(f"the file cannot be stored whole: {problem}")
+    _check_whole(request.document)
     prefix = request.prefix
     is_secret_file = policies.is_secret(prefix)
     stored_values = _stored_values(request, listing)
@@ -43,6 +45,27 @@ def whole_file_leaves(
         stored = stored_leaves(prefix, listing)
         leaves += (leaf for leaf in stored if policies.is_secret(prefix + leaf.name))
     return leaves
+
+
+def check_edited_files(prefix: bytes, leaves: Sequence[Leaf], listing: Listing) -> None:
+    """Parse each file that an edit has changed. The edited text shows it only as a string.
+
+    Raises:
+        FormatError: Readers could not read one of them.
+    """
+    for leaf in filter(is_file, leaves):
+        key = prefix + leaf.name
+        if key in listing.items and listing.items[key].value == leaf.value:
+            continue
+        if not leaf.name:
+            _check_whole(leaf.value)
+        elif problem := next(syntax_warnings({key: leaf.value}), ""):
+            raise FormatError(problem, leaf.line)
+
+
+def _check_whole(data: bytes) -> None:
+    if problem := whole_file_problem(data):
+        raise FormatError(f"the file cannot be stored whole: {problem}")
 
 
 def _stored_values(request: t.ConfigApplyRequest, listing: Listing) -> dict[bytes, bytes]:

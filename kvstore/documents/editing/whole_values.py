@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 
 from kvstore.documents.editing.stored import ShapeError, Tree
-from kvstore.documents.layers import EXTENSIONS
 from kvstore.documents.output import encode_document
 from kvstore.documents.parsing.leaves import Leaf, format_of_value, members_of, typed, with_digits
 from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.parsing.round_trip import caveats_of
+from kvstore.documents.planning.unchanged import is_file
 from kvstore.documents.values import parse_document
 from kvstore.documents.whole_file import may_have_comments
 from kvstore.util.quoting import escape_bytes
@@ -29,10 +29,10 @@ def holds_object(leaf: Leaf) -> bool:
     try:
         document = parse_document(leaf.value.decode())
     except ValueError:
-        if _is_file(leaf):
+        if is_file(leaf):
             raise unpatchable(leaf, "it is not one valid JSON or YAML document") from None
         return False
-    return isinstance(document, dict) and (bool(document) or _is_file(leaf))
+    return isinstance(document, dict) and (bool(document) or is_file(leaf))
 
 
 def patched_value(
@@ -76,7 +76,7 @@ def patched_value(
         raise unpatchable(leaf, "its comments would be lost")
     elif any(caveats_of(root)):
         raise unpatchable(leaf, "YAML parsers disagree on some of its text, such as no or 010")
-    hint = leaf.hint if _is_file(leaf) else leaf.hint._replace(kind="json")
+    hint = leaf.hint if is_file(leaf) else leaf.hint._replace(kind="json")
     return leaf._replace(value=value, hint=hint)
 
 
@@ -87,12 +87,6 @@ def unpatchable(leaf: Leaf, reason: str) -> ShapeError:
         f"a patch cannot rewrite {subject}: {reason}; write the key directly, or replace the "
         "document with PUT"
     )
-
-
-def _is_file(leaf: Leaf) -> bool:
-    """Check whether documents expand a value because of its name."""
-    name = leaf.name.decode(errors="replace").lower()
-    return not leaf.hint.kind and (not name or name.endswith(EXTENSIONS))
 
 
 def _object_of(node: Tree | Leaf) -> Any:

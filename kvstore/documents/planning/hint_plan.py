@@ -1,7 +1,7 @@
 """Plans the changes to hints that accompany the changes to values (decision 18).
 
-Writing only a hint still wakes watchers and aborts rollouts. An unchanged key therefore gets its
-first hint, and loses its type marker, only along with another change or on request.
+Writing only a hint still changes a key's author, wakes watchers and aborts rollouts. A key with an
+unchanged value is therefore written only if the source retypes or moves it, or on request.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kvstore.documents.hints import NO_HINT, Hint, in_document_order
 from kvstore.documents.layers import Layer
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import stored_hints
-from kvstore.documents.planning.order_plan import is_in_order, reordered, with_new_keys
+from kvstore.documents.planning.order_plan import has_moves, is_in_order, reordered, with_new_keys
 from kvstore.documents.type_markers import RETYPED_MAX, is_marker, obsolete_markers
 from kvstore.types import FORMAT_WITH_HINTS
 from kvstore.util.quoting import escape_bytes, some_of
@@ -28,16 +28,16 @@ NOT_PERMITTED: Final = "recording them needs write permission on more keys"
 
 
 class FirstHints(enum.Enum):
-    """When unchanged keys get the types and positions that they lack."""
+    """When unchanged keys get the types that they lack."""
 
     NEVER = enum.auto()
-    """For a patch, which must not write the keys that it does not name."""
+    """For a patch or an edit, whose source has the stored hint of each key that it leaves alone."""
     WITH_CHANGES = enum.auto()
     """For ``apply``: a pipeline with an unchanged file must not start to write after an upgrade."""
     IF_DIFFERENT = enum.auto()
-    """Whenever the document would otherwise differ from the source."""
+    """Whenever the source gives a key another type than an export would."""
     ALWAYS = enum.auto()
-    """Even if that only replaces type markers."""
+    """Together with their positions, and even if that only replaces type markers."""
 
 
 class PlanOptions(NamedTuple):
@@ -125,22 +125,23 @@ class HintPlanner:
 
     def plan(self) -> tuple[list[PlannedChange], list[str]]:
         """Return all changes, and warnings about the hints that are omitted."""
-        order = self._hints.order
-        targets = unmoved = self._ranked(with_new_keys(order, self._ranks))
-        if not is_in_order(order, unmoved):
-            targets = self._ranked(reordered(order, self._ranks, self._changes))
-        unwritten = [key for key in targets if key not in self._changes]
-        different = [key for key in unwritten if targets[key] != self._stored(key)]
-        missing = {key for key in different if self._is_missing(key, targets[key])}
-        has_changes = bool(self._changes) or len(missing) < len(different)
-        skipped = self._skipped(unwritten, missing, has_changes=has_changes)
-        skipped -= {key for key in different if key not in missing}
-        skipped |= set(filter(self._options.is_forbidden, unwritten))
-        warnings = list(self._warnings([key for key in different if key in skipped]))
-        if any(targets[key].rank != self._ranks[key] for key in skipped):
+        wanted, is_forbidden = self._hints.wanted, self._options.is_forbidden
+        unwritten = [key for key in wanted if key not in self._changes]
+        named = [key for key in unwritten if wanted[key] != self._stored(key)]
+        skipped = {*self._deferred(named), *filter(is_forbidden, named)}
+        written = {*self._changes, *named} - skipped
+        targets = self._placed(written, may_move=True)
+        moved = [key for key in unwritten if targets[key].rank != self._ranks[key]]
+        if blocked := list(filter(is_forbidden, moved)):
             # Half of a reordering would give an order that nobody asked for.
-            targets = unmoved
-        targets = {key: hint for key, hint in targets.items() if key not in skipped}
+            targets = self._placed(written, may_move=False)
+        else:
+            written.update(moved)
+        if self._options.first_hints is FirstHints.ALWAYS:
+            written.update(key for key in unwritten if not is_forbidden(key))
+        skipped.update(blocked)
+        warnings = list(self._warnings([key for key in unwritten if key in skipped]))
+        targets = {key: hint for key, hint in targets.items() if key in written}
         changes = list(self._hinted(targets))
         for marker in self._obsolete_markers(targets, has_changes=bool(changes)):
             if not self._options.is_forbidden(marker.key):
@@ -159,34 +160,48 @@ class HintPlanner:
         wanted = self._hints.wanted.items()
         return {key: hint._replace(rank=ranks.get(key, hint.rank)) for key, hint in wanted}
 
-    def _is_missing(self, key: bytes, target: Hint) -> bool:
-        """Check whether a new hint only adds what version 0.4.0 and plain puts do not record."""
-        stored, mode = self._stored(key), self._options.first_hints
-        if target._replace(dotted=stored.dotted) == stored:
-            return mode is not FirstHints.IF_DIFFERENT
-        if mode is FirstHints.NEVER:
-            return not (self._is_retyped(key) or target.slashes != stored.slashes or stored.rank)
-        is_recorded = stored.rank or (stored.kind and self._is_retyped(key))
-        return mode is FirstHints.WITH_CHANGES and self._hints.is_file and not is_recorded
+    def _placed(self, written: Collection[bytes], *, may_move: bool) -> dict[bytes, Hint]:
+        """Return the hints in the source's order, as far as the keys to write can express it.
 
-    def _skipped(
-        self, unwritten: Sequence[bytes], missing: set[bytes], *, has_changes: bool
-    ) -> set[bytes]:
-        """Return the unchanged keys that do not get their first hints now."""
-        mode = self._options.first_hints
-        if mode is FirstHints.ALWAYS or (self._markers and not self._options.types):
-            return set()
-        if mode is FirstHints.NEVER or not has_changes:
-            return set(unwritten)
-        if len(missing) > RETYPED_MAX and not self._markers:
-            return set(missing)
+        Args:
+            written: The keys that are written anyway.
+            may_move: Whether other keys may get a new rank, if the source has moved them.
+        """
+        order, ranks = self._hints.order, self._ranks
+        is_forced = may_move and self._options.first_hints is FirstHints.ALWAYS
+        inserted = self._ranked(with_new_keys(order, ranks))
+        candidates = [inserted]
+        if not is_in_order(order, inserted):
+            # A plain key has no position that the source could have changed.
+            order = [key for key in order if is_forced or key in written or ranks[key]]
+            if not is_in_order(order, inserted):
+                candidates.insert(0, self._ranked(reordered(order, ranks, written)))
+        others = [key for key in order if key not in written and ranks[key]]
+        for hints in candidates:
+            if is_forced or all(hints[key].rank == ranks[key] for key in others):
+                return hints
+            if may_move and has_moves(others, self._hints.stored):
+                return hints
+        return self._ranked({})
+
+    def _deferred(self, named: Sequence[bytes]) -> list[bytes]:
+        """Return the unchanged keys that do not get their first types now."""
+        if self._options.first_hints is not FirstHints.WITH_CHANGES or not self._hints.is_file:
+            return []
+        first = [key for key in named if not self._is_recorded(key)]
+        has_changes = bool(self._changes) or len(first) < len(named)
+        if not has_changes or len(first) > RETYPED_MAX:
+            return first
         # A rollout needs a canary for each key that requires one, and these may have none.
-        return set(filter(self._policies.rollout_policy, unwritten))
+        return list(filter(self._policies.rollout_policy, first))
+
+    def _is_recorded(self, key: bytes) -> bool:
+        """Check whether a new hint replaces something that an earlier file has recorded."""
+        stored = self._stored(key)
+        return bool(stored.rank or (stored.kind and self._is_retyped(key)))
 
     def _warnings(self, keys: Sequence[bytes]) -> Iterator[str]:
         is_forbidden = self._options.is_forbidden
-        if self._options.first_hints is FirstHints.NEVER:
-            keys = list(filter(self._is_retyped, keys))
         if forbidden := list(filter(is_forbidden, keys)):
             yield unrecorded(forbidden, NOT_PERMITTED)
         if deferred := [key for key in keys if not is_forbidden(key)]:

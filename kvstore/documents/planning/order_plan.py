@@ -16,6 +16,16 @@ def is_in_order(order: Sequence[bytes], hints: Mapping[bytes, Hint]) -> bool:
     return actual == list(order) or _mappings(actual, hints) == _mappings(order, hints)
 
 
+def has_moves(order: Sequence[bytes], stored: Mapping[bytes, Hint]) -> bool:
+    """Check whether some stored keys are in another order than the text of their document shows."""
+    shown = _mappings(in_document_order(stored, stored), stored)
+    for path, names in _mappings(order, stored).items():
+        listed = set(names)
+        if names != [name for name in shown[path] if name in listed]:
+            return True
+    return False
+
+
 def with_new_keys(order: Sequence[bytes], stored: Mapping[bytes, str]) -> dict[bytes, str]:
     """Return ranks that place the new keys, and move no stored one.
 

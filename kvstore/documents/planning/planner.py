@@ -18,12 +18,13 @@ from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
-from kvstore.documents.planning.hint_plan import HintPlanner, KeyHints, PlanOptions
+from kvstore.documents.planning.hint_plan import FirstHints, HintPlanner, KeyHints, PlanOptions
 from kvstore.documents.planning.listing import is_empty_layer, stored_layer, stored_leaves
 from kvstore.documents.planning.marker_plan import plan_markers
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
 from kvstore.documents.planning.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
+from kvstore.documents.planning.unchanged import with_stored_leaves
 from kvstore.documents.whole_file import may_have_comments
 from kvstore.errors import ConfigError
 from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
@@ -74,8 +75,8 @@ def plan_changes(
     """
     prune = options.prune
     replaced: Collection[bytes] = ()
-    if source.has_types and not prune:
-        source, replaced = _in_stored_spelling(source, listing)
+    if source.has_types:
+        source, replaced = _as_stored(source, listing, options)
     values = Layer.of(source.prefix, source.values, {}).values
     wanted = values_by_key(Document(source.prefix, values))
     stored, scope_notices = _managed_items(source._replace(values=values), listing, prune=prune)
@@ -117,15 +118,25 @@ def plan_changes(
     )
 
 
-def _in_stored_spelling(source: SourceKeys, listing: Listing) -> tuple[SourceKeys, set[bytes]]:
-    """Return a file with the stored names of its properties, and the keys that it replaces."""
+def _as_stored(
+    source: SourceKeys, listing: Listing, options: PlanOptions
+) -> tuple[SourceKeys, set[bytes]]:
+    """Return a file with the stored form of its properties, and the keys that it replaces."""
+    is_literal = options.first_hints in (FirstHints.NEVER, FirstHints.ALWAYS) or not options.types
+    if options.prune and (is_literal or not listing.items):
+        return source, set()
     prefix, (_, values, hints) = source.prefix, Layer.of(b"", source.values, source.hints)
     written = [Leaf.of_key(name, value, hints.get(name, NO_HINT)) for name, value in values.items()]
     written.sort(key=lambda leaf: leaf.hint.position)
+    stored = stored_leaves(prefix, listing)
     try:
-        leaves, removed, warnings = respelled_keys(stored_leaves(prefix, listing), written)
+        leaves, removed, warnings = (
+            (written, [], []) if options.prune else respelled_keys(stored, written)
+        )
     except FormatError as error:
         raise ConfigError(str(error)) from None
+    if not is_literal:
+        leaves = with_stored_leaves(stored, leaves)
     if leaves != written or warnings:
         source = source._replace(
             values={leaf.name: leaf.value for leaf in leaves},

@@ -21,7 +21,7 @@ def document_text(prefix: bytes, listing: Listing, policies: KeyPolicies) -> byt
 def document_file(
     prefix: bytes, listing: Listing, policies: KeyPolicies
 ) -> tuple[bytes, list[str]]:
-    """Return a file for ``apply``, and warnings about the values that applying it would change.
+    """Return a file for ``apply``, and warnings about the values whose types it cannot show.
 
     Raises:
         ConfigError: No such file can hold the keys.
@@ -41,8 +41,8 @@ def document_file(
         and _may_be_typed(key, value)
     ]
     warning = (
-        f"{some_of(untyped)}: stored without a type, so applying this file makes it a string, even "
-        "where readers now get another type; remove the quotes in that case"
+        f"{some_of(untyped)}: stored without a type; if you edit it or apply this file elsewhere, "
+        "the quotes make it a string, so remove them if readers need another type"
     )
     return document_text(prefix, listing, policies), [warning] if untyped else []
 

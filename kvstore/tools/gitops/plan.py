@@ -62,9 +62,10 @@ def plan_for(
     activity = PrefixActivity() if past else PrefixActivity.read(store.transport, prefix)
     listing = past or read_listing(store, prefix)
     policies = Policies.read(store.transport, prefix)
-    first_hints = FirstHints.ALWAYS if force else FirstHints.WITH_CHANGES
+    # An export had the stored types, so any other type in it is an edit.
+    first_hints = FirstHints.IF_DIFFERENT if source.baseline else FirstHints.WITH_CHANGES
     state_format = FORMAT_WITH_HINTS if listing.hints else state_format_of(store)
-    options = PlanOptions(prune, first_hints, types, state_format)
+    options = PlanOptions(prune, FirstHints.ALWAYS if force else first_hints, types, state_format)
     result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
     if skip_forbidden and (forbidden := forbidden_keys(store.transport, optional)):

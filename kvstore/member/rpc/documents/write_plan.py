@@ -68,7 +68,7 @@ def plan_write(
             "the document would have no values; to empty the layer, set its properties to null "
             "with PATCH, or replace its text with {} in an editor"
         )
-    first_hints = FirstHints.NEVER if request.patch else FirstHints.IF_DIFFERENT
+    first_hints = FirstHints.NEVER if is_edit else FirstHints.IF_DIFFERENT
     options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
     quoted = {leaf.name for leaf in body.leaves if leaf.hint.kind == "string"}
     source = source_of(prefix, leaves, notes)._replace(quoted=quoted)

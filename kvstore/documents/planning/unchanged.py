@@ -1,0 +1,72 @@
+"""Finds the properties that a file only repeats, so that applying it leaves their keys alone.
+
+A file cannot show everything about a key. For example, an export quotes an untyped ``81``, which
+may inherit a number type from an earlier layer, and it writes the Boolean ``True`` as ``true``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from kvstore.documents.layers import EXTENSIONS
+from kvstore.documents.parsing.leaves import Leaf, members_of, typed
+from kvstore.documents.parsing.nested import NamePath
+from kvstore.documents.whole_file import whole_file_problem
+from kvstore.types import MASK
+
+
+def with_stored_leaves(stored: Sequence[Leaf], written: Sequence[Leaf]) -> list[Leaf]:
+    """Replace each leaf of a file that repeats a stored one with that leaf, in the file's order."""
+    originals = {leaf.path: leaf for leaf in stored}
+    result = []
+    for path, group in by_owner(written, originals).items():
+        original, first = originals.get(path), group[0]
+        if original is None:
+            result += group
+            continue
+        hint = original.hint._replace(rank=first.hint.rank)
+        if first.path == path and _keeps_hint(original, first):
+            result.append(first._replace(hint=hint))
+        elif _is_exported_as(original, group):
+            result.append(original._replace(hint=hint))
+        else:
+            result += group
+    return result
+
+
+def by_owner(leaves: Sequence[Leaf], stored: Collection[NamePath]) -> dict[NamePath, list[Leaf]]:
+    """Group the leaves that are members of one stored value, which is then an object."""
+    groups: dict[NamePath, list[Leaf]] = {}
+    for leaf in leaves:
+        parents = (leaf.path[:depth] for depth in range(1, len(leaf.path)))
+        owner = next((path for path in parents if path in stored), leaf.path)
+        groups.setdefault(owner, []).append(leaf)
+    return groups
+
+
+def is_file(leaf: Leaf) -> bool:
+    """Check whether documents expand a value because of its name."""
+    name = leaf.name.decode(errors="replace").lower()
+    return not leaf.hint.kind and (not name or name.endswith(EXTENSIONS))
+
+
+def _keeps_hint(original: Leaf, new: Leaf) -> bool:
+    """Check whether a leaf says nothing new about its key's type."""
+    if new.value == MASK:
+        return True
+    if new.hint.kind == "string" and is_file(original):
+        # An export shows a stored file as a string. Editing it must not end its expansion.
+        return not whole_file_problem(original.value)
+    return new.value == original.value and new.hint.kind in ("", original.hint.kind)
+
+
+def _is_exported_as(original: Leaf, group: Sequence[Leaf]) -> bool:
+    try:
+        return _exported(original) == [each for leaf in group for each in _exported(leaf)]
+    except UnicodeError:
+        return False
+
+
+def _exported(leaf: Leaf) -> list[Leaf]:
+    value = typed(leaf.value.decode(), leaf.hint.kind)
+    return list(members_of({leaf.path[-1].decode(): value}, leaf.path[:-1]))
