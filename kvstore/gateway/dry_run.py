@@ -240,6 +240,8 @@ def _described(name: str, value: bytes) -> dict[str, Any]:
             for target in route.targets
         ],
     }
+    if route.is_by_name:
+        fields["by_name"] = True
     if rules is not None:
         fields["consumers"], fields["groups"] = sorted(rules.consumers), sorted(rules.groups)
     return fields

@@ -21,10 +21,12 @@ from kvstore.gateway.path_normalization import PathError, parts_of, split_target
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.routing.availability import by_name_advice
 from kvstore.gateway.routing.cors import preflight_of
 from kvstore.gateway.routing.exposure import deletion_warnings
 from kvstore.gateway.routing.matchers import host_of, shown
 from kvstore.gateway.routing.policy import Decision, Rules
+from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 
@@ -172,7 +174,7 @@ def explain(
             if isinstance(lines, GatewayError):
                 rejection = lines
             else:
-                sent = _sent(decision, head, lines)
+                sent = _sent(decision, head, lines + decision.path_headers)
     return Explanation(
         matched,
         service,
@@ -223,6 +225,8 @@ def _routes(
     matching: list[tuple[tuple[object, ...], str]] = []
     others: list[tuple[int, str, str]] = []
     for route in table.routes.by_name.values():
+        if route.is_by_name:
+            continue
         conditions = route.conditions
         passed, why_not = conditions.failing(host, parts, head)
         if why_not:
@@ -240,7 +244,29 @@ def _routes(
     if is_public and best and best.is_internal_host(host, table.services.suffix):
         internal = f"a public address does not serve the internal host {shown(host)}"
         matches = [Reason(match.name, internal) for match in matches]
+    called = table.services.called(host, parts)[0]
+    for name, route in sorted(table.routes.by_name.items()):
+        if route.is_by_name and called in route.services:
+            matches.append(Reason(name, _why_not_by_name(table, route, best, is_public=is_public)))
+        elif route.is_by_name:
+            others.append((0, name, f"it requires a call by name to {route.targets[0].service}"))
     return (*matches, *(Reason(name, why_not) for _, name, why_not in sorted(others)))
+
+
+def _why_not_by_name(
+    table: RoutingTable, route: GatewayRoute, match: GatewayRoute | None, *, is_public: bool
+) -> str:
+    """Return why a route does not apply to a call by name to its service, or an empty string."""
+    service = route.targets[0].service
+    if is_public:
+        return "a public address does not serve calls by name"
+    if match is not None:
+        return f"{match.name} takes precedence: routes with by_name come last"
+    if (first := table.routes.for_calls[service]) is not route:
+        return f"{first.name} takes precedence: {_PRECEDENCE[-1]}"
+    if closing := table.routes.closing_route(service):
+        return f"route {closing} restricts access to {service}, so it needs its own allow"
+    return ""
 
 
 def _precedence(first: tuple[tuple[object, ...], str], rank: tuple[object, ...]) -> str:
@@ -354,6 +380,8 @@ def as_text(explanation: Explanation) -> str:
     else:
         source = f"route {explanation.route}" if explanation.route else "service name"
         lines.append(f"forwarded to service {explanation.service} by {source}")
+        if not explanation.route:
+            lines.append(f"to change the default settings, {by_name_advice(explanation.service)}")
         if all(reason.why_not for reason in explanation.instances):
             lines.append("all instances have failed, so gateways try them anyway")
     if explanation.callers:

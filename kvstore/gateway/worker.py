@@ -251,6 +251,8 @@ class Worker:
             errors=self._dispatcher.errors.measure(now),
             counts_errors=True,
             knows_buffer=True,
+            knows_by_name=True,
+            knows_claims=True,
             traffic=traffic.published,
             last_traffic=traffic.last,
             sticky=traffic.sticky,

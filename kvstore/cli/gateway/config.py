@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -27,8 +27,9 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
-from kvstore.gateway.config.older_gateways import buffered_routes
-from kvstore.tools.common.consequences import KeyChanges
+from kvstore.gateway.config.older_gateways import NewField, new_fields
+from kvstore.tools.common.consequences import KeyChanges, Reader
+from kvstore.tools.common.consequences.gateway import public_service_notes
 from kvstore.tools.common.permissions import check_writable
 from kvstore.types import Compare, RequestOp
 
@@ -75,8 +76,8 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     revisions = write(store, documents)
     if not wait:
         return 0
-    buffered = buffered_routes({key.encode(): data for key, data in documents.items()})
-    return wait_until_applied(store, revisions, uses_buffer=bool(buffered))
+    fields = new_fields({key.encode(): data for key, data in documents.items()})
+    return wait_until_applied(store, revisions, fields=fields)
 
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
@@ -155,8 +156,10 @@ def delete(
 
 
 def _warn_about_files(store: Store, documents: Mapping[str, bytes]) -> None:
-    values = ((encoded(key), data) for key, data in documents.items())
-    warn_about(store.transport, KeyChanges.of(values))
+    changes = KeyChanges.of((encoded(key), data) for key, data in documents.items())
+    warn_about(store.transport, changes)
+    for note in public_service_notes(Reader.of(store.transport), changes):
+        print(f"note: {note}", file=sys.stderr)
 
 
 def _require_existing(store: Store, keys: Mapping[str, str]) -> None:
@@ -253,18 +256,19 @@ def _transact(store: Store, conditions: Sequence[Compare], operations: Sequence[
 
 
 def wait_until_applied(
-    store: Store, revisions: Mapping[str, int], *, uses_buffer: bool = False
+    store: Store, revisions: Mapping[str, int], *, fields: Collection[NewField] = ()
 ) -> int:
     """Wait until all gateways have applied the given revisions, and return the exit code.
 
-    Gateways before 0.7.0 reject a route that ``uses_buffer``, but still report its revision.
+    Older gateways reject a document with one of the ``fields``, but still report its revision.
     """
     transport = store.transport
     running, _ = run(gateways(transport))
     if not running:
         print("no gateways are running", file=sys.stderr)
         return 0
-    if uses_buffer and (older := [str(each) for each in running if not each.knows_buffer]):
+    older = [str(each) for each in running if not all(field.is_known_to(each) for field in fields)]
+    if older:
         print(f"stored, but rejected by older gateways: {', '.join(older)}", file=sys.stderr)
         return 1
     behind = run(

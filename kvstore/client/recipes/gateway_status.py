@@ -47,6 +47,8 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         knows_buffer: Whether it accepts the route field ``buffer``, as from version 0.7.0.
         last_traffic: For the instances in ``traffic``, the requests and failures in the last 10,
             20, 40 and 80 seconds before the rollout. None before version 0.7.0.
+        knows_by_name: Whether it accepts the route field ``by_name``, as from version 0.9.0.
+        knows_claims: Whether it sets and strips claim headers, as from version 0.9.0.
     """
 
     name: str = ""
@@ -71,6 +73,8 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     counts_traffic: bool = False
     knows_buffer: bool = False
     last_traffic: dict[str, list[tuple[int, int]]] | None = None
+    knows_by_name: bool = False
+    knows_claims: bool = False
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

@@ -22,7 +22,9 @@ from zlib import crc32
 import msgspec
 
 from kvstore.gateway.auth.api_keys import PREFIX, digest
+from kvstore.gateway.auth.claim_headers import claim_fields
 from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument
+from kvstore.gateway.auth.headers import Fields
 from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.auth.passwords import (
     PASSWORD_BYTES_MAX,
@@ -67,6 +69,7 @@ class _Authenticated(msgspec.Struct, frozen=True, gc=False):
     consumer: Consumer
     expires_at: float = inf
     is_token: bool = False
+    claims: Fields = ()
 
 
 class _EarlyResult(Exception):
@@ -260,8 +263,9 @@ class Authenticator:
         if len({known.consumer.name for known in matches}) > 1:
             _reject("The credentials belong to two consumers", "Send credentials for only one.")
         first = min(matches, key=lambda known: known.expires_at)
-        consumer = msgspec.structs.replace(
-            first.consumer, secrets=frozenset(secrets), is_ambient=is_ambient
+        claims = tuple(field for known in matches for field in known.claims)
+        consumer = Consumer(
+            first.consumer.name, first.consumer.groups, frozenset(secrets), is_ambient, claims
         )
         return _Authenticated(consumer, first.expires_at)
 
@@ -326,6 +330,7 @@ class Authenticator:
     def _from_token(self, text: bytes, now: float) -> _Authenticated:
         try:
             token = verify_token(text, self._issuers, self._published, now)
+            claims = claim_fields(token)
         except InvalidTokenError as error:
             # The token may become valid later, or with new keys.
             self.is_cacheable = False
@@ -342,11 +347,11 @@ class Authenticator:
         subject = (token.issuer.name, token.subject)
         self._check_invalid(token)
         if subject in self._consumers:
-            return _Authenticated(
-                self._lookup("token", subject).consumer, token.expires_at, is_token=True
-            )
-        groups = tuple(dict.fromkeys(token.issuer.groups + token.groups))
-        return _Authenticated(Consumer(":".join(subject), groups), token.expires_at, is_token=True)
+            consumer = self._lookup("token", subject).consumer
+        else:
+            groups = tuple(dict.fromkeys(token.issuer.groups + token.groups))
+            consumer = Consumer(":".join(subject), groups)
+        return _Authenticated(consumer, token.expires_at, is_token=True, claims=claims)
 
     def _check_invalid(self, token: Token) -> None:
         """Reject a token whose permissions an invalid document might have restricted.

@@ -39,7 +39,8 @@ class Consumer(msgspec.Struct, frozen=True, gc=False):
             because an instance could use them to impersonate the consumer.
         is_ambient: Whether it sent only a password or a certificate, which a browser adds to the
             requests of any page.
-        fields: The headers that identify the consumer to an instance.
+        claims: The headers with its token's claims.
+        fields: The headers that identify the consumer to an instance, including ``claims``.
         lines: The same headers in HTTP/1 wire format.
     """
 
@@ -47,11 +48,13 @@ class Consumer(msgspec.Struct, frozen=True, gc=False):
     groups: tuple[str, ...] = ()
     secrets: frozenset[bytes] = frozenset()
     is_ambient: bool = False
+    claims: Fields = ()
     fields: Fields = ()
     lines: bytes = b""
 
     def __post_init__(self) -> None:
-        msgspec.structs.force_setattr(self, "fields", consumer_fields(self.name, self.groups))
+        fields = consumer_fields(self.name, self.groups) + self.claims
+        msgspec.structs.force_setattr(self, "fields", fields)
         msgspec.structs.force_setattr(self, "lines", as_lines(self.fields))
 
 

@@ -19,6 +19,7 @@ Fields: TypeAlias = tuple[tuple[bytes, bytes], ...]
 
 CONSUMER: Final = b"x-consumer"
 GROUPS: Final = b"x-consumer-groups"
+CLAIM_PREFIX: Final = b"x-consumer-claim-"
 REQUEST_ID: Final = b"x-request-id"
 
 ALWAYS_SET: Final = (
@@ -69,14 +70,18 @@ class ReservedHeaders(dict[bytes, bytes]):
     def __missing__(self, name: bytes) -> bytes:
         if len(self) >= _CACHE_SIZE_MAX:
             self.clear()
-        reserved = self[name] = self._names.get(name.translate(_NORMALIZE), b"")
+        if is_claim_header(name):
+            reserved = self[name] = name.lower()
+        else:
+            reserved = self[name] = self._names.get(name.translate(_NORMALIZE), b"")
         return reserved
 
     def strip(self, headers: Fields) -> Fields | GatewayError:
         """Remove reserved names from a client's headers or trailers.
 
         An exact match is dropped, because proxies and tools legitimately send ``x-request-id``. Any
-        other spelling has no legitimate use and is rejected with 400.
+        other spelling has no legitimate use and is rejected with 400. Claim headers are dropped in
+        every spelling.
         """
         kept = tuple([field for field in headers if not self[field[0]]])
         if len(kept) != len(headers):
@@ -86,9 +91,19 @@ class ReservedHeaders(dict[bytes, bytes]):
         return kept
 
 
+def is_claim_header(name: bytes) -> bool:
+    """Return whether an instance could read a header as one that holds a verified claim."""
+    return name.translate(_NORMALIZE).startswith(CLAIM_PREFIX)
+
+
+def encoded_list(texts: Iterable[str]) -> bytes:
+    """Return a comma-separated header value, with each item percent-encoded."""
+    return b",".join(map(_encoded, texts))
+
+
 def consumer_fields(name: str, groups: Iterable[str]) -> Fields:
     """Return the headers that identify a consumer, percent-encoding all but visible ASCII."""
-    listed = b",".join(map(_encoded, groups))
+    listed = encoded_list(groups)
     fields = ((CONSUMER, _encoded(name)),)
     return (*fields, (GROUPS, listed)) if listed else fields
 

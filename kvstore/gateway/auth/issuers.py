@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
+from kvstore.gateway.auth.claim_headers import read_claim_headers
 from kvstore.gateway.sections import Section, reading
 from kvstore.shared.issuers.issuer import DEFAULT_ALGORITHMS, LEEWAY_SECONDS, Issuer
 from kvstore.shared.issuers.jwks import (
@@ -81,6 +82,7 @@ def _issuer(name: str, document: Section) -> Issuer:
         groups_claim=claims.text("groups") if claims else "",
         ca=_ca(document, url),
         keys_problem=keys_problem,
+        claim_headers=read_claim_headers(claims) if claims else (),
     )
     if claims:
         claims.end()

@@ -1,30 +1,87 @@
-"""The routes that gateways before 0.7.0 reject, although they report the revision as applied."""
+"""The documents that older gateways reject, although they report the revision as applied."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from operator import attrgetter
+from typing import Final, NamedTuple
 
 from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.errors import ConfigError
+from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.route_parser import changed_routes
 from kvstore.util.quoting import noun_with_names, some_of
 
 
-def buffered_routes(documents: Mapping[bytes, bytes]) -> list[str]:
-    """Return the names of the valid routes that have the field ``buffer``."""
-    routes, _ = changed_routes(documents)
-    return [name for name, route in routes.items() if route and route.policy.buffer is not None]
+class NewField(NamedTuple):
+    """A document field that gateways accept only from some version.
+
+    Attributes:
+        kind: The type of the documents that have it.
+        effect: How older gateways behave without an earlier version of such a document.
+    """
+
+    kind: str
+    name: str
+    since: str
+    is_known_to: Callable[[Gateway], bool]
+    effect: str
+
+    def rejection_effect(self, names: list[str]) -> str:
+        """Describe what older gateways do with these documents."""
+        return (
+            f"they reject {noun_with_names(self.kind, names)} because of the field {self.name}, "
+            f"and then keep an earlier version or {self.effect}"
+        )
 
 
-def rejection_effect(names: list[str]) -> str:
-    """Describe what those gateways do with these routes."""
-    return (
-        f"they reject {noun_with_names('route', names)} because of the field "
-        "buffer, and then keep an earlier version or drop the route, including its allow"
-    )
+_BUFFER: Final = NewField(
+    "route", "buffer", "0.7.0", attrgetter("knows_buffer"), "drop the route, including its allow"
+)
+_BY_NAME: Final = NewField(
+    "route", "by_name", "0.9.0", attrgetter("knows_by_name"), "respond to calls by name with 503"
+)
+_CLAIMS: Final = NewField(
+    "issuer",
+    "claims.headers",
+    "0.9.0",
+    attrgetter("knows_claims"),
+    "reject its tokens, and they let any client send claim headers",
+)
+
+
+def new_fields(documents: Mapping[bytes, bytes]) -> dict[NewField, list[str]]:
+    """Return the new fields that valid documents use, with the names of those documents."""
+    routes = [route for route in changed_routes(documents)[0].values() if route]
+    users = {
+        _BUFFER: [route.name for route in routes if route.policy.buffer is not None],
+        _BY_NAME: [route.name for route in routes if route.is_by_name],
+        _CLAIMS: _issuers_with_headers(documents),
+    }
+    return {field: names for field, names in users.items() if names}
+
+
+def _issuers_with_headers(documents: Mapping[bytes, bytes]) -> list[str]:
+    names = []
+    for key, value in documents.items():
+        name = key.decode(errors="replace").removeprefix(ISSUERS)
+        try:
+            if key.startswith(ISSUERS.encode()) and read_issuer(name, value).claim_headers:
+                names.append(name)
+        except ConfigError:
+            continue
+    return names
 
 
 def rejection_warnings(documents: Mapping[bytes, bytes], running: Sequence[Gateway]) -> list[str]:
-    """Return a warning if any running gateway rejects one of the documents for this reason."""
-    older = sorted({each.gateway for each in running if not each.knows_buffer})
-    if not older or not (names := buffered_routes(documents)):
+    """Return a warning for each field of the documents that a running gateway rejects."""
+    older = {
+        field: sorted({each.gateway for each in running if not field.is_known_to(each)})
+        for field in (_BUFFER, _BY_NAME, _CLAIMS)
+    }
+    if not any(older.values()):
         return []
-    warning = f"gateways older than 0.7.0 are running ({some_of(older)}); {rejection_effect(names)}"
-    return [f"{warning}; upgrade them first, or remove the field"]
+    return [
+        f"gateways older than {field.since} are running ({some_of(older[field])}); "
+        f"{field.rejection_effect(names)}; upgrade them first, or remove the field"
+        for field, names in new_fields(documents).items()
+        if older[field]
+    ]

@@ -16,17 +16,18 @@ from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.headers import ALWAYS_SET
+from kvstore.gateway.auth.headers import ALWAYS_SET, is_claim_header
 from kvstore.gateway.config.condition_parser import (
     FIELD_NAME,
     read_conditions,
     read_fields,
     read_methods,
+    reject_claim_headers,
 )
 from kvstore.gateway.config.response_parser import read_response_policy
 from kvstore.gateway.discovery.instances import WEIGHT_MAX
 from kvstore.gateway.path_normalization import ENCODED_SLASH
-from kvstore.gateway.routing.matchers import PathPattern, read_path
+from kvstore.gateway.routing.matchers import Fields, PathPattern, read_path
 from kvstore.gateway.routing.policy import (
     EVERY_CONSUMER,
     Policy,
@@ -51,6 +52,8 @@ REQUESTS_MAX: Final = 10**9
 
 _REWRITE_HOST: Final = re.compile(r"[A-Za-z0-9._-]+(:[0-9]{1,5})?|\[[0-9A-Fa-f:.]+\](:[0-9]{1,5})?")
 
+_PARAMETER: Final = re.compile(rb"(\{[^{}]+\})")
+
 # Set by the gateway, or hop-by-hop (RFC 9110 §7.6.1).
 _NOT_SET_BY_ROUTES: Final = frozenset(
     {
@@ -72,7 +75,7 @@ _NOT_SET_BY_ROUTES: Final = frozenset(
 FIELDS: Final = (
     *("host", "path", "methods", "headers", "service", "targets", "sticky", "rewrite"),
     *("encoded_slashes", "timeouts", "retry", "rate_limit", "body_limit", "allow"),
-    *("cors", "response_headers", "buffer"),
+    *("cors", "response_headers", "buffer", "by_name"),
 )
 """The top-level fields of a route."""
 
@@ -103,9 +106,10 @@ def _route(name: str, document: Section) -> GatewayRoute:
     sticky = _key(document, "sticky", "address", "header:NAME", "cookie:NAME")
     rewrite, host, headers, without = _rewrite(document, conditions.path)
     keeps_slashes = _keeps_slashes(document, conditions.path, rewrite)
+    lines, template = _header_lines(headers, conditions.path)
     policy = Policy(
         host,
-        headers,
+        lines,
         without,
         _nested(document, "timeouts", _timeouts) or Timeouts(),
         _nested(document, "retry", _retry) or RetryPolicy(),
@@ -115,8 +119,43 @@ def _route(name: str, document: Section) -> GatewayRoute:
         read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
         document.boolean("buffer"),
     )
+    is_by_name = bool(document.boolean("by_name"))
+    if document.has("by_name") and not is_by_name:
+        document.reject("by_name", "expected true; to restrict calls by name, also add allow")
     document.end()
-    return GatewayRoute(name, conditions, targets, sticky, rewrite, policy, keeps_slashes)
+    route = GatewayRoute(
+        name, conditions, targets, sticky, rewrite, policy, keeps_slashes, is_by_name, template
+    )
+    if is_by_name:
+        _check_by_name(document, route)
+    return route
+
+
+def _check_by_name(document: Section, route: GatewayRoute) -> None:
+    for name in ("host", "path", "methods", "headers", "encoded_slashes"):
+        if document.has(name):
+            document.reject(
+                name, "a route with by_name applies to every call by name; remove one of the fields"
+            )
+    if route.rewrite:
+        document.reject("rewrite", "a route with by_name cannot change the path; remove path")
+    if len(route.services) > 1:
+        document.reject("targets", "with by_name, all targets must be versions of one service")
+
+
+def _header_lines(headers: Fields, pattern: PathPattern) -> tuple[bytes, tuple[bytes | int, ...]]:
+    """Return the constant header lines, and the template of those with path parameters."""
+    indexes = {b"{%b}" % name.encode(): index for name, index in pattern.names}
+    constant = b""
+    template: list[bytes | int] = []
+    for field in headers:
+        line = b"%b: %b\r\n" % field
+        chunks = _PARAMETER.split(line)
+        if indexes.keys().isdisjoint(chunks):
+            constant += line
+        else:
+            template += [indexes.get(chunk, chunk) for chunk in chunks]
+    return constant, tuple(template)
 
 
 def changed_routes(
@@ -156,6 +195,7 @@ def _targets(document: Section) -> tuple[RouteTarget, ...]:
     for entry in entries:
         _reject_empty(entry)
         headers = read_fields(entry, "headers")
+        reject_claim_headers(entry, "headers", dict(headers))
         target = RouteTarget(
             _service(entry, entry.text("service")),
             entry.text("version"),
@@ -187,11 +227,11 @@ def _service(section: Section, name: str) -> str:
 
 def _rewrite(
     document: Section, pattern: PathPattern
-) -> tuple[Rewrite | None, bytes | None, bytes, frozenset[bytes]]:
-    """Return the path rewrite, the host, the header lines to add and the headers to remove."""
+) -> tuple[Rewrite | None, bytes | None, Fields, frozenset[bytes]]:
+    """Return the path rewrite, the host, the headers to add and the headers to remove."""
     section = _section(document, "rewrite")
     if section is None:
-        return None, None, b"", frozenset()
+        return None, None, (), frozenset()
     path, host = section.text("path"), section.text("host")
     if host and not _REWRITE_HOST.fullmatch(host):
         section.reject("host", f"expected a host name with an optional port, not {host!r}")
@@ -201,7 +241,7 @@ def _rewrite(
         field = "headers" if name in dict(headers) else "remove_headers"
         if name == b"host":
             section.reject(field, "set the Host header with rewrite.host instead")
-        if name in _NOT_SET_BY_ROUTES:
+        if name in _NOT_SET_BY_ROUTES or is_claim_header(name):
             section.reject(field, f"{name.decode()} is managed by the gateway; remove it")
         if field == "headers" and name in removed:
             section.reject(field, f"{name.decode()} is both set and removed; setting it is enough")
@@ -210,8 +250,7 @@ def _rewrite(
     except ValueError as error:
         section.reject("path", str(error))
     section.end()
-    lines = b"".join(b"%b: %b\r\n" % field for field in headers)
-    return rewrite, host.encode() or None, lines, frozenset([*removed, *dict(headers)])
+    return rewrite, host.encode() or None, headers, frozenset([*removed, *dict(headers)])
 
 
 def read_rewrite(text: str, pattern: PathPattern) -> Rewrite:
@@ -318,6 +357,8 @@ def _key(section: Section, name: str, *forms: str) -> str:
     is_known = f"{kind}:NAME" in forms and FIELD_NAME.fullmatch(key) if colon else kind in forms
     if text and not is_known:
         section.reject(name, f"expected {' or '.join(forms)}, not {text!r}")
+    if kind == "header":
+        reject_claim_headers(section, name, [key.encode()])
     return text.lower() if kind == "header" else text
 
 

@@ -304,14 +304,15 @@ class Proxy:
     def _head(self, relay: Relay, cached: _CachedHead) -> bytes:
         """Return the request head to forward, without the body framing headers."""
         request = relay.request
+        lines = cached.lines + cached.decision.path_headers
         if relay.origin is not None:
-            lines = with_origin(cached.lines, relay.origin, relay.context.trace_id)
+            lines = with_origin(lines, relay.origin, relay.context.trace_id)
             return b"%b %b HTTP/1.1\r\n%b" % (request.head.method, cached.decision.target, lines)
         peer = relay.client.peer
         return b"%b %b HTTP/1.1\r\n%b%bX-Forwarded-For: %b\r\nX-Request-Id: %b\r\n" % (
             request.head.method,
             cached.decision.target,
-            cached.lines,
+            lines,
             _SECURE if peer.is_tls else _PLAIN,
             peer.address,
             relay.context.trace_id,

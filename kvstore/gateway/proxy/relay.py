@@ -26,6 +26,7 @@ from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
 from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
 from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
+from kvstore.gateway.routing.availability import timeout_error
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Wait
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
@@ -681,8 +682,7 @@ class Relay:
             self.client.respond(grpc_status.HEAD + date_line() + trailers, b"")
             self._finish()
             return
-        detail = "Check the instance's log, or raise the route's timeout."
-        self.reject(GatewayError(504, f"Service {self.service} did not respond in time", detail))
+        self.reject(timeout_error(self.service, self.route))
 
     def reject(self, rejection: GatewayError) -> None:
         """Send an error response, unless the request has already ended."""

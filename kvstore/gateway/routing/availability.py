@@ -1,4 +1,4 @@
-"""The reason why a request has no instance to go to, for the 503, ``explain`` and warnings."""
+"""The reasons why no instance serves a request, for the 503 and 504, ``explain`` and warnings."""
 
 from __future__ import annotations
 
@@ -58,3 +58,15 @@ def _reason(services: KnownServices, target: RouteTarget) -> str:
     if name in services.by_name and services.by_name[name].entries:
         return f"The registrations of {name} are invalid (kvstore gateway status). {advice}"
     return f"No instance of {name} is registered. {advice}"
+
+
+def timeout_error(service: str, route: str) -> GatewayError:
+    """Return the error for a request whose instance did not respond in time."""
+    advice = f"raise the timeouts of route {route}" if route else by_name_advice(service)
+    title = f"Service {service} did not respond in time"
+    return GatewayError(504, title, f"Check the instance's log, or {advice}.")
+
+
+def by_name_advice(service: str) -> str:
+    """Describe the route that raises the timeout of a service's calls by name."""
+    return f"add a route such as {{service: {service}, by_name: true, timeouts: {{response: 2m}}}}"

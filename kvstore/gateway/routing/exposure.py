@@ -1,4 +1,4 @@
-"""Warnings about the services that deleting or changing a route with ``allow`` would expose.
+"""Warnings about the services that a change to the routes would expose or make public.
 
 A route with ``allow`` is *protected*, and any other is *open*. A change exposes a service if
 clients can then call it by name, or if an open route takes over a protected route's requests. For
@@ -58,6 +58,24 @@ def exposure_warnings(
                         f"{summary}: any client can then reach it through route {open_route.name}, "
                         "which has no allow"
                     )
+
+
+def publication_notes(table: RoutingTable, changes: Mapping[str, GatewayRoute | None]) -> list[str]:
+    """Describe the services that public addresses serve only after the changes."""
+    before = {service for route in _public_routes(table) for service in route.used_services}
+    notes = []
+    for route in _public_routes(table.with_routes(changes)):
+        callers = "the consumers that it allows" if route.policy.rules else "any client"
+        notes += [
+            f"route {route.name} makes service {service} public: {callers} can reach it on "
+            "--listen-public; for calls between services only, use by_name: true"
+            for service in sorted(route.used_services - before)
+        ]
+    return notes
+
+
+def _public_routes(table: RoutingTable) -> list[GatewayRoute]:
+    return [each for each in table.routes.by_name.values() if each.is_public(table.services.suffix)]
 
 
 def _verb(new: GatewayRoute | None) -> str:

@@ -130,13 +130,15 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     """The routing decision for one request.
 
     Attributes:
-        route: The route name, or empty if the service was called by name.
+        route: The route name, or empty for a call by name that has no route.
         instances: The eligible instances, at least one, sorted by name. The tuple keeps its
             identity until they change, so it can serve as a cache key.
         prefix: The start of the path that is not forwarded, because it named the service or the
             route rewrites it.
         base: The start of the forwarded path that replaces ``prefix``; empty if nothing does.
         affinity: The hash that pins the client to an instance, or None if it is not sticky.
+        path_headers: The header lines to add that depend on the path. Requests with different
+            paths share their other lines.
     """
 
     route: str
@@ -147,3 +149,4 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     prefix: bytes = b""
     base: bytes = b""
     affinity: int | None = None
+    path_headers: bytes = b""

@@ -27,6 +27,10 @@ class RouteTarget(msgspec.Struct, frozen=True, gc=False):
     headers: Fields = ()
 
 
+def _filled(chunks: Sequence[bytes | int], parts: Sequence[bytes]) -> bytes:
+    return b"".join([chunk if isinstance(chunk, bytes) else parts[chunk] for chunk in chunks])
+
+
 class Rewrite(msgspec.Struct, frozen=True, gc=False):
     """A path rewrite template.
 
@@ -42,9 +46,7 @@ class Rewrite(msgspec.Struct, frozen=True, gc=False):
     def path(self, path: bytes) -> bytes:
         """Return the rewritten path."""
         parts = path[1:].split(b"/")
-        rewritten = b"".join(
-            [chunk if isinstance(chunk, bytes) else parts[chunk] for chunk in self.chunks]
-        )
+        rewritten = _filled(self.chunks, parts)
         if self.rest_from is not None and len(parts) > self.rest_from:
             rewritten += b"/" + b"/".join(parts[self.rest_from :])
         return rewritten or b"/"
@@ -71,6 +73,10 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
         policy: The settings for matching requests.
         keeps_slashes: Whether paths with ``%2F`` are forwarded. With None, the default, they are
             forwarded unless decoding would lead to a path that clients cannot otherwise reach.
+        is_by_name: Whether it applies to the calls by name to its service, instead of to the
+            requests that match its conditions.
+        header_template: The lines of ``rewrite.headers`` that contain path parameters, as literal
+            bytes and indexes of request path segments.
     """
 
     name: str
@@ -80,11 +86,28 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     rewrite: Rewrite | None = None
     policy: Policy = Policy()
     keeps_slashes: bool | None = None
+    is_by_name: bool = False
+    header_template: tuple[bytes | int, ...] = ()
 
     @property
     def services(self) -> frozenset[str]:
         """The services of the targets."""
         return frozenset(target.service for target in self.targets)
+
+    @property
+    def used_services(self) -> frozenset[str]:
+        """The services of the targets that can get requests."""
+        return frozenset(each.service for each in self.targets if each.weight or each.headers)
+
+    def path_headers(self, path: bytes) -> bytes:
+        """Fill in ``header_template``. A normalized path is percent-encoded, so it is safe here."""
+        return _filled(self.header_template, path[1:].split(b"/"))
+
+    def is_public(self, suffix: str) -> bool:
+        """Return whether the route can match on a public address."""
+        hosts = self.conditions.hosts
+        is_internal = bool(hosts) and all(self.is_internal_host(host, suffix) for host in hosts)
+        return not (self.is_by_name or is_internal)
 
     def is_internal_host(self, host: bytes, suffix: str) -> bool:
         """Return whether the route matches this host as a name by which services call it."""
@@ -163,6 +186,7 @@ class Routes:
         "_wild",
         "by_name",
         "closed",
+        "for_calls",
     )
 
     def __init__(self, routes: Iterable[GatewayRoute] = (), *, is_folded: bool = False) -> None:
@@ -172,6 +196,8 @@ class Routes:
         self._any = _PathNode()
         self.closed: dict[str, str] = {}
         """Services that have a route with access rules, mapped to that route's name."""
+        self.for_calls: dict[str, GatewayRoute] = {}
+        """The route for each service's calls by name, which ``find`` never returns."""
         self._cors_by_header: list[GatewayRoute] = []
         """The routes that have both CORS settings and header conditions."""
         self._folded: Routes | None = None
@@ -181,6 +207,12 @@ class Routes:
             return route.conditions.rest_rank(), is_folded and not route.policy.rules, route.name
 
         for route in sorted(self.by_name.values(), key=rank):
+            if route.policy.rules:
+                for target in route.targets:
+                    self.closed.setdefault(target.service, route.name)
+            if route.is_by_name:
+                self.for_calls.setdefault(route.targets[0].service, route)
+                continue
             path = route.conditions.path
             parts = path.folded_parts() if is_folded else path.parts
             # A non-ASCII letter such as U+017F can be another case of an ASCII letter.
@@ -195,9 +227,6 @@ class Routes:
                 self._any.add(route, parts)
             if route.conditions.headers and route.policy.cors:
                 self._cors_by_header.append(route)
-            if route.policy.rules:
-                for target in route.targets:
-                    self.closed.setdefault(target.service, route.name)
 
     def find(self, host: bytes, parts: Sequence[bytes], head: RequestHead) -> GatewayRoute | None:
         """Return the route that matches a request, or None."""
@@ -210,6 +239,11 @@ class Routes:
                 match = node.find(parts, 0, head) if node else None
                 dot = host.find(b".", dot + 1)
         return match or self._any.find(parts, 0, head)
+
+    def closing_route(self, service: str) -> str:
+        """Return the route that keeps a service from being called by name, or an empty string."""
+        own = self.for_calls.get(service)
+        return "" if own and own.policy.rules else self.closed.get(service, "")
 
     def find_ignoring_case(
         self, host: bytes, parts: Sequence[bytes], head: RequestHead

@@ -85,8 +85,7 @@ class RoutingTable:
 
     def routed_services(self) -> set[str]:
         """Return the services that routes send requests to."""
-        targets = (target for route in self.routes.by_name.values() for target in route.targets)
-        return {target.service for target in targets if target.weight or target.headers}
+        return {name for route in self.routes.by_name.values() for name in route.used_services}
 
     def decide(
         self,
@@ -129,8 +128,56 @@ class RoutingTable:
             for spelling in (path, b"/" + b"/".join(parts)) if b";" in path else (path,):
                 if rejection := self._check_encoded_slash(route, host, spelling, head, is_public):
                     return rejection
-        if route is None:
-            return self._by_name(host, parts, path, query, head)
+        if route is not None:
+            return self._by_route(route, path, query, head, draw, address, health_of)
+        return self._by_name(host, parts, path, query, head, draw, address, health_of)
+
+    def _by_name(
+        self,
+        host: bytes,
+        parts: Sequence[bytes],
+        path: bytes,
+        query: bytes,
+        head: RequestHead,
+        draw: float,
+        address: bytes,
+        health_of: Callable[[_Instances], Health],
+    ) -> Decision | GatewayError:
+        """Route a request that matches no route's conditions to the service that it names."""
+        name, is_host = self.services.called(host, parts)
+        if not name:
+            return _not_found_error(host, parts)
+        if rejection := self._check_call(name):
+            return rejection
+        route = self.routes.for_calls.get(name)
+        cors = route.policy.cors if route and head.method == b"OPTIONS" else None
+        if route and cors and (preflight := preflight_of(head)):
+            return cors.respond(preflight, route.name)
+        prefix = b""
+        if not is_host:
+            part, slash, rest = path[1:].partition(b"/")
+            if not slash and is_navigation(head) and self.services.instances(name):
+                return slash_redirect(path, query, name, route.name if route else "")
+            prefix, path = b"/" + part, b"/" + rest
+        if route is not None:
+            return self._by_route(route, path, query, head, draw, address, health_of, prefix)
+        instances = self.services.instances(name)
+        if not instances:
+            return unavailable_error(self.services, [RouteTarget(name)])
+        return Decision("", name, instances, path + query, _BY_NAME, prefix)
+
+    def _by_route(
+        self,
+        route: GatewayRoute,
+        path: bytes,
+        query: bytes,
+        head: RequestHead,
+        draw: float,
+        address: bytes,
+        health_of: Callable[[_Instances], Health],
+        prefix: bytes = b"",
+    ) -> Decision | GatewayError:
+        """Apply a route's targets and rewrites. A call by path has already lost its ``prefix``."""
         affinity = None
         if route.sticky and (digest := _client_digest(route, head, address)) is not None:
             # The high bits pick the target, and the low bits the instance.
@@ -138,7 +185,8 @@ class RoutingTable:
         chosen = _choose(route, self.services, head, draw, health_of)
         if chosen is None:
             return unavailable_error(self.services, route.targets, route.name)
-        prefix = base = b""
+        base = b""
+        lines = route.path_headers(path) if route.header_template else b""
         if route.rewrite:
             prefix, base = route.rewrite.prefixes(path)
             received, path = path, route.rewrite.path(path)
@@ -147,7 +195,9 @@ class RoutingTable:
                 return slash_redirect(received, query, chosen[0].service, route.name)
         service, instances = chosen[0].service, chosen[1]
         path += query
-        return Decision(route.name, service, instances, path, route.policy, prefix, base, affinity)
+        return Decision(
+            route.name, service, instances, path, route.policy, prefix, base, affinity, lines
+        )
 
     def access_policy(self, decision: Decision | GatewayError) -> Policy | None:
         """Return the policy that admits a request's client, or None if anyone gets the response.
@@ -252,27 +302,14 @@ class RoutingTable:
             return _encoded_slash_error("Decoded, it is a path that no route exposes", hint, name)
         return None
 
-    def _by_name(
-        self, host: bytes, parts: Sequence[bytes], path: bytes, query: bytes, head: RequestHead
-    ) -> Decision | GatewayError:
-        name, is_host = self.services.called(host, parts)
-        if not name:
-            return _not_found_error(host, parts)
-        if name in self.routes.closed:
-            return _restricted_error(name, self.routes.closed[name])
+    def _check_call(self, service: str) -> GatewayError | None:
+        """Return an error if a service cannot be called by name."""
+        if closing := self.routes.closing_route(service):
+            return _restricted_error(service, closing)
         for route, invalid in self.invalid.items():
-            if name in invalid.words:
-                return _invalid_route_error(name, route)
-        instances = self.services.instances(name)
-        if not instances:
-            return unavailable_error(self.services, [RouteTarget(name)])
-        prefix = b""
-        if not is_host:
-            part, slash, rest = path[1:].partition(b"/")
-            if not slash and is_navigation(head):
-                return slash_redirect(path, query, name)
-            prefix, path = b"/" + part, b"/" + rest
-        return Decision("", name, instances, path + query, _BY_NAME, prefix)
+            if service in invalid.words:
+                return _invalid_route_error(service, route)
+        return None
 
 
 def _forwards_alike(route: GatewayRoute, path: bytes, other: GatewayRoute, decoded: bytes) -> bool:
@@ -305,7 +342,7 @@ def _restricted_error(service: str, route: str) -> GatewayError:
         403,
         f"Service {service} cannot be called by name",
         f"The route {route} restricts access to it. Send a request that matches that route, or add "
-        f"a route for the host {service}.",
+        f"a route with service: {service}, by_name: true and its own allow.",
         service=service,
         route=route,
     )

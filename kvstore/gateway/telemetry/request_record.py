@@ -81,7 +81,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
         seconds: The time until the last byte of the response was sent.
         status: The response status, or 0 if no response was started.
         instance: The instance that responded, or the last one tried.
-        route: The route name, or empty if the service was called by name.
+        route: The route name, or empty for a call by name that has no route.
         instance_seconds: The time from the last attempt until the instance finished responding.
         revision: The store revision by which the request was routed.
         retries: The failed attempts before the last one.

@@ -22,6 +22,7 @@ class Issuer(msgspec.Struct, frozen=True, gc=False):
         groups_claim: The claim that holds additional groups, or empty.
         ca: The PEM certificates to trust when fetching keys, or empty for the system's.
         keys_problem: Why a pasted JWKS provides no keys, or empty.
+        claim_headers: The request headers that a gateway sets, each with the claim that it holds.
     """
 
     name: str
@@ -36,3 +37,4 @@ class Issuer(msgspec.Struct, frozen=True, gc=False):
     groups_claim: str = ""
     ca: str = ""
     keys_problem: str = ""
+    claim_headers: tuple[tuple[bytes, str], ...] = ()

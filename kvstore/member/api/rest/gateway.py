@@ -79,6 +79,7 @@ class _GatewayRoute(msgspec.Struct):
     targets: Maybe[list[_Target]] = UNSET
     consumers: Maybe[list[str]] = UNSET
     groups: Maybe[list[str]] = UNSET
+    by_name: Maybe[bool] = UNSET
 
 
 class GatewayRoutes(msgspec.Struct):

@@ -19,7 +19,7 @@ from kvstore.gateway.config.route_parser import ROUTES, read_route
 from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.routing.availability import has_instance, unavailable_error
-from kvstore.gateway.routing.exposure import exposure_warnings
+from kvstore.gateway.routing.exposure import exposure_warnings, publication_notes
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.consequences.changes import KeyChanges
 from kvstore.tools.common.consequences.reader import Reader, checked
@@ -36,12 +36,22 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     for question, warnings, needs in (
         ("whether this exposes a service", _route_warnings, ROUTES),
         ("whether the routes have instances", _unavailable_routes, SERVICES.decode()),
-        ("whether all gateways support buffer", _older_gateway_warnings, GATEWAYS),
+        ("whether all gateways support these fields", _older_gateway_warnings, GATEWAYS),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
         ("whether the documents are valid", _invalid_documents, "them"),
     ):
         yield from checked(question, map(escape_text, warnings(reader, changes)), needs)
+
+
+def public_service_notes(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    """Yield a note for each service that becomes public. That is often intended, so no warning."""
+
+    def notes() -> Iterator[str]:
+        if after := _documents(reader, changes, ROUTES, read_route)[1]:
+            yield from map(escape_text, publication_notes(routing_table(reader), after))
+
+    return checked("whether this makes a service public", notes())
 
 
 def compaction_warnings(reader: Reader, revision: int) -> Iterator[str]:
@@ -152,18 +162,20 @@ def _unavailable_routes(reader: Reader, changes: KeyChanges) -> Iterator[str]:
 
 def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     # Only the new values are read here, so that other writes need no further permission.
-    puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
-    routes = {put.key: put.resolve(reader) for put in puts}
-    names = older_gateways.buffered_routes(routes)
-    if not names:
+    prefixes = ROUTES.encode(), ISSUERS.encode()
+    puts = (put for put in changes.puts if put.key.startswith(prefixes))
+    documents = {put.key: put.resolve(reader) for put in puts}
+    fields = older_gateways.new_fields(documents)
+    if not fields:
         return
     records = reader.under(GATEWAYS.encode()).items()
     parsed = (Gateway.of(item_of(t.KeyValue(key, value=value))) for key, value in records)
     running = [each for each in parsed if each is not None]
-    yield from older_gateways.rejection_warnings(routes, running)
+    yield from older_gateways.rejection_warnings(documents, running)
     if not running:
-        effect = older_gateways.rejection_effect(names)
-        yield f"no gateway is running; if you start any older than 0.7.0, {effect}"
+        for field, names in fields.items():
+            effect = field.rejection_effect(names)
+            yield f"no gateway is running; if you start any older than {field.since}, {effect}"
 
 
 def _consumer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -13,6 +13,10 @@ from kvstore.gateway.auth.consumer import read_consumer
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 MEMBER = "gateway/members/x"
+PUBLIC = (
+    "note: route {0} makes service {0} public: any client can reach it on --listen-public; for "
+    "calls between services only, use by_name: true\n"
+)
 
 
 @pytest.fixture(autouse=True)
@@ -35,7 +39,7 @@ def test_directory_is_applied_atomically_and_changes_are_printed(run, db, folder
     assert run("gateway", "apply", "-f", str(folder)) == (
         0,
         b"routes/api created\nconsumers/ada created\nroutes/shop created\n",
-        "",
+        PUBLIC.format("api") + PUBLIC.format("shop"),
     )
     items = list(db.items("gateway/"))
     assert {item.key for item in items} == {
@@ -87,7 +91,7 @@ def test_transaction_limit_counts_only_changed_documents(run, db, tmp_path):
 
 def test_wait_names_the_gateways_that_are_behind(run, db, folder):
     apply = ("gateway", "apply", "--wait", "--command-timeout=0.1", "-f", str(folder / "shop.yaml"))
-    assert run(*apply)[2] == "no gateways are running\n"
+    assert run(*apply)[2] == PUBLIC.format("shop") + "no gateways are running\n"
     revision = db.get("gateway/routes/shop").revision
     record = '{"address": "b:80", "revisions": {"services/": 99, "gateway/routes/": %d}}'
     db.put(MEMBER, record % (revision - 1))
@@ -104,7 +108,7 @@ def test_buffer_warns_unless_all_gateways_support_it(run, db, tmp_path, value):
     diff = ("gateway", "diff", "-f", str(file))
     assert "no gateway is running; if you start any older than 0.7.0" in run(*diff)[2]
     db.put("gateway/members/new/1", '{"knows_buffer": true}')
-    assert run(*diff)[2] == ""
+    assert run(*diff)[2] == PUBLIC.format("shop")
     db.put("gateway/members/old/1", "{}")
     for command in (
         ("gateway", "apply", "-f", str(file)),
@@ -126,6 +130,26 @@ def test_wait_fails_if_an_older_gateway_rejects_a_route(run, db, tmp_path):
     assert (code, err.splitlines()[-1]) == (1, "stored, but rejected by older gateways: x")
     db.put(MEMBER, record % "true")
     assert run(*apply) == (0, b"routes/shop unchanged\n", "in effect on all gateways\n")
+
+
+@pytest.mark.parametrize(
+    ("name", "document"),
+    [
+        ("routes/a.yaml", "{service: shop, by_name: true}"),
+        ("issuers/a.yaml", "{issuer: a, audience: a, keys: [], claims: {headers: {a: a}}}"),
+    ],
+)
+def test_by_name_and_claim_headers_need_upgraded_gateways(run, db, tmp_path, name, document):
+    file = tmp_path / name
+    file.parent.mkdir()
+    file.write_text(document)
+    record = '{"revisions": {"gateway/": 999999}, %s}'
+    apply = ("gateway", "apply", "--wait", "-f", str(file))
+    db.put(MEMBER, record % '"knows_buffer": true')
+    code, _, err = run(*apply)
+    assert (code, "older than 0.9.0 are running (x)" in err) == (1, True)
+    db.put(MEMBER, record % '"knows_by_name": true, "knows_claims": true')
+    assert run(*apply)[::2] == (0, "in effect on all gateways\n")
 
 
 def test_delete_is_atomic(run, db, folder):

@@ -175,7 +175,8 @@ def test_invalid_issuer_error_gives_the_reason(change: dict[str, object], messag
 
 def test_documented_issuer_example_is_valid() -> None:
     page = (Path(__file__).parents[4] / "docs/gateway/authentication.md").read_text("utf-8")
-    (example,) = re.findall(r"```yaml\n(issuer:.*?)```", page, re.DOTALL)
+    example, with_headers = re.findall(r"```yaml\n(issuer:.*?)```", page, re.DOTALL)
+    assert read_issuer("staff", with_headers.encode()).claim_headers
     assert read_issuer("staff", example.encode()).groups == ("staff",)
 
 

@@ -80,3 +80,23 @@ async def test_similar_requests_count_toward_the_rate_limit() -> None:
     async with gateway(await FakeInstance(echo_request).start()) as front:
         set_routes(front, site="rate_limit: {requests: 2, per: 1h}")
         assert [await status(front, f"/{number}") for number in range(3)] == [200, 200, 429]
+
+
+async def test_similar_request_has_its_own_path_parameters_in_headers() -> None:
+    headers = """{x-user: '{id}', x-json: '{"at": "{id}/{{id}}", {other}}', x-plain: '{}'}"""
+    async with gateway(await FakeInstance(echo_request).start()) as front:
+        set_routes(front, site=f"path: /users/{{id}}\nrewrite: {{path: /me, headers: {headers}}}")
+        for user in (b"1", b"2", b"1", b"a%0D%0Ab:%20c"):
+            echo = await get(front, f"/users/{user.decode()}", "X-User: forged")
+            assert b"\r\nx-user: %b\r\n" % user in echo
+            assert b'x-json: {"at": "%b/{%b}", {other}}\r\n' % (user, user) in echo
+            assert (echo.count(b"x-user"), echo.count(b"x-plain: {}\r\n")) == (1, 1)
+
+
+async def test_calls_by_name_obey_their_current_route() -> None:
+    async with gateway(await FakeInstance(echo_request).start()) as front:
+        assert await status(front, "/web/1") == 200
+        set_routes(front, calls=f"by_name: true\n{ALLOW}")
+        assert await status(front, "/web/1") == 401
+        set_routes(front, calls="by_name: true\nrate_limit: {requests: 2, per: 1h}")
+        assert [await status(front, "/web/1") for _ in range(3)] == [200, 200, 429]

@@ -191,6 +191,7 @@ const invalidRoute = ({ problem }) => [
 ];
 
 function matchers(route) {
+  if (route.by_name) return h("div", {}, `calls by name to ${route.targets[0].service}`);
   const hosts = route.hosts.length ? route.hosts : [""];
   return [
     hosts.map((host) => h("div.mono", {}, host || h("span.quiet", {}, "any host "), route.path)),

@@ -43,6 +43,7 @@ function verdict(explanation) {
     { tabindex: "-1" },
     h("p.first", {}, "Routed to ", h("strong", {}, serviceLink(explanation.service)), ", ", way),
     h("p", {}, explanation.shares.length > 1 ? "The target is chosen by the traffic split below. For example: " : null, instanceSummary(ready)),
+    explanation.route ? null : h("p.quiet", {}, `To change the default settings, add a route with service: ${explanation.service} and by_name: true.`),
     caller,
     callers,
   );
