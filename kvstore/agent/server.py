@@ -47,6 +47,7 @@ log: Final = logging.getLogger("kvstore.agent")
 _RENEWALS: Final = (
     *[b"PUT /v1/agent/check/%b/" % verb for verb in (b"pass", b"warn", b"update")],
     b"PUT /v1/instances/",
+    b"PUT /v1/services/",
 )
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 HEADER_BYTES_MAX: Final = 32 * 1024
@@ -139,7 +140,7 @@ class _Connection(web.RequestHandler):
 
 
 def _is_renewal(data: bytes) -> bool:
-    """Return whether unparsed input starts with a report or the update of a TTL check."""
+    """Return whether unparsed input starts with a report, a heartbeat or a TTL check's update."""
     return data.startswith(_RENEWALS)
 
 

@@ -1,4 +1,4 @@
-"""The agent's ``/v1/config`` and ``/v1/instances/``, which respond as a member does.
+"""The agent's ``/v1/config``, ``/v1/instances/`` and ``/v1/services``, which respond as members do.
 
 Responses are relayed as bytes, because only members have the schemas that shape a document. The
 members are always tried first, so a copy only gives a caller what it has already received.
@@ -18,13 +18,23 @@ from kvstore.agent.config_url.copies import Copy
 from kvstore.agent.config_url.document import Document
 from kvstore.agent.config_url.errors import error_body, message_of
 from kvstore.agent.config_url.keeper import ROLLOUT, CopyKeeper
-from kvstore.agent.config_url.members import Members, Reply, Request, UnavailableError, Wait
+from kvstore.agent.config_url.members import (
+    AUTH_STATUS,
+    Members,
+    RejectedStreamError,
+    Reply,
+    Request,
+    UnavailableError,
+    Wait,
+)
 from kvstore.agent.config_url.read import CONFIG_PATH, READ_PARAMETERS, Read
 from kvstore.agent.default_token import DefaultToken
+from kvstore.client.lowlevel import jittered
 from kvstore.errors import Code
 from kvstore.util.durations import nanoseconds
 
 REPORTS_PATH: Final = "/v1/instances/"
+SERVICES_PATH: Final = "/v1/services"
 FALLBACK_SECONDS: Final = 2.5
 """How long a read that has a copy waits for the members."""
 SLICE_SECONDS: Final = 10.0
@@ -32,11 +42,13 @@ SLICE_SECONDS: Final = 10.0
 WAIT_SECONDS_MAX: Final = 600.0
 POLL_PAUSE_SECONDS: Final = 0.25
 
+_READS: Final = ("GET", "HEAD")
+_WRITES: Final = ("PUT", "DELETE")
 _EVENTS: Final = "text/event-stream"
 
 
 class ConfigEndpoints:
-    """Relays reads of configuration and instances' reports, and falls back to copies."""
+    """Relays reads of configuration, reports and service discovery, and falls back to copies."""
 
     def __init__(self, members: Members, keeper: CopyKeeper, default_token: DefaultToken) -> None:
         self._members = members
@@ -50,13 +62,12 @@ class ConfigEndpoints:
     @staticmethod
     def serves(path: str) -> bool:
         """Return whether a path is one of these endpoints."""
-        return path == CONFIG_PATH or path.startswith(REPORTS_PATH)
+        return bool(_methods_of(path))
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Respond to a request for a path that ``serves`` accepts."""
         read = Read(request, self._default_token)
-        is_report = request.rel_url.raw_path != CONFIG_PATH
-        methods = ("PUT", "DELETE") if is_report else ("GET", "HEAD")
+        methods = _methods_of(request.rel_url.raw_path)
         if request.method not in methods:
             message = f"the agent supports only {' and '.join(methods)} on this path"
             response = _error(405, Code.UNIMPLEMENTED, message, "Send the request to a member.")
@@ -65,15 +76,13 @@ class ConfigEndpoints:
         if not read.is_valid():
             message = "the URL or a header is not printable ASCII"
             return _error(400, Code.INVALID_ARGUMENT, message, "Check the URL and the token.")
-        if "-" in request.query.get("format", ""):
+        if read.is_config and "-" in request.query.get("format", ""):
             # Spring Boot also tries the URL with -PROFILE appended, and skips only a 404.
             message = "profiles have no documents of their own"
             return _error(404, Code.NOT_FOUND, message, "Add a prefix for the profile's values.")
         try:
-            if is_report:
-                body = await request.read()
-                report = read.upstream._replace(method=request.method, body=body or None)
-                return _relayed(await self._keeper.send(read, report), read)
+            if request.method in _WRITES:
+                return await self._write(request, read)
             if request.query.get("watch", "0") not in ("0", "false"):
                 return await self._watch(request, read)
             if seconds := _wait_seconds(request.query.get("wait", "")):
@@ -81,6 +90,15 @@ class ConfigEndpoints:
             return await self._get(read)
         except UnavailableError as error:
             return _unavailable(error, "Retry when a majority of the members is up.")
+
+    async def _write(self, request: web.Request, read: Read) -> web.Response:
+        is_conditional = "If-Match" in request.headers or "If-None-Match" in request.headers
+        if is_conditional and request.path.startswith(SERVICES_PATH):
+            # After a failover, the condition could fail because of the write's own first attempt.
+            message = "the agent does not relay conditional writes, because it may repeat them"
+            return _error(400, Code.INVALID_ARGUMENT, message, "Send the request to a member.")
+        write = read.upstream._replace(method=request.method, body=await request.read() or None)
+        return _relayed(await self._keeper.send(read, write), read)
 
     async def _get(self, read: Read) -> web.Response:
         fetch = asyncio.create_task(self._keeper.fetch(read, read.upstream))
@@ -111,7 +129,9 @@ class ConfigEndpoints:
         deadline = clock() + seconds
         while True:
             start = clock()
-            seconds = min(deadline - start, SLICE_SECONDS)
+            seconds = min(
+                deadline - start, SLICE_SECONDS if read.is_resumable else WAIT_SECONDS_MAX
+            )
             wait = Wait(read.waiting(seconds), seconds)
             reply = await self._keeper.fetch(read, read.waiting(0), wait)
             # Timers have a resolution of a millisecond.
@@ -121,7 +141,7 @@ class ConfigEndpoints:
             if reply.status not in (304, 409) or is_early or clock() >= deadline - 0.01:
                 return reply
             if not has_timed_out:
-                await asyncio.sleep(min(POLL_PAUSE_SECONDS, deadline - clock()))
+                await asyncio.sleep(min(jittered(POLL_PAUSE_SECONDS), deadline - clock()))
 
     async def _watch(self, request: web.Request, read: Read) -> web.StreamResponse:
         """Relay server-sent events from one member, until it fails."""
@@ -130,22 +150,15 @@ class ConfigEndpoints:
         )
         try:
             # A member opens a stream even without a quorum, so find one that can serve a read.
-            # An invalid request stays as it is, and gets the member's error.
-            target = read.upstream.target
-            if "format" in request.query and set(request.query) <= {
-                "watch",
-                "token",
-                *READ_PARAMETERS,
-            }:
-                target = re.sub(r"(?<=[?&])watch(=|=1|=true)?(?=&|$)", "", target, count=1)
-            headers = {"Authorization": read.upstream.headers["Authorization"]}
-            reply = await self._keeper.send(read, Request("GET", target, headers))
+            reply = await self._keeper.send(read, _read_before_stream(request, read))
             if request.method == "HEAD" or reply.status not in (200, 409):
                 return _relayed(reply, read)
-            await response.prepare(request)
             async with aclosing(self._members.stream(reply.url, read.upstream)) as chunks:
                 async for chunk in chunks:
+                    await response.prepare(request)
                     await response.write(chunk)
+        except RejectedStreamError as error:
+            return _relayed(error.reply, read)
         except UnavailableError as error:
             if response.prepared:
                 # The last event may be incomplete, so nothing can follow it.
@@ -173,6 +186,30 @@ class ConfigEndpoints:
             "The agent has no copy: this token has not read these prefixes in this format "
             "through it, has been rejected, or has expired."
         )
+
+
+def _methods_of(path: str) -> tuple[str, ...]:
+    """Return the methods that are relayed on a path."""
+    if path == CONFIG_PATH:
+        return _READS
+    if path.startswith(REPORTS_PATH):
+        return _WRITES
+    return _READS + _WRITES if f"{path}/".startswith(f"{SERVICES_PATH}/") else ()
+
+
+def _read_before_stream(request: web.Request, read: Read) -> Request:
+    """Return a request that needs a quorum, with the credential of a ``watch``."""
+    target = read.upstream.target
+    headers = {"Authorization": read.upstream.headers["Authorization"]}
+    if not read.is_config:
+        is_head = request.method == "HEAD"
+        return (
+            Request("HEAD", target, headers) if is_head else AUTH_STATUS._replace(headers=headers)
+        )
+    # An invalid request stays as it is, and gets the member's error.
+    if "format" in request.query and set(request.query) <= {"watch", "token", *READ_PARAMETERS}:
+        target = re.sub(r"(?<=[?&])watch(=|=1|=true)?(?=&|$)", "", target, count=1)
+    return Request("GET", target, headers)
 
 
 def _wait_seconds(text: str) -> float:

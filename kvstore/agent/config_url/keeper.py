@@ -16,8 +16,15 @@ from kvstore.agent.cluster import ANONYMOUS
 from kvstore.agent.config_url.copies import COPIES_MAX, Copies, Copy, Source, Subject
 from kvstore.agent.config_url.document import EMPTY_PREFIX, Document
 from kvstore.agent.config_url.errors import error_body, message_of
-from kvstore.agent.config_url.members import Members, Reply, Request, UnavailableError, Wait
-from kvstore.agent.config_url.position import AUTH_STATUS, read_position
+from kvstore.agent.config_url.members import (
+    AUTH_STATUS,
+    Members,
+    Reply,
+    Request,
+    UnavailableError,
+    Wait,
+)
+from kvstore.agent.config_url.position import read_position
 from kvstore.agent.config_url.read import Read, refresh_request, without_parameter
 from kvstore.agent.default_token import DefaultToken
 from kvstore.documents.keys import describe_empty_layers

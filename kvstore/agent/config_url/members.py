@@ -1,8 +1,15 @@
-"""Failover for REST requests whose responses are relayed unchanged."""
+"""Failover for REST requests whose responses are relayed unchanged.
+
+A late member may be hung or only slow. The request goes to the next member in both cases, and the
+agent then probes the late one. If that responds, most agents return to it and give it more time, so
+that a busy member's whole load does not move to the others at once.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import math
+import random
 import ssl
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
@@ -22,9 +29,16 @@ from kvstore.types import MemberListResponse
 
 HEDGE_SECONDS: Final = 0.5
 """How long a member may be late before the next one is tried as well."""
+SLOW_HEDGE_SECONDS: Final = (1.5, 2.0)
+"""The range of that time for a slow member. It ends before a read falls back to its copy."""
+SLOW_SECONDS: Final = 30.0
+"""How long a member counts as slow after a late response."""
+LEAVING_SHARE: Final = 0.2
+"""The share of agents that do not return to a slow member, so that lasting load evens out."""
 RETRY_SECONDS: Final = 2.5
 """How long to retry members that respond with errors, which covers an election."""
-RETRY_PAUSE_SECONDS: Final = 0.25
+RETRY_PAUSE_SECONDS: Final = 0.2
+"""The first pause between those retries. It doubles each time, and has jitter."""
 RESPONSE_SECONDS: Final = 12.0
 """How long to wait for silent members. A member may take 10 s to build a document."""
 STREAM_SILENCE_SECONDS: Final = 20.0
@@ -59,6 +73,10 @@ class Request(NamedTuple):
     body: bytes | None = None
 
 
+AUTH_STATUS: Final = Request("POST", "/v3/auth/status", {}, b"{}")
+"""A linearizable read that needs no credential, but fails if it has an invalid one."""
+
+
 class Wait(NamedTuple):
     """A variant of a request that a member holds for up to ``seconds``."""
 
@@ -80,12 +98,20 @@ class Reply(NamedTuple):
     has_waited: bool
 
 
+class RejectedStreamError(UnavailableError):
+    """A member has rejected the request for a stream, as any other member would."""
+
+    def __init__(self, reply: Reply) -> None:
+        super().__init__(f"{reply.url}: {_reason(reply)}")
+        self.reply = reply
+
+
 class _ErrorBody(msgspec.Struct):
     message: str
 
 
 class Members:
-    """Sends each request to the member that last responded, and then to the others.
+    """Sends each request to the current member, and then to the others.
 
     With a tracker, its settings replace ``urls`` and ``tls``.
 
@@ -105,14 +131,14 @@ class Members:
             self._order = EndpointOrder(self._applied.urls, is_random=self._applied.is_random)
             self._tls = self._applied.context
         self._member_check: asyncio.Task[None] | None = None
+        self._probe: asyncio.Task[None] | None = None
+        self._random = random.Random()
+        self._slow_url, self._slow_until = "", -math.inf
         self._session = aiohttp.ClientSession(
             # The agent limits its clients' connections, and a poll must not wait for another one.
             connector=tcp_connector(connections_max=0),
             cookie_jar=aiohttp.DummyCookieJar(),
             skip_auto_headers=("Accept-Encoding", "Content-Type"),
-            timeout=aiohttp.ClientTimeout(
-                sock_connect=RESPONSE_SECONDS, sock_read=STREAM_SILENCE_SECONDS
-            ),
         )
 
     @property
@@ -123,8 +149,9 @@ class Members:
     async def close(self) -> None:
         """Close all connections, which fails the requests in flight."""
         await self._session.close()
-        if self._member_check is not None:
-            self._member_check.cancel()
+        for task in (self._member_check, self._probe):
+            if task is not None:
+                task.cancel()
 
     async def send(self, request: Request, wait: Wait | None = None) -> Reply:
         """Return the first response that is not a member's own failure.
@@ -143,27 +170,31 @@ class Members:
         if reply is None and self._refresh(after_failure=True):
             failures.clear()
             reply = await self._try_all(request, None, failures)
-        retry_until = clock() + RETRY_SECONDS
+        retry_until, pause = clock() + RETRY_SECONDS, RETRY_PAUSE_SECONDS
         while reply is None and clock() < retry_until and _may_recover(failures):
-            await asyncio.sleep(jittered(RETRY_PAUSE_SECONDS))
+            await asyncio.sleep(min(jittered(pause), retry_until - clock()))
+            pause *= 2
             reply = await self._try_all(request, None, failures)
         if reply is None:
             reasons = (f"{url}: {_reason(failure)}" for url, failure in failures.items())
             raise UnavailableError("; ".join(reasons))
-        self._order.prefer(reply.url)
         if reply.status < _BAD_REQUEST:
             self._note_accepted(request)
         return reply
 
     async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes, None]:
-        """Yield the body of one member's successful response as it arrives.
+        """Yield the body of one member's successful response as it arrives, after an empty chunk.
 
         Raises:
+            RejectedStreamError: The request is invalid or not permitted.
             UnavailableError: The member failed or fell silent.
         """
         try:
             async with self._open(url, request) as response:
+                if not response.ok and not _is_failure(response.status):
+                    raise RejectedStreamError(await _read_reply(url, response, has_waited=False))
                 response.raise_for_status()
+                yield b""
                 async for chunk in response.content.iter_any():
                     self._note_accepted(request)
                     yield chunk
@@ -225,6 +256,7 @@ class Members:
     ) -> Reply | None:
         """Try each member once, moving on when one fails or is late. Late ones may still win."""
         untried = list(self._order.current)
+        first, was_late = untried[0], False
         attempts: dict[asyncio.Task[Reply | str], str] = {}
         try:
             while untried or attempts:
@@ -233,13 +265,15 @@ class Members:
                     url = untried.pop(0)
                     sent, seconds = wait or (request, 0.0)
                     attempts[asyncio.create_task(self._attempt(url, sent, seconds))] = url
-                    wait, timeout = None, seconds + HEDGE_SECONDS
+                    wait, timeout = None, seconds + self._hedge_seconds(url)
                 done, _ = await asyncio.wait(
                     attempts, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
                 )
+                was_late |= not done
                 for attempt in done:
                     url, result = attempts.pop(attempt), attempt.result()
                     if isinstance(result, Reply) and not _is_failure(result.status):
+                        self._follow(first, url, was_late=was_late and first not in failures)
                         return result
                     failures[url] = result
             return None
@@ -247,29 +281,46 @@ class Members:
             for attempt in attempts:
                 attempt.cancel()
 
+    def _hedge_seconds(self, url: str) -> float:
+        is_slow = url == self._slow_url and asyncio.get_running_loop().time() < self._slow_until
+        return self._random.uniform(*SLOW_HEDGE_SECONDS) if is_slow else HEDGE_SECONDS
+
+    def _follow(self, first: str, responder: str, *, was_late: bool) -> None:
+        """Choose the current member, after a request that went to ``first`` got its response."""
+        if first != self._order.current[0]:
+            # The agent has moved since then, which a long poll's response must not undo.
+            return
+        self._order.prefer(responder)
+        if was_late and responder == first:
+            self._stay_on_slow(first)
+        elif was_late and (self._probe is None or self._probe.done()):
+            self._probe = asyncio.create_task(self._return_if_alive(first))
+
+    async def _return_if_alive(self, url: str) -> None:
+        if self._random.random() < LEAVING_SHARE:
+            return
+        # The late request itself is canceled, so that a write does not overtake a newer one.
+        reply = await self._attempt(url, AUTH_STATUS, 0)
+        if isinstance(reply, Reply) and not _is_failure(reply.status):
+            self._stay_on_slow(url)
+
+    def _stay_on_slow(self, url: str) -> None:
+        self._order.prefer(url)
+        self._slow_url, self._slow_until = url, asyncio.get_running_loop().time() + SLOW_SECONDS
+
     async def _attempt(self, url: str, request: Request, wait_seconds: float) -> Reply | str:
         """Return a member's response, or the reason why there is none."""
         try:
             async with (
                 asyncio.timeout(wait_seconds + RESPONSE_SECONDS),
-                self._open(url, request) as response,
+                self._open(url, request, wait_seconds) as response,
             ):
-                body = bytearray()
-                async for chunk in response.content.iter_any():
-                    body += chunk
-                    if len(body) > RESPONSE_BYTES_MAX:
-                        return f"the response exceeds {RESPONSE_BYTES_MAX} bytes"
-                headers = [
-                    (str(name), value)
-                    for name, value in response.headers.items()
-                    if name.lower().startswith(_RELAYED_HEADERS)
-                ]
-                return Reply(url, response.status, headers, bytes(body), wait_seconds > 0)
+                return await _read_reply(url, response, has_waited=wait_seconds > 0)
         except (aiohttp.ClientError, OSError) as error:
             return _describe(error)
 
     def _open(
-        self, url: str, request: Request
+        self, url: str, request: Request, wait_seconds: float = 0.0
     ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         if self.is_closed:
             raise aiohttp.ClientConnectionError("the agent is stopping")
@@ -280,7 +331,24 @@ class Members:
             data=request.body,
             ssl=self._tls or True,
             allow_redirects=False,
+            timeout=aiohttp.ClientTimeout(
+                sock_connect=RESPONSE_SECONDS, sock_read=wait_seconds + STREAM_SILENCE_SECONDS
+            ),
         )
+
+
+async def _read_reply(url: str, response: aiohttp.ClientResponse, *, has_waited: bool) -> Reply:
+    body = bytearray()
+    async for chunk in response.content.iter_any():
+        body += chunk
+        if len(body) > RESPONSE_BYTES_MAX:
+            raise aiohttp.ClientPayloadError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
+    headers = [
+        (str(name), value)
+        for name, value in response.headers.items()
+        if name.lower().startswith(_RELAYED_HEADERS)
+    ]
+    return Reply(url, response.status, headers, bytes(body), has_waited)
 
 
 def member_list_of(reply: Reply | None) -> MemberListResponse | None:

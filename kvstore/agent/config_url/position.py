@@ -7,10 +7,8 @@ from typing import Final
 
 import msgspec
 
-from kvstore.agent.config_url.members import Members, Request, UnavailableError
+from kvstore.agent.config_url.members import AUTH_STATUS, Members, UnavailableError
 
-AUTH_STATUS: Final = Request("POST", "/v3/auth/status", {}, b"{}")
-"""A linearizable read that needs no credential, but fails if it has an invalid one."""
 RESTORE_BUMP: Final = 1_000_000_000
 """The least that a cluster's first recovery or documented restore adds to the revision."""
 

@@ -1,4 +1,4 @@
-"""A caller's request to the agent's ``/v1/config`` or ``/v1/instances/``."""
+"""A caller's request to the agent's ``/v1/config``, ``/v1/instances/`` or ``/v1/services``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from kvstore.types.readers import IDLE_REFRESH
 CONFIG_PATH: Final = "/v1/config"
 READ_PARAMETERS: Final = frozenset({"prefix", "format", "instance", "session", "required"})
 
-_FORWARDED_HEADERS: Final = ("Accept", "Content-Type", "If-None-Match")
+_FORWARDED_HEADERS: Final = (
+    *("Accept", "Content-Type", "If-Match", "If-None-Match", "Last-Event-ID"),
+    *("X-Kvstore-Message", "X-Kvstore-Commit", "X-Kvstore-Emergency"),
+)
 _POLL_PARAMETERS: Final = frozenset({"wait", "revision"})
 
 
@@ -29,6 +32,8 @@ class Read:
         upstream: The request that members get.
         token: The caller's token, or None for a password.
         subject: The token's copy of these prefixes in this format, or None for a password.
+        is_config: Whether the path is ``/v1/config``.
+        is_resumable: Whether a long poll can be repeated without missing a change.
         is_kept: Whether a successful response may become that copy.
         is_conditional: Whether the caller may have a newer document than the copy.
         is_required: Whether an empty layer is an error.
@@ -57,7 +62,13 @@ class Read:
             self.subject = Subject(self.token, exact.get("prefix", []), query.get("format", ""))
         # Without a format, no header marks a canary's candidates.
         may_hide_candidates = "instance" in query and "format" not in query
-        is_document = set(query) <= {"token", *READ_PARAMETERS, *_POLL_PARAMETERS}
+        self.is_config = request.rel_url.raw_path == CONFIG_PATH
+        self.is_resumable = self.is_config or query.get("revision", "0") != "0"
+        is_document = self.is_config and set(query) <= {
+            "token",
+            *READ_PARAMETERS,
+            *_POLL_PARAMETERS,
+        }
         self.is_kept = is_document and not may_hide_candidates
         self.is_conditional = "If-None-Match" in headers or not _POLL_PARAMETERS.isdisjoint(query)
         is_flag_set = query.getall("required", []) in ([""], ["1"], ["true"])
@@ -65,8 +76,12 @@ class Read:
 
     def is_valid(self) -> bool:
         """Return whether the request can be forwarded."""
-        strings = (self.upstream.target, *self.upstream.headers.values())
-        return all(text.isascii() and text.replace("\t", " ").isprintable() for text in strings)
+        strings = {"URL": self.upstream.target, **self.upstream.headers}
+        return all(
+            (text.isascii() or name == "X-Kvstore-Message")
+            and text.replace("\t", " ").isprintable()
+            for name, text in strings.items()
+        )
 
     def waiting(self, seconds: float) -> Request:
         """Return the request with another duration in ``wait``."""

@@ -8,8 +8,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 from urllib.parse import parse_qs
 
-from kvstore.agent.config_url.members import Reply, Request, UnavailableError, Wait
-from kvstore.agent.config_url.position import AUTH_STATUS
+from kvstore.agent.config_url.members import AUTH_STATUS, Reply, Request, UnavailableError, Wait
 
 LAYERS = ("base/", "prod/")
 INVALID = "invalid"
