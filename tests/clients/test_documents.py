@@ -16,12 +16,13 @@ from hypothesis import strategies as st
 from kvstore import connect
 from kvstore.documents.output import encode_document
 from tests.clients.typescript_client import MODULES, OPTIONS, node
+from tests.e2e.agent import Agent
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.support import yaml_documents
 from tests.support.documents import TRICKY, documents, strings
-from tests.support.tools import require_java, require_node
+from tests.support.tools import require_go, require_java, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -140,6 +141,7 @@ def test_head_and_large_events_over_a_socket(url: str) -> None:
 def build(language: str, directory: Path) -> list[str]:
     """Compile an example, and return its command."""
     if language == "go":
+        require_go(EXAMPLES / "go")
         output_of(["go", "build", "-o", "service", EXAMPLES / "go/main.go"], directory)
         return [str(directory / "service")]
     require_node("typescript")
@@ -152,7 +154,9 @@ def build(language: str, directory: Path) -> list[str]:
 @pytest.mark.parametrize("language", [pytest.param("go", marks=NEEDS_GO), "typescript"])
 def test_example_follows_confirms_and_registers(language: str, url: str, tmp_path: Path) -> None:
     dead, port = free_ports(2)
-    variables = ["env", f"KVSTORE_ENDPOINTS=http://{HOST}:{dead},{url}", "KVSTORE_TOKEN="]
+    agent = Agent(tmp_path, [f"http://{HOST}:{dead}", url])
+    cut_off = Agent(tmp_path, [f"http://{HOST}:{dead}"], options=[f"--listen={HOST}:{agent.port}"])
+    variables = ["env", f"KVSTORE_ENDPOINTS=http://{HOST}:{agent.port}", "KVSTORE_TOKEN="]
     command = [*variables, *build(language, tmp_path), language, f"{HOST}:{port}"]
     program = Program(language, command, tmp_path / "log")
     (source := tmp_path / "source").mkdir()
@@ -168,12 +172,20 @@ def test_example_follows_confirms_and_registers(language: str, url: str, tmp_pat
             status = json.loads(read_url(f"{url}/v1/rollouts/config/"))
             return [each["error"] for each in status["instances"]]
 
+        def greeting() -> str:
+            with suppress(OSError):
+                return read_url(f"http://{HOST}:{port}").decode()
+            return ""
+
         db.put("config/shop/greeting", "hello")
         try:
             program.start()
+            agent.start()
             wait_for("the report", lambda: errors() == [""], SECONDS)
             wait_for("the registration", lambda: db.items("services/shop/"), SECONDS)
             assert read_url(f"http://{HOST}:{port}") == b"hello"
+            [instance] = json.loads(read_url(f"{url}/v1/rollouts/config/"))["instances"]
+            assert instance["registration"] == f"services/shop/{language}"
 
             assert (accepted := roll_out("grüezi ${x}")).returncode == 0, accepted
             rejected = roll_out("")
@@ -189,5 +201,11 @@ def test_example_follows_confirms_and_registers(language: str, url: str, tmp_pat
 
             assert program.stop() == 0
             assert (errors(), list(db.items("services/shop/"))) == ([], [])
+
+            agent.stop()
+            cut_off.start()
+            program.start()
+            assert wait_for("a start from the copy", greeting, SECONDS) == "grüezi ${x}"
         finally:
-            program.discard()
+            for each in (program, agent, cut_off):
+                each.discard()
