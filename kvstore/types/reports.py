@@ -28,6 +28,8 @@ HEALTH_STARTING: Final = "starting"
 HEALTH_PASSING: Final = "passing"
 HEALTH_EJECTED: Final = "ejected"
 HEALTH_FAILING: Final = "failing"
+DEPARTURE_DRAINED: Final = "drained"
+DEPARTURE_REMOVED: Final = "removed"
 
 _MAX_DOWN: Final = re.compile(r"[1-9][0-9]{0,8}|([1-9][0-9]?|100)%")
 _TURN_NOTES: Final = {
@@ -271,6 +273,8 @@ class InstanceReport(StoredRecord):
         crashed: For a process that has exited, whether ``error`` describes how it crashed.
         registration: Its key under ``services/``, if it has named one.
         health: In listings, set while that key exists.
+        departure: In listings, how that key ended: ``drained`` first, or ``removed`` without a
+            drain. Empty if it exists or has expired, or if the member does not know.
     """
 
     id: str = ""
@@ -292,6 +296,7 @@ class InstanceReport(StoredRecord):
     registration: str = ""
     unready: str = ""
     health: InstanceHealth | None = None
+    departure: str = ""
 
     @property
     def service(self) -> str:
@@ -320,6 +325,11 @@ class InstanceReport(StoredRecord):
     def is_failing(self) -> bool:
         """Whether it is no longer ready, fails its health check, or is ejected."""
         return bool(self.unready) or (self.health is not None and self.health.is_failing)
+
+    @property
+    def lacks_registration(self) -> bool:
+        """In listings, whether it names a registration that does not exist."""
+        return bool(self.registration) and self.health is None
 
     @property
     def is_waiting(self) -> bool:

@@ -102,6 +102,7 @@ class Canary(StoredRecord):
             showed that it passed.
         leftover: Takes the place of ``before`` if another rollout has just caused those failures.
         registration: Its key under ``services/``, which makes gateways publish that service.
+        was_registered: Whether that key has existed since it was chosen.
     """
 
     id: str = ""
@@ -111,6 +112,7 @@ class Canary(StoredRecord):
     before: InstanceHealth | None = None
     leftover: InstanceHealth | None = None
     registration: str = ""
+    was_registered: bool = False
 
     @property
     def group(self) -> str:

@@ -31,6 +31,8 @@ _REASONS: Final = {
     Harm.PROCESS_DIED: "a process of {names} died",
     Harm.DIED: "{all} exited or died",
     Harm.RESTARTED: "{all} restarted, or two processes share a name",
+    Harm.DEREGISTERED: "{names} lost its registration without a drain, which counts as a crash",
+    Harm.NOT_REGISTERED_AGAIN: "{names} lost its registration, and did not register again in time",
     Harm.NOT_CONFIRMED: "{all} did not confirm the change within {finding.seconds:g}s",
     Harm.NOT_READY: "{names} is no longer ready: {finding.report.unready}",
     Harm.NEVER_PASSED: "{names} has not passed its health check",
@@ -50,6 +52,7 @@ _REASONS: Final = {
     ),
 }
 _DOUBTS: Final[dict[Harm | Doubt, str]] = {
+    Doubt.LOST_REGISTRATION: "no longer registered",
     Doubt.SHARED_FAILURE: "instances without the change fail too",
     Doubt.UNHEALTHY: "unhealthy for a few seconds so far",
     Doubt.WARMING_UP: "warming up",

@@ -9,7 +9,7 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.apply.expiries import Expiry
 from kvstore.store.auth.identity import name_of
 from kvstore.store.mvcc.keyrange import prefix_end
-from kvstore.types.service_health import READY, registered_status, service_prefix
+from kvstore.types.service_health import DRAINING, READY, registered_status, service_prefix
 from kvstore.types.service_instance import stored_address
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -62,6 +62,14 @@ class Departures:
             if store.get(key, known_from) or (is_drained and last.mod_revision > self._restored):
                 return True
         return log.is_deleted(key, 0)
+
+    def manner(self, key: bytes) -> str:
+        """Return how a missing instance left, as in ``InstanceReport.departure``."""
+        last = self._last(key)
+        if last is not None and registered_status(key, last.value) == DRAINING:
+            return t.DEPARTURE_DRAINED
+        is_removed = last is not None and not self.expiry(key) and self.is_removed(key)
+        return t.DEPARTURE_REMOVED if is_removed else ""
 
     def report(
         self, request: t.ExpiriesRequest, now: int, budget: Budget

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
+from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
@@ -198,6 +199,9 @@ class StatusReader:
                 each.health = self._gateways.health_of(store, each.registration, state)
                 if not (request.own_checks or each.health.has_gateway):
                     each.health.state = ""
+            else:
+                departures = Departures(self._access.backend.machine, store.revision)
+                each.departure = departures.manner(each.registration.encode())
 
     def _list(
         self, request: t.RolloutStatusRequest, keys: list[bytes], revision: int, budget: Budget

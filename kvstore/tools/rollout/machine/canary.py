@@ -10,6 +10,7 @@
     QUEUED
 
     any phase ── its report disappears ──▶ EXITED after a planned exit, and otherwise MISSING
+    any phase ── only its registration disappears ──▶ UNREGISTERED (see ``registration.py``)
 
 ``TRANSITIONS`` has every transition. A rejection or a crash is harmful in any phase. So is too much
 time in LOADING, STARTING, FAILING or MISSING. Time in STARTING and FAILING has a separate, longer
@@ -26,6 +27,7 @@ from typing import Final, NamedTuple
 import kvstore.types as t
 from kvstore.tools.rollout.machine import timing
 from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm
+from kvstore.tools.rollout.machine.registration import Presence, RegistrationState
 
 
 class Phase(enum.Enum):
@@ -36,6 +38,7 @@ class Phase(enum.Enum):
     STARTING = enum.auto()
     SERVING = enum.auto()
     FAILING = enum.auto()
+    UNREGISTERED = enum.auto()
     MISSING = enum.auto()
     EXITED = enum.auto()
 
@@ -51,8 +54,9 @@ class Event(enum.Enum):
     RUNS_UNJUDGED = enum.auto()
     """The canary runs the candidates, in a rollout that ignores health."""
     EXITS = enum.auto()
-    """The canary's report is gone after a planned exit."""
+    """The canary's report or registration is gone after a planned exit."""
     DISAPPEARS = enum.auto()
+    DEREGISTERS = enum.auto()
     AWAITS_CHECK = enum.auto()
     """The canary has a problem, and has not passed a health check since it started."""
     PASSES = enum.auto()
@@ -65,6 +69,7 @@ _NOT_RUNNING: Final = {
     Event.WAITS: Phase.QUEUED,
     Event.EXITS: Phase.EXITED,
     Event.DISAPPEARS: Phase.MISSING,
+    Event.DEREGISTERS: Phase.UNREGISTERED,
 }
 _BEGINS: Final = {Event.RUNS: Phase.STARTING, Event.RUNS_UNJUDGED: Phase.SERVING}
 _HEALTH: Final = {
@@ -79,10 +84,16 @@ TRANSITIONS: Final = {
     Phase.STARTING: _NOT_RUNNING | _BEGINS | _HEALTH,
     Phase.SERVING: _NOT_RUNNING | dict.fromkeys(_RUNS, Phase.SERVING) | _HEALTH,
     Phase.FAILING: _NOT_RUNNING | dict.fromkeys(_RUNS, Phase.FAILING) | _HEALTH,
+    Phase.UNREGISTERED: _NOT_RUNNING | _BEGINS,
     Phase.MISSING: _NOT_RUNNING | _BEGINS,
     Phase.EXITED: _NOT_RUNNING | _BEGINS,
 }
 """The next phase, by phase and event. Health is judged only in the phases that have its events."""
+REGISTRATION_CAUSES: Final[dict[Presence, Harm | Doubt]] = {
+    Presence.AWAITED: Doubt.LOST_REGISTRATION,
+    Presence.CRASHED: Harm.DEREGISTERED,
+    Presence.LOST: Harm.NOT_REGISTERED_AGAIN,
+}
 _BEFORE_CHANGE: Final = (Phase.LOADING, Phase.QUEUED)
 
 
@@ -124,6 +135,7 @@ class CanaryState:
     Args:
         record: Its entry in the rollout's record.
         earlier_exits: Its processes that exited without having had the change.
+        is_inherited: Whether an earlier driver chose it, and so may have seen it serve.
 
     Attributes:
         phase: Changed only by ``_on``, according to ``TRANSITIONS``.
@@ -133,8 +145,13 @@ class CanaryState:
         has_backlog: Whether it got the change during an outage, whose requests may still time out.
     """
 
-    def __init__(self, record: t.Canary, earlier_exits: Sequence[t.InstanceReport]) -> None:
+    def __init__(
+        self, record: t.Canary, earlier_exits: Sequence[t.InstanceReport], *, is_inherited: bool
+    ) -> None:
         self.record = record
+        self.registration = RegistrationState(
+            has_existed=record.was_registered, has_served=is_inherited
+        )
         self.phase = Phase.LOADING
         self.report = t.InstanceReport(record.id, record.name)
         self.is_confirmed = False
@@ -230,11 +247,15 @@ class CanaryState:
         rollout, self.report = tick.rollout, report
         is_current = report.has(rollout.id) and report.revision >= rollout.revision
         self.is_confirmed = is_current and not report.is_waiting
-        if report.runs(rollout.id):
+        seconds = 0.0 if tick.is_recovering else tick.seconds
+        presence = self.registration.follow(report, rollout, seconds)
+        if presence is not Presence.UNCHANGED:
+            self._on(Event.EXITS if presence is Presence.STOPPED else Event.DEREGISTERS)
+        elif report.runs(rollout.id):
             self._on(Event.RUNS_UNJUDGED if rollout.no_health else Event.RUNS)
         else:
             self._on(Event.WAITS if self._is_queued else Event.LOADS)
-        if report.turn == t.TURN_DOWN:
+        if report.turn == t.TURN_DOWN or self.phase is Phase.UNREGISTERED:
             self.serving_since, self._has_passed = math.inf, False
         self._follow_change(report, tick)
 
@@ -246,6 +267,8 @@ class CanaryState:
         # A main process may kill its workers when it shuts down.
         if lost and not (self._is_stopping or tick.is_recovering):
             return Finding(Harm.PROCESS_DIED, [report.label])
+        if presence in REGISTRATION_CAUSES:
+            return Finding(REGISTRATION_CAUSES[presence], [report.label])
         return None
 
     def _follow_change(self, report: t.InstanceReport, tick: Tick) -> None:

@@ -28,6 +28,8 @@ class Harm(enum.Enum):
     PROCESS_DIED = enum.auto()
     DIED = enum.auto()
     RESTARTED = enum.auto()
+    DEREGISTERED = enum.auto()
+    NOT_REGISTERED_AGAIN = enum.auto()
     NOT_CONFIRMED = enum.auto()
     NOT_READY = enum.auto()
     NEVER_PASSED = enum.auto()
@@ -44,6 +46,7 @@ class Doubt(enum.Enum):
     """The cause of an inconclusive verdict."""
 
     NO_REGISTRATION = enum.auto()
+    LOST_REGISTRATION = enum.auto()
     NO_GATEWAY = enum.auto()
     LOST_GATEWAYS = enum.auto()
     OLD_GATEWAYS = enum.auto()
@@ -61,7 +64,7 @@ class Doubt(enum.Enum):
 
 NEEDS_TIME: Final = (Doubt.TOO_FEW_REQUESTS, Doubt.UNCLEAR, Doubt.WARMING_UP, Doubt.LOST_GATEWAYS)
 """These extend the bake up to its bound. The rollout then continues with a warning."""
-BLOCKING: Final = (Doubt.UNHEALTHY, Doubt.SHARED_FAILURE)
+BLOCKING: Final = (Doubt.UNHEALTHY, Doubt.SHARED_FAILURE, Doubt.LOST_REGISTRATION)
 """A step never passes with these. Each has its own bound, at which it rolls the change back."""
 
 

@@ -115,7 +115,10 @@ def _groups(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[_Group]
         # An instance that has not started may be in a crash loop, and then confirms nothing.
         # Choose it only if no started instance can test one of its keys.
         is_needed = any(key.startswith(tuple(instance.prefixes)) for key in uncovered_keys)
-        if instance.id not in canary_ids and (instance.applied_revision or is_needed):
+        # The report of a canary that has stopped may outlive its program.
+        has_stopped = instance.lacks_registration and instance.name in rollout.exited
+        is_free = instance.id not in canary_ids and not has_stopped
+        if is_free and (instance.applied_revision or is_needed):
             groups[group_id].eligible.append(instance)
     return list(groups.values())
 
@@ -127,7 +130,9 @@ def _uncovered_keys(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -
     return [change.key for change in rollout.changes if not change.key.startswith(prefixes)]
 
 
-def _preference(rollout: t.Rollout, instance: t.InstanceReport) -> tuple[bool, bool, float, bytes]:
+def _preference(
+    rollout: t.Rollout, instance: t.InstanceReport
+) -> tuple[bool, bool, bool, float, bytes]:
     """Return an instance's sort key.
 
     Healthy instances come first, so that a failure can be attributed to the change. The order is
@@ -139,7 +144,7 @@ def _preference(rollout: t.Rollout, instance: t.InstanceReport) -> tuple[bool, b
     is_unhealthy = health is not None and health.state != t.HEALTH_PASSING
     failure_rate = health.failures / max(health.requests, 1) if health else 0
     tiebreaker = hashlib.blake2b(f"{rollout.id} {instance.id}".encode()).digest()
-    return is_unsettled, is_unhealthy, failure_rate, tiebreaker
+    return instance.lacks_registration, is_unsettled, is_unhealthy, failure_rate, tiebreaker
 
 
 def _group_ids(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> dict[str, str]:
@@ -183,6 +188,7 @@ def _canary(
     canary = t.Canary(instance.id, instance.name, service=group, registration=instance.registration)
     if instance.health is None:
         return canary
+    canary.was_registered = True
     health = replace(instance.health, traffic=None, earlier_traffic=None, last_traffic=[])
     has_failures = health.is_failing or health.failures
     within_ms = LEFTOVER_MS if has_failures else IN_FLIGHT_MS

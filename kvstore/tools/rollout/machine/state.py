@@ -68,11 +68,17 @@ class State:
         self.checked_canaries = 0
         self._observed_at: float | None = None
         self._term = 0
+        self._inherited = {each.id for each in rollout.canaries}
 
     @property
     def exited(self) -> list[CanaryState]:
         """The canaries that have made a planned exit, and are still in the record."""
         return [each for each in self.canaries.values() if each.phase is Phase.EXITED]
+
+    @property
+    def awaits_registration(self) -> bool:
+        """Whether a canary's registration has vanished, and may still return."""
+        return any(each.phase is Phase.UNREGISTERED for each in self.canaries.values())
 
     @property
     def tallies(self) -> list[Tally]:
@@ -108,12 +114,14 @@ class State:
         rollout, known, self.canaries = observation.rollout, self.canaries, {}
         earlier = _by_id(each for each in observation.status.exits if not each.has(rollout.id))
         for record in records:
-            canary = known.get(record.id) or CanaryState(record, earlier[record.id])
+            canary = known.get(record.id) or CanaryState(
+                record, earlier[record.id], is_inherited=record.id in self._inherited
+            )
             canary.record = record
             self.canaries[record.id] = canary
 
     def judge_reports(self, status: t.RolloutStatusResponse, tick: Tick) -> Iterator[Finding]:
-        """Give each canary its reports, and yield the harm that they show."""
+        """Give each canary its reports, and yield the findings about them."""
         reports, exits = {each.id: each for each in status.instances}, _by_id(status.exits)
         # Two programs with workers may share a name, because their reports do not collide.
         names = {e.name for e in status.instances if e.id not in self.canaries and not e.workers}

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 import kvstore.types as t
 from kvstore.tools.rollout.machine import selection, timing
-from kvstore.tools.rollout.machine.canary import Phase
+from kvstore.tools.rollout.machine.canary import REGISTRATION_CAUSES, Phase
 from kvstore.tools.rollout.machine.check_run import CheckRun, running_canaries
 from kvstore.tools.rollout.machine.effects import (
     BakeBegan,
@@ -65,6 +65,8 @@ def step(state: State, observation: Observation, now: float) -> list[Effect]:
         return _replace_canaries(state, observation, now) if can_choose else []
     if state.check is not None and (effects := _follow_check(state, state.check, observation, now)):
         return effects
+    if state.awaits_registration:
+        return _await_registrations(state, observation.rollout, findings)
     match state.stage:
         case Stage.CHOOSING:
             return _choose(state, observation, now)
@@ -80,12 +82,24 @@ def _judge(state: State, observation: Observation, now: float) -> list[Finding]:
     state.set_canaries(rollout.canaries, observation)
     findings = list(state.judge_reports(status, tick))
     if state.stage is Stage.GUARDING:
-        # The command that resumes decides about these, since it can replace canaries.
-        findings.clear()
+        # The command that resumes decides about reports, since it can replace canaries.
+        findings = [each for each in findings if each.cause in REGISTRATION_CAUSES.values()]
+    if state.awaits_registration:
+        # A program that is not running does not bake.
+        state.bake_until += tick.seconds
     if not rollout.no_health:
         is_final = state.stage is Stage.BAKING and now >= _bake_limit(state, rollout)
         findings += state.judge_services(status, tick, is_final=is_final)
     return findings
+
+
+def _await_registrations(state: State, rollout: t.Rollout, findings: list[Finding]) -> list[Effect]:
+    """Hold the rollout in its stage. During a bake, say why once."""
+    if state.stage is not Stage.BAKING or Doubt.LOST_REGISTRATION in state.awaited:
+        return [Wait(math.inf)]
+    state.awaited.add(Doubt.LOST_REGISTRATION)
+    awaited = [each for each in findings if each.cause is Doubt.LOST_REGISTRATION]
+    return [_write(state, rollout, awaited=awaited)]
 
 
 # --- Choosing canaries ----------------------------------------------------------------------------
@@ -169,7 +183,11 @@ def _write(
 ) -> WriteStep:
     # A canary may have registered since it was chosen, or a 0.4.0 command may have chosen it.
     canaries = [
-        replace(each.record, registration=each.report.registration or each.record.registration)
+        replace(
+            each.record,
+            registration=each.report.registration or each.record.registration,
+            was_registered=each.registration.has_existed,
+        )
         for each in state.canaries.values()
     ]
     shown = None if rollout.no_health else verdict

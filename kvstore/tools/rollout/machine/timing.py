@@ -21,6 +21,8 @@ FAILED_CHECK_SECONDS: Final = 12.0
 """The same for a failed health check. A brief shared failure may take out only the canary, which
 then needs two more checks to recover.
 """
+EXIT_SECONDS: Final = 15.0
+"""How long a canary that deregisters without a drain has to remove its report as well."""
 FIRST_PASS_SECONDS_MIN: Final = 15.0
 EXTENSION_BAKES: Final = 4
 EXTENSION_SECONDS_MIN: Final = 60.0
@@ -28,7 +30,7 @@ EXTENSION_SECONDS_MAX: Final = 600.0
 
 
 def first_pass_seconds(rollout: t.Rollout) -> float:
-    """Return how long a canary may take to pass its first health check."""
+    """Return how long a canary may take to register again, or to pass its first health check."""
     return min(max(rollout.bake_ms / 1000, FIRST_PASS_SECONDS_MIN), rollout.timeout_ms / 1000)
 
 

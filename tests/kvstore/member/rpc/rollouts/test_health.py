@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import combinations_with_replacement, product
 from typing import Any
 from unittest import mock
@@ -116,3 +117,19 @@ async def test_services_that_share_a_prefix_each_keep_an_instance(cluster: Clust
         await send(name, t.TURN_WANTED)
     down = [each.name for each in (await status(host)).instances if each.turn == t.TURN_DOWN]
     assert down == ["mail-1", "shop-1"]
+
+
+@scenario(size=1)
+async def test_listing_says_how_a_registration_ended(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await report(host, service="shop", ttl=300)
+    assert (await status(host)).instances[0].departure == ""
+    drained = b'{"address":"host:80","draining":true}'
+    for value, departure in ((VALUE, "removed"), (drained, "drained"), (VALUE, "")):
+        lease = (await host.grant(5)).ID
+        await host.put(KEY, value, lease=lease)
+        if departure:
+            await host.call("lease_revoke", t.LeaseRevokeRequest(lease))
+        await asyncio.sleep(10)
+        [instance] = (await status(host)).instances
+        assert (instance.health, instance.departure) == (None, departure)

@@ -36,6 +36,8 @@ class Script:
 
     Attributes:
         health: The gateways' view of each instance, by name.
+        departures: How each instance that is not registered left, by name.
+        departure_on_load: The same for every instance that has the candidates.
         lines: The progress that a command would print.
         counts: The counts in the commit's record.
         ending: ``committed``, the reason for the rollback, or empty.
@@ -48,6 +50,7 @@ class Script:
         earlier: int = 200,
         *,
         states: Mapping[str, t.InstanceHealth] | None = None,
+        departure_on_load: str | None = None,
         **options: Any,
     ) -> None:
         canary = t.Canary("a", "a", registration="services/shop/a")
@@ -59,6 +62,9 @@ class Script:
             for name in names
         }
         self.health |= states or {}
+        self.departures: dict[str, str] = {}
+        self.departure_on_load = departure_on_load
+        self.is_outage = False
         self.now = 0
         self.ending = self.warning = self.counts = ""
         self.lines: list[str] = []
@@ -77,6 +83,9 @@ class Script:
             self._observe()
         return self.ending
 
+    def replace_driver(self) -> None:
+        self._state = State(self.rollout)
+
     def _status(self) -> t.RolloutStatusResponse:
         canaries = {each.id for each in self.rollout.canaries}
         reports = [
@@ -92,16 +101,23 @@ class Script:
             )
             for name, health in self.health.items()
         ]
+        for each in reports:
+            on_load = self.departure_on_load if each.rollout else None
+            if (departure := self.departures.get(each.name, on_load)) is not None:
+                each.health, each.departure = None, departure
         return t.RolloutStatusResponse(instances=reports)
 
     def _observe(self) -> None:
         while not self.ending:
-            status = self._status()
-            for effect in step(self._state, Observation(self.rollout, status), self.now):
+            observation = Observation(
+                self.rollout, self._status(), cluster_was_unavailable=self.is_outage
+            )
+            for effect in step(self._state, observation, self.now):
                 match effect:
                     case Wait():
                         return
-                    case WriteStep(number, canaries):
+                    case WriteStep(number, canaries, exited):
+                        self.rollout.exited = exited
                         self.rollout.step, self.rollout.canaries = number, canaries
                     case StepBegan() | StepSkipped() | BakeEnded():
                         self.lines.append(messages.progress(self.rollout, effect))
