@@ -147,7 +147,12 @@ def render(
         if dest == "-":
             sys.stdout.buffer.write(content)
             return False
-        return destination.update(content, is_private=bool(view.secrets), checksum=checksum)
+        return destination.update(
+            content,
+            is_private=bool(view.secrets),
+            checksum=checksum,
+            is_rollback=renderer.is_rollback(view),
+        )
 
     once = once or dest == "-"
     name = instance_name(instance, no_report=no_report or once)

@@ -65,11 +65,19 @@ class Destination:
             backup.unlink()
         return True
 
-    def update(self, content: bytes, *, is_private: bool = False, checksum: str = "") -> bool:
+    def update(
+        self,
+        content: bytes,
+        *,
+        is_private: bool = False,
+        checksum: str = "",
+        is_rollback: bool = False,
+    ) -> bool:
         """Check, install, reload and verify content, and return whether there was anything to do.
 
         Raises:
-            Rejected: A step failed. The file has its previous content.
+            Rejected: A step failed. The file has its previous content, except after a rollback
+                whose reload failed: a program that the candidates crashed must start without them.
         """
         path = Path(os.path.realpath(self.path))
         # The marker exists while the program may not have loaded the file. Without it, a crash
@@ -100,6 +108,8 @@ class Destination:
                 self._run("reload", self.reload)
                 self._verify({"KVSTORE_CHECKSUM": checksum})
             except Rejected as error:
+                if is_rollback and is_checked and self._problem(self.reload):
+                    raise ProgramDown(error.message) from error
                 is_restored = old is None
                 if old is None:
                     path.unlink()

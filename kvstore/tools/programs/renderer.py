@@ -60,6 +60,8 @@ class Renderer:
         self._sleep = sleep
         self._record = record
         self._view = self._good = ConfigView(0, ())
+        self._stable: ConfigView | None = None
+        """The view that was good before the rollout whose candidates are in the file."""
         self._installed: Instances = {}
         self._skipped: set[tuple[bytes, bytes]] = set()
         self._has_untried = False
@@ -88,15 +90,23 @@ class Renderer:
         ``poll_statuses`` returns whether the instances have changed without a new view.
         """
         while self._sleep(POLL_SECONDS):
+            has_ended = self._stable is not None and not self._feed.source.has_candidates
             if (view := self._feed.poll()) is not None:
                 if self._sleep(random.Random().random() * splay_seconds):
                     self._change(self._feed.poll() or view)
+            elif has_ended and not self.is_rollback(self._view):
+                self._stable = None  # The rollout was committed.
             elif poll_statuses():
                 self._change(self._view)
             elif time.monotonic() >= self._retry_at:
                 if not self._has_untried:
                     self._skipped.clear()
                 self._try(is_retry=True)
+
+    def is_rollback(self, view: ConfigView) -> bool:
+        """Return whether a view restores the keys that preceded a rollout's candidates."""
+        stable, count = self._stable, self._key_layers
+        return stable is not None and view.contents()[:count] == stable.contents()[:count]
 
     def _change(self, view: ConfigView) -> None:
         previous, self._view = self._view, view
@@ -135,6 +145,8 @@ class Renderer:
         instances = self._instances_of(view)
         if self._write(view, instances):
             log(f"rendered {self._name} from {describe(view)}")
+        if view.rollout != self._good.rollout:
+            self._stable = self._good if view.rollout else None
         self._good = view
         self._remember(instances)
         self._failure, self._pause_seconds, self._retry_at = None, 0.0, math.inf

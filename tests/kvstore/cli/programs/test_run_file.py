@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client
-from kvstore.client.recipes import config_feed
+from kvstore.client.recipes import config_feed, config_view
 from kvstore.errors import ErrorKind
+from kvstore.tools.programs.feed import Feed
 from kvstore.types import Policy, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -134,3 +135,12 @@ def test_unusable_options_fail_before_the_command_runs(run, options, code, messa
     result, output, error = run(*RUN, *options, "echo", "started")
     assert (result, output) == (code, b"")
     assert message in error
+
+
+def test_schema_change_alone_reaches_a_running_command(client, run, monkeypatch):
+    monkeypatch.setattr(config_view, "WAIT_SECONDS", 1)
+    monkeypatch.setattr(config_view, "RULES_SECONDS", 0)
+    monkeypatch.setattr(Feed, "applied", lambda *_: client.policy_set(Policy(b"a/")))
+    script = """until grep '"80"' c.json; do sleep 0.1; done"""
+    options = ("--file=c.json", "--no-restart", "--min-uptime=0s", "--splay=0s")
+    assert json.loads(run(*RUN, *options, "sh", "-c", script)[1])["port"] == "80"

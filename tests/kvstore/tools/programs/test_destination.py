@@ -125,3 +125,13 @@ def test_interrupted_check_is_undone_at_the_next_start(path, monkeypatch):
     assert path.read_text() == "new;"
     assert [destination.undo_unchecked(), destination.undo_unchecked()] == [True, False]
     assert path.read_text() == "old;"
+
+
+def test_rollback_stays_in_the_file_while_the_program_is_down(path):
+    with pytest.raises(ProgramDown):
+        Destination(path, reload="false").update(b"stable", is_rollback=True)
+    assert path.read_text() == "stable"
+    with pytest.raises(Rejected):
+        Destination(path, check="false", reload="false").update(b"invalid", is_rollback=True)
+    assert path.read_text() == "stable"
+    assert Destination(path, reload="true").update(b"stable"), "the reload is still pending"

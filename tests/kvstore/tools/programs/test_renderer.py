@@ -147,3 +147,14 @@ def test_instances_beyond_the_limit_are_tried_in_later_attempts(scene):
     bad = " ".join(f"bad{number}" for number in range(renderer.SINGLE_INSTANCES_MAX))
     assert scene.run(1, f"one {bad} z") == "one"
     assert scene.run(2) == "one z"
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_earlier_keys_are_a_rollback_only_until_the_commit(scene, is_committed):
+    scene.source = SimpleNamespace(has_candidates=not is_committed)
+    scene.view, scene.until = replace(view_of("two a"), rollout="r1"), 3
+    scene.renderer.follow(0)
+    assert not scene.renderer.is_rollback(view_of("three a"))
+    scene.source.has_candidates, scene.is_down = False, True
+    scene.run(10, "one b")
+    assert scene.renderer.is_rollback(view_of("one b")) != is_committed

@@ -1,0 +1,113 @@
+"""Which file a canary returns to, with a scripted feed and a modeled command."""
+
+from __future__ import annotations
+
+import signal
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.programs.config_file import ConfigFile
+from kvstore.tools.programs.supervisor import RunOptions, Supervisor
+
+MODES = {"restart": (None, False), "signal": (signal.SIGHUP, False), "watch": (None, True)}
+
+
+class Command:
+    """A child process. Each step happens when the supervisor has nothing left to do.
+
+    A step is ``VALUE``, ``VALUE@ROLLOUT``, ``commit``, ``crash``, or ``hang`` until a restart.
+    """
+
+    is_ending = is_running = is_hung = False
+    exit_code = 3
+
+    def __init__(self, path, mode):
+        self.path, self.mode = path, mode
+        self.steps: list[str] = []
+        self.views: list[ConfigView] = []
+        self.starts: list[str] = []
+        self.feed = mock.Mock(poll=lambda: self.views.pop() if self.views else None)
+        self.feed.source.has_candidates = False
+
+    def start(self, *_):
+        self.is_running, self.is_hung = True, False
+        self.starts.append(self.path.read_text())
+
+    def stop(self):
+        self.is_running = False
+
+    def send(self, _):
+        pass
+
+    def survives(self, _):
+        return self.is_running
+
+    def finish(self):
+        return 0 if self.is_ending else self.exit_code
+
+    def wait(self, condition, seconds):
+        while not condition():
+            if not seconds:
+                return False
+            self.step(self.steps.pop(0) if self.steps else "end")
+        return True
+
+    def step(self, step):
+        self.is_ending = step == "end"
+        if step == "crash":
+            self.is_running = False
+        elif step == "hang":
+            self.is_hung = True
+        elif step != "end":
+            self.feed.source.has_candidates = "@" in step
+            self.views = [] if step == "commit" else [view_of(step)]
+
+    def run(self, steps):
+        first, *self.steps = steps.split()
+        number, watches_file = MODES[self.mode]
+        child: Any = self
+        return Supervisor(
+            RunOptions(["server"], number, signal.SIGTERM, 0, 0, 0, 0, watches_file),
+            self.feed,
+            lambda view: ConfigFile(self.path, view.layers[0][b"v"]),
+            child,
+            readiness=mock.Mock(poll=lambda _: not self.is_hung, monitor=lambda _: ""),
+        ).run(view_of(first))
+
+
+def view_of(step):
+    value, _, rollout = step.partition("@")
+    return ConfigView(1, ({b"v": value.encode()},), rollout)
+
+
+@pytest.fixture(params=MODES)
+def command(request, tmp_path):
+    return Command(tmp_path / "config", request.param)
+
+
+def test_only_the_default_mode_restarts_for_a_change_and_its_rollback(command):
+    assert command.run("a b@1 a a") == 0
+    assert command.starts == (["a", "b", "a"] if command.mode == "restart" else ["a"])
+
+
+@pytest.mark.parametrize(
+    "steps", ["a b@1 crash", "a b@1 c@1 crash", "z a@1 commit b@2 crash", "z a@1 b@2 crash"]
+)
+def test_late_crash_rejects_the_candidates_and_restores_the_stable_file(command, steps):
+    assert (command.run(steps), command.starts[-1]) == (0, "a")
+    command.feed.rejected.assert_called_once_with(mock.ANY, "server exited with code 3")
+
+
+@pytest.mark.parametrize(
+    "steps", ["b crash", "a b crash", "a b@1 commit crash", "b a@1 crash crash"]
+)
+def test_crash_with_stable_values_ends_the_command(command, steps):
+    assert (command.run(steps), command.path.read_text()) == (3, "b")
+
+
+def test_command_that_cannot_reload_a_rollback_restarts_without_the_candidates(command):
+    assert (command.run("a b@1 hang a"), command.starts[-1], command.is_hung) == (0, "a", False)
+    command.feed.applied.assert_called_with(view_of("a"))
