@@ -47,6 +47,7 @@ class Instance:
     Attributes:
         value: The version of the changed key that the program runs with, or empty if it is down.
         is_stopped: Whether kvstore has stopped it, and it does not serve again yet.
+        is_retired: Whether an operator has stopped the program, but not its reports.
     """
 
     def __init__(self, world: World, service: Service, name: str, *, is_broken: bool) -> None:
@@ -54,6 +55,7 @@ class Instance:
         self.key = f"services/{service.name}/{name}"
         self.value = ""
         self.is_registered = self.is_stopped = self.is_ending = self.has_had_change = False
+        self.is_retired = False
         self._is_broken = is_broken
         self._since = 0.0
         self._wakeup: asyncio.Future[None] | None = None
@@ -131,12 +133,20 @@ class Instance:
             if (view := await feed.next(0)) is not None:
                 self.load(variables_of(view))
                 await feed.applied(view)
-                if not self.is_registered:
+                if self.suffers("vanishes"):
+                    self.world.loop.call_later(
+                        self.world.rng.choice((0, ONSET_SECONDS)), self._vanish
+                    )
+                elif not (self.is_registered or self.is_retired):
                     self.register()
             await self._sleep(math.inf)
         self.deregister()
         self.value = ""
         await feed.close()
+
+    def _vanish(self) -> None:
+        if self.suffers("vanishes") and self.is_registered:
+            self.deregister()
 
     async def _supervise(self) -> None:
         turns = Turns(self.service.name, TURN_SECONDS, self.service.max_down)

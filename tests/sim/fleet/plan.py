@@ -31,7 +31,7 @@ class Plan(msgspec.Struct, frozen=True):
     Attributes:
         services: The first one is the victim of a harmful change.
         is_shared: Whether the change is to the layer that all services read.
-        harm: One of ``HARMS``, or empty for a harmless change.
+        harm: One of ``HARMS``, ``vanishes``, or empty for a harmless change.
         failure_share: The share of requests that fail if the harm is ``errors``.
         background_share: The share of requests that fail for other reasons.
         rate: The requests per second of each instance.
@@ -115,4 +115,30 @@ def retry_plan(rng: random.Random) -> Plan:
     )
 
 
-PLANS = {"any": any_plan, "good": good_plan, "bad": bad_plan, "retry": retry_plan}
+def render_plan(rng: random.Random) -> Plan:
+    """Choose programs whose reports outlive their registrations, as under ``render``.
+
+    The change may crash them. Otherwise, a canary is stopped, or an outage expires registrations.
+    """
+    harm = rng.choice(("vanishes", ""))
+    names = rng.sample(("killed-command", "election"), rng.randint(0, 1))
+    if not harm:
+        names.append(rng.choice(("stopped-canary", "expired-registrations")))
+    return Plan(
+        (Service("shop", rng.randint(2, 4), restarts=False),),
+        harm=harm,
+        gateways=rng.randint(0, 1),
+        driver=rng.choice(("command", "leader", "approval")),
+        steps=("1", "100%"),
+        bake_seconds=6,
+        disturbances=tuple(sorted((rng.uniform(2, 5), name) for name in names)),
+    )
+
+
+PLANS = {
+    "any": any_plan,
+    "good": good_plan,
+    "bad": bad_plan,
+    "retry": retry_plan,
+    "render": render_plan,
+}

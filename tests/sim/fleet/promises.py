@@ -69,7 +69,7 @@ class Promises:
         return [
             each.name
             for each in world.instances.values()
-            if each.service in self._plan.services and not each.is_ending
+            if each.service in self._plan.services and not (each.is_ending or each.is_retired)
             if not each.is_registered or each.value != (stored if world.reads(each) else OLD)
         ]
 

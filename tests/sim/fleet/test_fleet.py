@@ -9,10 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.rollouts import transactions
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.tools.programs.supervisor import Supervisor
 from kvstore.tools.rollout.machine.evidence import ServiceEvidence
+from kvstore.tools.rollout.machine.registration import Presence, RegistrationState
 from kvstore.util.error_counts import ErrorCount
 from tests.sim.fleet.world import run
 from tests.sim.mutants.planting import Mutant, Original, mutant
@@ -52,6 +54,13 @@ def test_regression(seed: int) -> None:
 )
 def test_promises_hold_just_after_a_rollback(seeds: Iterable[int]) -> None:
     assert {seed: broken for seed in seeds if (broken := run(seed, "retry").violations)} == {}
+
+
+@pytest.mark.parametrize(
+    "seeds", [*only_long([range(1, 9)]), *only_search([range(9, 100)])], ids=str
+)
+def test_promises_hold_when_registrations_vanish(seeds: range) -> None:
+    assert {seed: broken for seed in seeds if (broken := run(seed, "render").violations)} == {}
 
 
 def test_reason_gives_the_figures() -> None:
@@ -109,3 +118,24 @@ BUGS = (
 def test_planted_bug_is_found(bug: Mutant) -> None:
     with bug.planted():
         assert any(bug.checker in run(seed).violations for seed in range(1, 100))
+
+
+@mutant("containment", RegistrationState.follow)
+def vanished_registration_is_ignored(*_: Any) -> Presence:
+    """A canary passes as long as it reports."""
+    return Presence.UNCHANGED
+
+
+@mutant("progress", Departures.manner)
+def every_departure_is_a_crash(*_: Any) -> str:
+    """A member does not recognize drains and expiries."""
+    return t.DEPARTURE_REMOVED
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    "bug", [vanished_registration_is_ignored, every_departure_is_a_crash], ids=lambda bug: bug.name
+)
+def test_planted_bug_about_registrations_is_found(bug: Mutant) -> None:
+    with bug.planted():
+        assert any(bug.checker in run(seed, "render").violations for seed in range(1, 30))

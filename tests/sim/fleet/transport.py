@@ -74,7 +74,7 @@ class _Reader(ViewReader):
     async def wait(self) -> ConfigView | None:
         with contextlib.suppress(KvError):
             request: t.ConfigViewRequest = self._request(WAIT_SECONDS)
-            return self._accept(await self._transport.invoke(calls.CONFIG_VIEW, request))
+            return await self._accept(await self._transport.invoke(calls.CONFIG_VIEW, request))
         return None
 
 

@@ -26,6 +26,7 @@ from kvstore.tools.rollout.api import RolloutApi, through_outage
 from kvstore.tools.rollout.driver import Driver
 from kvstore.tools.rollout.follower import Follower
 from kvstore.types import calls
+from kvstore.types.service_drain import draining
 from tests.checking.violation import ViolationError
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, WRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import planned
@@ -301,6 +302,10 @@ class World:
             api = self._api("bob")
             abort = t.RolloutUpdateRequest(rollout.prefix, rollout.id, t.RolloutAction.ABORT)
             await through_outage(api, lambda: api.update(abort), _ignore)
+        elif name == "stopped-canary":
+            await self._stop_canary()
+        elif name == "expired-registrations":
+            await self._expire_registrations()
         elif name == "deployment":
             service = self.rng.choice(self.plan.services)
             old = f"{service.name}-{self.rng.randrange(service.size)}"
@@ -310,6 +315,31 @@ class World:
             await asyncio.sleep(1)
             await self._until(lambda: self.instances[old].value and not self.is_cut, 60)
             self.instances[old].terminate()
+
+    async def _write_registration(self, instance: Instance, value: bytes, ttl: int) -> None:
+        transport = DirectTransport(self, "program")
+        while True:
+            with contextlib.suppress(KvError):
+                lease = (await transport.invoke(calls.LEASE_GRANT, t.LeaseGrantRequest(ttl))).ID
+                await transport.invoke(calls.PUT, t.PutRequest(instance.key.encode(), value, lease))
+                return
+
+    async def _stop_canary(self) -> None:
+        await self._until(lambda: any(each.has_had_change for each in self.everyone), 60)
+        canary = next(each for each in self.everyone if each.has_had_change)
+        await self._write_registration(canary, draining(REGISTRATION), 60)
+        canary.is_retired = True
+        canary.deregister()
+
+    async def _expire_registrations(self) -> None:
+        """Let all registrations expire in an outage, and return well after the reports."""
+        for each in self.everyone:
+            await self._write_registration(each, REGISTRATION, 3)
+        await self._outage(14)
+        await asyncio.sleep(self.rng.uniform(5, 20))
+        for each in self.everyone:
+            each.deregister()
+            each.register()
 
     async def _outage(self, seconds: float) -> None:
         """Cut the clients off, or stop all members."""
