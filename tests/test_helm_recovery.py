@@ -1,23 +1,27 @@
-"""A release forms its cluster once, and recovers only while stopped. See also ``tests/kubelet``."""
+"""A release forms its cluster once, and runs each recovery once. See also ``tests/kubelet``."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import pytest
 
 from tests.e2e.pods import container_env
 from tests.support import chart
-from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, rejection
+from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, confirmed, rejection
 from tests.support.fake_release import FakeRelease
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}"),
 ]
+
+SURVIVOR: Final = "recovery.member=kvstore-2"
+RESTORE: Final = f"{BACKUPS},recovery.backup=friday"
 
 
 @pytest.fixture
@@ -35,28 +39,64 @@ def state(release: FakeRelease) -> Any:
     return chart.only(release.objects(), "ConfigMap")["data"]
 
 
+def run_container(
+    release: FakeRelease, workload: dict[str, Any], directory: Path, exit_code: int = 0
+) -> subprocess.CompletedProcess[str]:
+    """Run a container's script on a volume, with a ``kvstore`` that prints its environment."""
+    pod = workload["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    directory.mkdir(exist_ok=True)
+    (directory / "kvstore").write_text(f"#!/bin/sh\nenv\nexit {exit_code}\n")
+    (directory / "kvstore").chmod(0o755)
+    objects, mount = release.objects() + release.others, directory / "state"
+    shutil.rmtree(mount, ignore_errors=True)
+    for volume in pod.get("volumes", ()):
+        sources = volume.get("projected", {}).get("sources", ())
+        chart.mount_config_maps(objects, [each["configMap"]["name"] for each in sources], mount)
+    data = {it["metadata"]["name"]: it["data"] for it in objects if it["kind"] == "ConfigMap"}
+    env = container_env(container, "kvstore-0", {}) | {"PATH": f"{directory}:{os.defpath}"}
+    for row in container.get("env", ()):
+        if reference := row.get("valueFrom", {}).get("configMapKeyRef"):
+            env[row["name"]] = data.get(reference["name"], {}).get(reference["key"], "")
+    command = [
+        word.replace("/var/lib/kvstore", str(directory)).replace("/etc/kvstore-state", str(mount))
+        for word in (*container["command"], *container["args"])
+    ]
+    return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+
+
 def start(release: FakeRelease, workload: dict[str, Any], directory: Path) -> list[str]:
     """Run a container's script, and return the environment that ``kvstore`` gets, if it runs."""
-    (container,) = workload["spec"]["template"]["spec"]["containers"]
-    (directory / "kvstore").write_text("#!/bin/sh\nenv\n")
-    (directory / "kvstore").chmod(0o755)
-    env = container_env(container, "kvstore-0", {}) | {"PATH": f"{directory}:{os.defpath}"}
-    for row in container["env"]:
-        if reference := row.get("valueFrom", {}).get("configMapKeyRef"):
-            env[row["name"]] = state(release).get(reference["key"], "")
-    words = [*container["command"], *container["args"]]
-    command = [word.replace("/var/lib/kvstore", str(directory)) for word in words]
-    result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
-    return result.stdout.splitlines()
+    output = run_container(release, workload, directory).stdout
+    return output.splitlines() if "PATH=" in output else []
 
 
+def step(resources: list[dict[str, Any]], name: str) -> dict[str, Any]:
+    """Return the first job of a recovery step."""
+    jobs = chart.jobs(resources, "recovery")
+    return next(
+        it for it in jobs if it["spec"]["template"]["spec"]["containers"][0]["name"] == name
+    )
+
+
+def recover(release: FakeRelease, values: str) -> None:
+    """Upgrade, and keep the ConfigMap that a hook creates."""
+    release.upgrade(values)
+    release.others.append(chart.only(release.hooks, "ConfigMap"))
+
+
+def without_lookup(values: str) -> list[dict[str, Any]]:
+    return chart.resources_of(chart.helm(*chart.TEMPLATE, "--set", values))
+
+
+@pytest.mark.parametrize("key", ["formed", "observed"])
 def test_founder_joins_through_any_voter_once_the_cluster_has_formed(
-    release: FakeRelease, tmp_path: Path
+    release: FakeRelease, tmp_path: Path, key: str
 ) -> None:
     release.install("initialReplicaCount=1")
     members = chart.only(release.objects(), "StatefulSet")
     assert "KVSTORE_INITIAL_CLUSTER_STATE=new" in start(release, members, tmp_path)
-    state(release)["formed"] = "true"
+    state(release)[key] = "true"
     env = start(release, members, tmp_path)
     assert "KVSTORE_INITIAL_CLUSTER_STATE=existing" in env
     assert f"KVSTORE_INITIAL_CLUSTER={state(release)['voters']}" in env
@@ -95,17 +135,19 @@ def test_restore_verifies_first_and_runs_while_everything_is_stopped(release: Fa
     assert order == {
         "kvstore-recovery": ("pre-upgrade", "0"),
         "kvstore-0-recovery": ("post-upgrade", "0"),
-        "kvstore-2-recovery": ("post-upgrade", "1"),
-        "kvstore-read-0-recovery": ("post-upgrade", "1"),
+        "kvstore-recoveries": ("post-upgrade", "1"),
+        "kvstore-2-recovery": ("post-upgrade", "2"),
+        "kvstore-read-0-recovery": ("post-upgrade", "2"),
+        "kvstore-recovery-guard": ("pre-rollback", "-1"),
     }
-    assert chart.member_env(release.hooks[0])["BACKUP"] == "/backups/*a: 'b' #c"
+    assert chart.member_env(step(release.hooks, "verify"))["BACKUP"] == "/backups/*a: 'b' #c"
 
 
 def test_restore_from_object_storage_needs_no_backup_volume(release: FakeRelease) -> None:
     values = "disasterRecovery.destination=s3://bucket/path/,disasterRecovery.credentialsSecret=s3"
     release.install(values)
     release.upgrade(f"{values},recovery.backup=a")
-    for job in release.hooks[:2]:
+    for job in (step(release.hooks, "verify"), step(release.hooks, "seed")):
         pod = job["spec"]["template"]["spec"]
         assert chart.member_env(job)["BACKUP"] == "s3://bucket/path/a"
         assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "s3"}}]
@@ -117,10 +159,126 @@ def test_job_that_starts_after_its_recovery_does_nothing(
 ) -> None:
     release.install(DEFAULTS)
     release.upgrade("recovery.member=kvstore-2")
-    jobs = release.hooks
-    assert [bool(start(release, job, tmp_path)) for job in jobs] == [True, True]
+    jobs = {name: step(release.hooks, name) for name in ("seed", "join")}
+    assert all(start(release, job, tmp_path / name) for name, job in jobs.items())
     release.upgrade(DEFAULTS)
-    assert [start(release, job, tmp_path) for job in jobs] == [[], []]
+    assert [start(release, job, tmp_path) for job in jobs.values()] == [[], []]
+
+
+@pytest.mark.parametrize("name", ["seed", "join"])
+def test_volume_allows_a_retry_but_no_replay(
+    release: FakeRelease, tmp_path: Path, name: str
+) -> None:
+    release.install(DEFAULTS)
+    release.upgrade(SURVIVOR)
+    job = step(release.hooks, name)
+    assert run_container(release, job, tmp_path, exit_code=1).returncode == 1
+    assert start(release, job, tmp_path)
+    assert not start(release, job, tmp_path)
+    assert run_container(release, job, tmp_path).returncode == 0
+    assert start(release, chart.only(release.objects(), "StatefulSet"), tmp_path)
+
+    replay = run_container(release, job, tmp_path)
+    assert (replay.returncode, replay.stdout) == (1, "")
+    assert "recovery.id" in replay.stderr
+    assert "--set recovery.backup=,recovery.member=" in replay.stderr
+    release.upgrade(f"{SURVIVOR},recovery.id=2")
+    assert start(release, step(release.hooks, name), tmp_path)
+    release.upgrade(SURVIVOR)
+    assert run_container(release, job, tmp_path).returncode == 1
+
+
+def test_new_volume_learns_the_past_recoveries(release: FakeRelease, tmp_path: Path) -> None:
+    release.install(DEFAULTS)
+    recover(release, SURVIVOR)
+    assert start(release, chart.only(release.objects(), "StatefulSet"), tmp_path)
+    assert "already run" in run_container(release, step(release.hooks, "seed"), tmp_path).stderr
+
+
+def test_replayed_upgrade_is_rejected_until_it_has_a_new_id(release: FakeRelease) -> None:
+    release.install(BACKUPS)
+    for values in (RESTORE, f"{RESTORE},recovery.id=2"):
+        recover(release, values)
+        release.upgrade(values)
+        release.upgrade(BACKUPS)
+    for more in ("recovery.id=2", "recovery.identitySecret=a", "recovery.member=kvstore-0"):
+        error = rejection(release, f"{RESTORE},{more}")
+        assert "recovery.id" in error
+        assert "confirmUpgrade" not in error
+    release.upgrade(f"{BACKUPS},recovery.backup=monday")
+
+
+def test_identity_is_the_same_in_every_version(release: FakeRelease) -> None:
+    release.install(RESTORE)
+    assert state(release)["recovery"] == "52b0d1dd"
+
+
+def test_guard_stops_only_a_replayed_sync(release: FakeRelease, tmp_path: Path) -> None:
+    guard = step(without_lookup(SURVIVOR), "guard")
+    assert guard["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
+    release.install(DEFAULTS)
+    assert run_container(release, guard, tmp_path).returncode == 0
+    recover(release, SURVIVOR)
+    assert run_container(release, guard, tmp_path).returncode == 0
+    release.upgrade(DEFAULTS)
+    replay = run_container(release, guard, tmp_path)
+    assert replay.returncode == 1
+    assert "recovery.id" in replay.stderr
+
+
+@pytest.mark.parametrize("status", ["deployed", "failed"])
+def test_recovery_of_an_older_release_needs_confirmation_after_a_failed_upgrade(
+    release: FakeRelease, status: str
+) -> None:
+    release.install(BACKUPS)
+    del chart.only(release.objects(), "StatefulSet")["spec"]["template"]["spec"]["volumes"]
+    metadata = {"name": "sh.helm.release.v1.kvstore.v0", "labels": {"status": status}}
+    release.others.append({"kind": "Secret", "metadata": metadata})
+    if status == "failed":
+        release.upgrade(confirmed(RESTORE, rejection(release, RESTORE)))
+    else:
+        release.upgrade(RESTORE)
+
+
+def test_applied_recovery_leaves_the_formation_record_alone() -> None:
+    """The next ``kubectl apply`` would delete any key that this one has."""
+    (data,) = [
+        it["data"] for it in without_lookup(SURVIVOR) if it["metadata"]["name"] == "kvstore-state"
+    ]
+    assert data.keys() == {"voters", "recovery"}
+
+
+def test_unrecorded_formation_is_reported(release: FakeRelease, tmp_path: Path) -> None:
+    release.install("serviceAccount.create=false")
+    members = chart.only(release.objects(), "StatefulSet")
+    assert run_container(release, members, tmp_path).stderr == ""
+    (tmp_path / "member").mkdir()
+    assert "initialClusterState=existing" in run_container(release, members, tmp_path).stderr
+    state(release)["formed"] = "true"
+    assert run_container(release, members, tmp_path).stderr == ""
+
+
+def test_member_has_no_variable_from_the_api_server(release: FakeRelease) -> None:
+    release.install(f"{ROOT},readReplicas.count=1,encryption.existingSecret=a")
+    assert "KeyRef" not in str([it for it in release.objects() if it["kind"] == "StatefulSet"])
+
+
+def test_pod_labels_reach_every_job(release: FakeRelease) -> None:
+    values = (
+        f"{ROOT},{BACKUPS},readReplicas.count=1,gateway.enabled=true,gateway.existingSecret=a,"
+        "podLabels.tier=1"
+    )
+    release.install(values)
+    resources = [*release.objects()]
+    for each in resources:
+        each["status"] = {"readyReplicas": 3}
+    for upgrade in (values, f"{values},{RESTORE}"):
+        release.upgrade(upgrade)
+        resources += release.hooks
+    jobs = [it["spec"].get("jobTemplate", it) for it in resources if it["kind"].endswith("Job")]
+    labels = [job["spec"]["template"]["metadata"]["labels"] for job in jobs]
+    assert len({each["app.kubernetes.io/component"] for each in labels}) == 8
+    assert {each.get("tier") for each in labels} == {"1"}
 
 
 def test_recovery_of_a_cluster_with_a_quorum_needs_confirmation(release: FakeRelease) -> None:

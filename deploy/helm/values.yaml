@@ -133,6 +133,7 @@ resources:
     memory: 3Gi
 
 podAnnotations: {}
+# For the pods of members and jobs.
 podLabels: {}
 terminationGracePeriodSeconds: 30
 
@@ -249,5 +250,7 @@ recovery:
   backup: ""
   # The surviving pod, such as kvstore-2. With `backup`, the pod that restores it; by default, the first.
   member: ""
+  # Each combination of `backup`, `member` and `id` runs once. To repeat one, set a new `id`, such as the date.
+  id: ""
   # A Secret whose key `identity` is the age or SSH private key of an encrypted backup.
   identitySecret: ""

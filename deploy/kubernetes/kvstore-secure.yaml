@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, e7d203238b17d43c
+# Rendered by `make manifests` from deploy/helm, 5836e3dd2ea1b2a2
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -81,8 +81,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
 ---
 # Source: kvstore/templates/state.yaml
-# Containers read this when they start, so a change restarts no pod. Once `formed` is set, a pod with
-# an empty volume can only join the cluster.
+# Containers read this when they start, so a change restarts no pod. Once `formed` or `observed` is set,
+# a pod with an empty volume can only join the cluster. The formation job sets both. No manifest has
+# `observed`, so neither a rollback nor an apply removes it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -282,15 +283,24 @@ spec:
           command: [sh, -c]
           args:
             - |
-              if [ -n "$FORMED" ] || [ "$KVSTORE_INITIAL_CLUSTER_STATE" = existing ]; then
+              state=/etc/kvstore-state
+              # Starting ends a recovery. A new volume also learns which ones must not run again.
+              records=/var/lib/kvstore/recoveries
+              rm -f $records/current
+              for recovery in $(cat $state/recoveries 2>/dev/null); do
+                mkdir -p $records && touch "$records/$recovery"
+              done
+              if [ -s $state/formed ] || [ -s $state/observed ] || [ "$KVSTORE_INITIAL_CLUSTER_STATE" = existing ]; then
                 export KVSTORE_INITIAL_CLUSTER_STATE=existing
                 # A pod can join through any voter, because the founders may have lost their volumes.
-                for voter in $(echo "$VOTERS" | tr , ' '); do
+                for voter in $(tr , ' ' <$state/voters); do
                   case ",$KVSTORE_INITIAL_CLUSTER," in
                   *",${voter%%=*}="*) ;;
                   *) export KVSTORE_INITIAL_CLUSTER="$KVSTORE_INITIAL_CLUSTER,$voter" ;;
                   esac
                 done
+              elif [ -d /var/lib/kvstore/member ]; then
+                echo "warning: the release has not recorded its cluster, so pods with empty volumes could form another. Once it runs, set initialClusterState=existing." >&2
               fi
               # In a new release, the founders form the cluster. All other pods join it.
               case ",$KVSTORE_INITIAL_CLUSTER," in
@@ -323,12 +333,6 @@ spec:
               value: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
             - name: KVSTORE_INITIAL_CLUSTER_STATE
               value: new
-            - name: FORMED
-              valueFrom:
-                configMapKeyRef: {name: "kvstore-state", key: formed, optional: true}
-            - name: VOTERS
-              valueFrom:
-                configMapKeyRef: {name: "kvstore-state", key: voters, optional: true}
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: "kvstore-k8s"
             # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
@@ -397,6 +401,9 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/kvstore
+            - name: release-state
+              mountPath: /etc/kvstore-state
+              readOnly: true
             - name: client-certificate
               mountPath: /etc/kvstore/client
               readOnly: true
@@ -407,6 +414,12 @@ spec:
               mountPath: /etc/kvstore/root
               readOnly: true
       volumes:
+        # Not variables: the kubelet would need the API server to restart a crashed container.
+        - name: release-state
+          projected:
+            sources:
+              - configMap: {name: "kvstore-state", optional: true}
+              - configMap: {name: "kvstore-recoveries", optional: true}
         - name: client-certificate
           secret:
             secretName: "kvstore-tls"
@@ -439,7 +452,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-339db659"
+  name: "kvstore-backup-volume-bdfec45a"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -451,11 +464,11 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: "kvstore"
-        app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.8.0"
-        app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: backup-volume
+        app.kubernetes.io/instance: kvstore
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: kvstore
+        app.kubernetes.io/version: 0.8.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -491,12 +504,12 @@ spec:
             claimName: "kvstore-backups"
 ---
 # Source: kvstore/templates/state.yaml
-# Sets `formed`. It needs neither hooks nor `lookup`, so it also works with `kubectl apply`.
+# Records the formation. It needs neither hooks nor `lookup`, so it also works with `kubectl apply`.
 apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-208980f2"
+  name: "kvstore-formation-2ef2ab5c"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -509,11 +522,11 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: "kvstore"
-        app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.8.0"
-        app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: formation
+        app.kubernetes.io/instance: kvstore
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: kvstore
+        app.kubernetes.io/version: 0.8.0
     spec:
       automountServiceAccountToken: true
       enableServiceLinks: false
@@ -544,30 +557,40 @@ spec:
           command: [python, -c]
           args:
             - |
-              """Waits until a member is ready, and then sets `formed` in the release's ConfigMap."""
+              """Waits until a member is ready, and then records that in the release's ConfigMap."""
               
               import os
               import ssl
               import sys
               import time
-              from contextlib import closing, suppress
+              from contextlib import closing
               from http import HTTPStatus
               from http.client import HTTPConnection, HTTPException, HTTPSConnection
               from pathlib import Path
               
               ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+              FAILURE = "cannot record that the cluster has formed"
+              PATCH = '{"data": {"formed": "true", "observed": "true"}}'
               
               
-              def is_ready(address: str) -> bool:
-                  """Return whether the member is part of a cluster with a leader."""
-                  with closing(HTTPConnection(address, timeout=2)) as member, suppress(OSError, HTTPException):
-                      member.request("GET", "/readyz")
-                      return member.getresponse().status == HTTPStatus.OK
-                  return False
+              def problem(address: str) -> str:
+                  """Return "" if the member is part of a cluster with a leader, and otherwise why not."""
+                  try:
+                      with closing(HTTPConnection(address, timeout=2)) as member:
+                          member.request("GET", "/readyz")
+                          is_ready = member.getresponse().status == HTTPStatus.OK
+                  except (OSError, HTTPException) as error:
+                      return f"{address}: {error}"
+                  return "" if is_ready else f"{address}: not ready"
               
               
               # There is no deadline, because an installation can wait for its volumes indefinitely.
-              while not any(map(is_ready, os.environ["ADDRESSES"].split())):
+              reported: list[str] = []
+              while all(problems := [problem(address) for address in os.environ["ADDRESSES"].split()]):
+                  if problems != reported:
+                      hint = "If the pods are ready, check the network policies and podLabels."
+                      sys.stderr.write(f"{FAILURE} yet: {'; '.join(problems)}. {hint}\n")
+                      reported = problems
                   time.sleep(1)
               
               tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -578,10 +601,13 @@ spec:
                   "Content-Type": "application/merge-patch+json",
               }
               api = HTTPSConnection(host, port, timeout=30, context=tls)
-              api.request("PATCH", os.environ["CONFIG_MAP_PATH"], '{"data": {"formed": "true"}}', headers)
-              response = api.getresponse()
+              try:
+                  api.request("PATCH", os.environ["CONFIG_MAP_PATH"], PATCH, headers)
+                  response = api.getresponse()
+              except (OSError, HTTPException) as error:
+                  sys.exit(f"{FAILURE}: {error}. Allow this pod to reach the API server at {host}:{port}.")
               if response.status != HTTPStatus.OK:
-                  sys.exit(f"cannot record that the cluster has formed: {response.read().decode()}")
+                  sys.exit(f"{FAILURE}: {response.read().decode()}")
           resources:
             requests:
               cpu: 50m
@@ -611,11 +637,11 @@ spec:
       template:
         metadata:
           labels:
-            app.kubernetes.io/name: "kvstore"
-            app.kubernetes.io/instance: "kvstore"
-            app.kubernetes.io/version: "0.8.0"
-            app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/component: backup
+            app.kubernetes.io/instance: kvstore
+            app.kubernetes.io/managed-by: Helm
+            app.kubernetes.io/name: kvstore
+            app.kubernetes.io/version: 0.8.0
         spec:
           restartPolicy: OnFailure
           serviceAccountName: "kvstore"
@@ -754,11 +780,11 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: "kvstore"
-        app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.8.0"
-        app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: users
+        app.kubernetes.io/instance: kvstore
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: kvstore
+        app.kubernetes.io/version: 0.8.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"

@@ -346,9 +346,11 @@ class Namespace:
         return row
 
     def _volume(self, volume: Mapping[str, Any], pod: str) -> Path:
-        """Return a volume's directory, with the files that it selects from secrets."""
+        """Return a volume's directory, with its files from Secrets and ConfigMaps."""
         sources = volume.get("projected", {"sources": [volume]})["sources"]
         path = self._directory / f"{volume['name']}-{pod}"
+        config_maps = [each["configMap"]["name"] for each in sources if "configMap" in each]
+        chart.mount_config_maps(self._resources, config_maps, path)
         for secret in (each["secret"] for each in sources if "secret" in each):
             name: str = secret.get("secretName") or secret["name"]
             if "items" not in secret:

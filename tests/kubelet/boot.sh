@@ -119,6 +119,8 @@ protectKernelDefaults: true
 featureGates: {KubeletInUserNamespace: true}
 oomScoreAdj: 0
 failSwapOn: false
+# A cache would hide a dependency on the API server for the first minutes of a pod.
+configMapAndSecretChangeDetectionStrategy: Get
 makeIPTablesUtilChains: false
 evictionHard: {memory.available: "0%", nodefs.available: "0%", nodefs.inodesFree: "0%", imagefs.available: "0%"}
 imageGCHighThresholdPercent: 100

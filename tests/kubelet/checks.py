@@ -5,6 +5,7 @@ pytest does not collect a file of this name by default, so only ``make test-kube
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import secrets
@@ -18,6 +19,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from tests.kubelet import faults
 from tests.kubelet.release import (
     MEMBERS,
     PASSWORD,
@@ -75,10 +77,8 @@ def deploy_recipe(release: Release, name: str) -> None:
     release.run(f"kubectl rollout status {TIMEOUT} deployment/web")
 
 
-def recover(release: Release, commands: list[str], before: dict[str, int]) -> None:
-    """Run a recovery, and check that it creates a new cluster with a higher revision, once."""
-    for command in commands:
-        release.run(command)
+def assert_recovered(release: Release, before: dict[str, int]) -> None:
+    """Check that a recovery has created a new cluster with a higher revision, once."""
     release.wait_healthy()
     after = release.header()
     assert after["cluster_id"] != before["cluster_id"]
@@ -87,6 +87,12 @@ def recover(release: Release, commands: list[str], before: dict[str, int]) -> No
     release.kvstore("put recovered yes")
     release.run(f"kubectl delete pod {MEMBERS}")
     release.wait_healthy()
+    assert release.kvstore("get recovered") == "recovered\nyes"
+
+
+def assert_not_recovered_again(release: Release, before: dict[str, int]) -> None:
+    release.wait_healthy()
+    assert release.header()["cluster_id"] == before["cluster_id"]
     assert release.kvstore("get recovered") == "recovered\nyes"
 
 
@@ -127,7 +133,23 @@ class TestDefaults:
         before = release.header()
         release.lose_volumes("kvstore-0", "kvstore-1")
         eventually("the quorum is lost", lambda: release.ready_count() == 0)
-        recover(release, release.documented("Recovering from a lost majority"), before)
+        for command in release.documented("Recovering from a lost majority"):
+            release.run(command)
+        assert_recovered(release, before)
+
+    def test_rollback_after_a_recovery_stops_no_member(self, release: Release) -> None:
+        before, pods = release.header(), release.run(MEMBER_UIDS)
+        revision = json.loads(release.run("helm history kvstore -o json"))[-3]["revision"]
+        with pytest.raises(CommandError, match="recovery-guard"):
+            release.run(f"helm rollback kvstore {TIMEOUT}")
+        assert "helm rollback kvstore REVISION" in release.run(
+            "kubectl logs job/kvstore-recovery-guard"
+        )
+        release.run(f"helm rollback kvstore {revision} --wait {TIMEOUT}")
+        with pytest.raises(CommandError, match="already run"):
+            release.upgrade("recovery.member=kvstore-2")
+        assert release.run(MEMBER_UIDS) == pods
+        assert_not_recovered_again(release, before)
 
     def test_reinstallation_keeps_the_data(self, release: Release) -> None:
         release.run(f"helm uninstall kvstore --cascade=foreground --wait {TIMEOUT}")
@@ -143,6 +165,10 @@ class TestSecure:
         release.token = release.kvstore("token create traffic --role root")
         with pytest.raises(CommandError, match="HTTP Error 401"):
             release.program("responses", f"https://kvstore.{release.domain}:2379/v1/kv/canary")
+
+    def test_notes_keep_the_history(self, release: Release) -> None:
+        (command,) = re.findall("policy set .*", release.run("helm get notes kvstore"))
+        release.kvstore(command.removesuffix(" --user=root"))
 
     def test_sidecar_recipe_restarts_without_a_failed_request(self, release: Release) -> None:
         release.kvstore("role add web")
@@ -210,8 +236,33 @@ class TestSecure:
             release.run(restore.replace("FILE", "misspelled"))
         assert release.run(MEMBER_UIDS) == pods
         release.kvstore("del canary")
-        recover(release, [restore.replace("FILE", backup), start], release.header())
+        before = release.header()
+        release.run(restore.replace("FILE", backup))
+        # The members start although Helm gives up, which leaves the restore for --reuse-values.
+        with pytest.raises(CommandError, match="UPGRADE FAILED"):
+            release.run(start, "--timeout=1s")
+        assert_recovered(release, before)
         eventually("web responds", lambda: release.program("responses", *release.urls) == "hi")
+
+    def test_reused_values_do_not_restore_again(self, release: Release) -> None:
+        before, pods = release.header(), release.run(MEMBER_UIDS)
+        with pytest.raises(CommandError, match=r"set recovery\.id") as rejection:
+            release.upgrade("logLevel=debug")
+        command = re.findall("clear the values: (.*)", str(rejection.value))[0]
+        release.run(command.replace("CHART", "deploy/helm"))
+        assert release.run(MEMBER_UIDS) == pods
+        assert_not_recovered_again(release, before)
+
+    @pytest.mark.skipif(not faults.IS_OWN_NODE, reason="needs control of the node")
+    def test_crashed_member_restarts_without_the_api_server(self, release: Release) -> None:
+        status = json.loads(release.run("kubectl get pod kvstore-1 -o json"))["status"]
+        with faults.api_server_outage():
+            with pytest.raises(CommandError, match="refused"):
+                release.run("kubectl get pods")
+            faults.kill_container(status["containerStatuses"][0]["containerID"])
+            eventually("the member is down", lambda: not faults.is_ready(status["podIP"]))
+            eventually("the member is ready", lambda: faults.is_ready(status["podIP"]))
+        release.wait_healthy()
 
 
 class TestGitOps:
@@ -227,6 +278,27 @@ class TestGitOps:
         self.apply(release)
         assert release.run(MEMBER_UIDS) == pods
         release.wait_healthy()
+
+    def test_reverted_commit_does_not_recover_again(self, release: Release) -> None:
+        recovery = release.helm("template --skip-tests", f"{SECURE},recovery.member=kvstore-2")
+        jobs = " ".join(f"job/kvstore-{number}-recovery" for number in range(3))
+
+        def sync(outcome: str) -> str:
+            release.run("kubectl apply -f -", stdin=recovery)
+            release.run(f"kubectl wait {TIMEOUT} --for=condition={outcome} {jobs}")
+            log = release.run("kubectl logs job/kvstore-2-recovery")
+            release.run("kubectl delete job -l app.kubernetes.io/component=recovery")
+            self.apply(release)
+            return log
+
+        original = release.header()
+        sync("Complete")
+        release.wait_healthy()
+        release.kvstore("put recovered yes")
+        recovered = release.header()
+        assert recovered["cluster_id"] != original["cluster_id"]
+        assert "already run" in sync("Failed")
+        assert_not_recovered_again(release, recovered)
 
     def test_empty_pods_form_no_cluster_while_the_survivor_is_away(self, release: Release) -> None:
         release.run("kubectl scale statefulset/kvstore --replicas=0")

@@ -19,7 +19,7 @@ run() {
     local pid
     pid=$(node_pid) || { echo "The node is not running; see $STATE/log." >&2; return 1; }
     nsenter --target="$pid" --net --mount --pid --uts --ipc env -i -C "$PWD" PATH="$PATH" WORK="$WORK" \
-        HOME="$STATE/home" TMPDIR="$STATE/tmp" KUBECONFIG="$STATE/kubeconfig" "$@"
+        HOME="$STATE/home" TMPDIR="$STATE/tmp" KUBECONFIG="$STATE/kubeconfig" TEST_OWN_NODE=1 "$@"
 }
 
 # Each is a child of the caller's cgroup, so the caller's limits still apply.

@@ -127,6 +127,15 @@ def test_scaling_with_reused_values_restarts_no_member(release: LiveRelease, sou
     assert job["spec"]["template"]["spec"]["containers"][0]["image"] == "kvstore:next"
 
 
+@pytest.mark.parametrize("has_role", ["true", "false"])
+def test_notes_name_the_remaining_setup(api: ApiServer, has_role: str) -> None:
+    release = LiveRelease(api, chart.CHART)
+    release.install(f"serviceAccount.create={has_role}")
+    notes = release.helm("get", "notes", chart.RELEASE)
+    assert "kvstore policy set config/ --keep-history 90d" in notes
+    assert ("cannot record that the cluster has formed" in notes) == (has_role == "false")
+
+
 def test_upgrade_enables_authentication(api: ApiServer, release: LiveRelease) -> None:
     release.install(DEFAULTS)
     release.upgrade(ROOT)

@@ -79,6 +79,15 @@ def member_env(stateful_set: dict[str, Any]) -> dict[str, Any]:
     return {variable["name"]: variable.get("value") for variable in container["env"]}
 
 
+def mount_config_maps(resources: list[dict[str, Any]], names: list[str], directory: Path) -> None:
+    """Write the keys of the named ConfigMaps as files, like a volume with optional sources."""
+    for each in resources:
+        if each["kind"] == "ConfigMap" and each["metadata"]["name"] in names:
+            directory.mkdir(exist_ok=True)
+            for key, value in each["data"].items():
+                (directory / key).write_text(value, encoding="utf-8")
+
+
 def _values_of(variant: str) -> Path:
     return CHART / "ci" / f"{variant}-values.yaml"
 

@@ -1,27 +1,37 @@
-"""Waits until a member is ready, and then sets `formed` in the release's ConfigMap."""
+"""Waits until a member is ready, and then records that in the release's ConfigMap."""
 
 import os
 import ssl
 import sys
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+FAILURE = "cannot record that the cluster has formed"
+PATCH = '{"data": {"formed": "true", "observed": "true"}}'
 
 
-def is_ready(address: str) -> bool:
-    """Return whether the member is part of a cluster with a leader."""
-    with closing(HTTPConnection(address, timeout=2)) as member, suppress(OSError, HTTPException):
-        member.request("GET", "/readyz")
-        return member.getresponse().status == HTTPStatus.OK
-    return False
+def problem(address: str) -> str:
+    """Return "" if the member is part of a cluster with a leader, and otherwise why not."""
+    try:
+        with closing(HTTPConnection(address, timeout=2)) as member:
+            member.request("GET", "/readyz")
+            is_ready = member.getresponse().status == HTTPStatus.OK
+    except (OSError, HTTPException) as error:
+        return f"{address}: {error}"
+    return "" if is_ready else f"{address}: not ready"
 
 
 # There is no deadline, because an installation can wait for its volumes indefinitely.
-while not any(map(is_ready, os.environ["ADDRESSES"].split())):
+reported: list[str] = []
+while all(problems := [problem(address) for address in os.environ["ADDRESSES"].split()]):
+    if problems != reported:
+        hint = "If the pods are ready, check the network policies and podLabels."
+        sys.stderr.write(f"{FAILURE} yet: {'; '.join(problems)}. {hint}\n")
+        reported = problems
     time.sleep(1)
 
 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -32,7 +42,10 @@ headers = {
     "Content-Type": "application/merge-patch+json",
 }
 api = HTTPSConnection(host, port, timeout=30, context=tls)
-api.request("PATCH", os.environ["CONFIG_MAP_PATH"], '{"data": {"formed": "true"}}', headers)
-response = api.getresponse()
+try:
+    api.request("PATCH", os.environ["CONFIG_MAP_PATH"], PATCH, headers)
+    response = api.getresponse()
+except (OSError, HTTPException) as error:
+    sys.exit(f"{FAILURE}: {error}. Allow this pod to reach the API server at {host}:{port}.")
 if response.status != HTTPStatus.OK:
-    sys.exit(f"cannot record that the cluster has formed: {response.read().decode()}")
+    sys.exit(f"{FAILURE}: {response.read().decode()}")

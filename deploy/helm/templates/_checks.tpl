@@ -27,6 +27,27 @@ Only {{ .live.ready }} of {{ .live.members }} members are ready. Kubernetes coul
 {{ end -}}
 {{- end -}}
 
+{{/* A recovery can be retried until its values are cleared. */}}
+{{- define "kvstore.check.replay" -}}
+{{- $identity := include "kvstore.recovery" .root -}}
+{{- $hasRun := has $identity (include "kvstore.pastRecoveries" .root | splitList " " | compact) -}}
+{{- if and $hasRun (ne $identity (include "kvstore.liveState" (list .root "recovery"))) }}
+{{ include "kvstore.replayError" .root }}
+  After a failed upgrade, --reuse-values takes the values of the last successful one.
+{{ end -}}
+{{- end -}}
+
+{{/* Chart 0.8.0 recorded no recoveries, so only Helm's history can hint at the replay of one. */}}
+{{- define "kvstore.check.unrecordedReplay" -}}
+{{- if and (include "kvstore.recovery" .root) (not .live.recordsRecoveries) -}}
+{{- $previous := printf "sh.helm.release.v1.%s.v%d" .root.Release.Name (sub .root.Release.Revision 1) -}}
+{{- if include "kvstore.lookup" (list .root "v1" "Secret" $previous) | fromJson | dig "metadata" "labels" "status" "" | eq "failed" }}
+These values request a recovery. The last upgrade failed, so --reuse-values may have taken them from an earlier revision.
+  Confirm only if you want to replace the data now. Otherwise, clear them: {{ include "kvstore.endRecoveryCommand" .root }}
+{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* A removed member exits while the Service still routes to it, so its pod goes first if the quorum allows. */}}
 {{- define "kvstore.check.scaleDown" -}}
 {{- if lt (int .next.members) (int .live.members) }}

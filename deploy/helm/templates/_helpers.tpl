@@ -99,9 +99,39 @@ uses it to decide whether to bootstrap the cluster or join it. */}}
 {{- include "kvstore.memberList" (dict "root" . "ordinals" (until (int .Values.replicaCount))) -}}
 {{- end -}}
 
-{{/* A digest that identifies the requested recovery; empty if there is none. */}}
+{{/* The pod on whose volume a recovery creates the new cluster. */}}
+{{- define "kvstore.recoverySeed" -}}
+{{- default (printf "%s-0" (include "kvstore.fullname" .)) .Values.recovery.member -}}
+{{- end -}}
+
+{{/* The identity of the requested recovery; empty if there is none. Volumes record it, so a change to
+this formula would let past recoveries run again. */}}
 {{- define "kvstore.recovery" -}}
-{{- if or (.Values.recovery).backup (.Values.recovery).member }}{{ toJson .Values.recovery | sha256sum | trunc 8 }}{{ end -}}
+{{- $recovery := default (dict) .Values.recovery -}}
+{{- if or $recovery.backup $recovery.member -}}
+  {{- $backup := default "" $recovery.backup | trimPrefix "/backups/" -}}
+  {{- $id := include "kvstore.string" (default "" $recovery.id) -}}
+  {{- list $backup (include "kvstore.recoverySeed" .) $id | toJson | sha256sum | trunc 8 -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The ConfigMap whose key `recoveries` lists the identities of past recoveries. */}}
+{{- define "kvstore.recoveriesName" -}}
+{{ include "kvstore.fullname" . }}-recoveries
+{{- end -}}
+
+{{- define "kvstore.pastRecoveries" -}}
+{{- include "kvstore.lookup" (list . "v1" "ConfigMap" (include "kvstore.recoveriesName" .)) | fromJson | dig "data" "recoveries" "" -}}
+{{- end -}}
+
+{{- define "kvstore.endRecoveryCommand" -}}
+helm upgrade {{ .Release.Name }} CHART -n {{ .Release.Namespace }} --reuse-values --set recovery.backup=,recovery.member=
+{{- end -}}
+
+{{- define "kvstore.replayError" -}}
+The recovery in these values has already run, and each recovery runs only once.
+  To keep the data and run the members, clear the values: {{ include "kvstore.endRecoveryCommand" . }}
+  To repeat the recovery on purpose, also set recovery.id to a new value, such as today's date.
 {{- end -}}
 
 {{/* Empty if the members are stopped. */}}
@@ -113,7 +143,7 @@ uses it to decide whether to bootstrap the cluster or join it. */}}
 {{ include "kvstore.fullname" . }}-state
 {{- end -}}
 
-{{/* A key of the ConfigMap in state.yaml, as a variable in upper case. Takes (list ROOT KEY). */}}
+{{/* A key of the ConfigMap in state.yaml, as a job's variable in upper case. Takes (list ROOT KEY). */}}
 {{- define "kvstore.stateEnv" -}}
 - name: {{ last . | upper }}
   valueFrom:
@@ -223,6 +253,13 @@ nodeSelector:
 tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end -}}
+
+{{/* The labels of a job's pod. Takes (list ROOT COMPONENT). */}}
+{{- define "kvstore.jobLabels" -}}
+{{- $own := include "kvstore.selector" (first .) | fromYaml | merge (dict "app.kubernetes.io/component" (last .)) -}}
+{{- $custom := include "kvstore.stringMap" (first .).Values.podLabels | fromYaml -}}
+{{- merge $own $custom (include "kvstore.labels" (first .) | fromYaml) | toYaml -}}
 {{- end -}}
 
 {{/* The pod spec fields shared by all jobs. */}}

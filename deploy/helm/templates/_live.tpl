@@ -10,7 +10,9 @@ template where possible, because earlier versions of the chart wrote no annotati
 {{- end -}}
 {{- $peerSecret := "" -}}
 {{- $keySecret := "" -}}
+{{- $recordsRecoveries := false -}}
 {{- range $pod.volumes -}}
+  {{- if eq .name "release-state" }}{{ $recordsRecoveries = true }}{{ end -}}
   {{- if eq .name "encryption-key" }}{{ $keySecret = dig "secret" "secretName" "" . }}{{ end -}}
   {{- if eq .name "peer-certificate" }}{{ $peerSecret = dig "secret" "secretName" "" . }}{{ end -}}
 {{- end -}}
@@ -26,6 +28,7 @@ template where possible, because earlier versions of the chart wrote no annotati
   "peerTrust" (list $peerSecret (pick $env "KVSTORE_PEER_AUTO_TLS" "KVSTORE_PEER_TRUSTED_CA_FILE" "KVSTORE_PEER_CERT_ALLOWED_CN"))
   "rootSecret" (get $annotations "kvstore/root-password-secret")
   "keySecret" $keySecret
+  "recordsRecoveries" $recordsRecoveries
   "annotated" (hasKey $annotations "kvstore/members")
   "claim" (default (list (dict)) .spec.volumeClaimTemplates | first)
   | toJson -}}
@@ -38,6 +41,24 @@ template where possible, because earlier versions of the chart wrote no annotati
 {{- else -}}
   {}
 {{- end -}}
+{{- end -}}
+
+{{/* A key of the running release's ConfigMap from state.yaml. Takes (list ROOT KEY). */}}
+{{- define "kvstore.liveState" -}}
+{{- include "kvstore.lookup" (list (first .) "v1" "ConfigMap" (include "kvstore.stateName" (first .))) | fromJson | dig "data" (last .) "" -}}
+{{- end -}}
+
+{{/* Empty unless a lookup shows that the cluster has formed. Without persistent volumes there is no data
+to wait for, so such a release may start over. */}}
+{{- define "kvstore.isFormed" -}}
+{{- $live := include "kvstore.live" . | fromJson -}}
+{{- $recorded := or (include "kvstore.liveState" (list . "formed")) (include "kvstore.liveState" (list . "observed")) -}}
+{{- if and .Values.persistence.enabled (or $recorded $live.ready (and $live (include "kvstore.recovery" .))) }}true{{ end -}}
+{{- end -}}
+
+{{/* Empty unless the formation has yet to be recorded. */}}
+{{- define "kvstore.awaitsFormation" -}}
+{{- if and .Values.persistence.enabled (include "kvstore.isRunning" .) (not (include "kvstore.isFormed" .)) (eq (include "kvstore.clusterState" .) "new") }}true{{ end -}}
 {{- end -}}
 
 {{/* initialClusterState, or "existing" where founders with empty volumes could form a second cluster:

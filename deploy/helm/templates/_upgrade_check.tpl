@@ -40,8 +40,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "kvstore.labels" $root | nindent 8 }}
-        app.kubernetes.io/component: upgrade-check
+        {{- include "kvstore.jobLabels" (list $root "upgrade-check") | nindent 8 }}
     spec:
       {{- toYaml $pod | nindent 6 }}
       containers:

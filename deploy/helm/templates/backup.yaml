@@ -2,8 +2,7 @@
 template:
   metadata:
     labels:
-      {{- include "kvstore.labels" . | nindent 6 }}
-      app.kubernetes.io/component: backup-volume
+      {{- include "kvstore.jobLabels" (list . "backup-volume") | nindent 6 }}
   spec:
     {{- include "kvstore.jobPod" . | nindent 4 }}
     containers:
@@ -82,8 +81,7 @@ spec:
       template:
         metadata:
           labels:
-            {{- include "kvstore.labels" $ | nindent 12 }}
-            app.kubernetes.io/component: backup
+            {{- include "kvstore.jobLabels" (list $ "backup") | nindent 12 }}
         spec:
           {{- include "kvstore.jobPod" $ | nindent 10 }}
           containers:

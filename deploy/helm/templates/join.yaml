@@ -3,8 +3,7 @@ backoffLimit: 10
 template:
   metadata:
     labels:
-      {{- include "kvstore.labels" . | nindent 6 }}
-      app.kubernetes.io/component: join
+      {{- include "kvstore.jobLabels" (list . "join") | nindent 6 }}
   spec:
     {{- include "kvstore.jobPod" . | nindent 4 }}
     containers:

@@ -3,10 +3,16 @@ While a `recovery` value is set, the StatefulSets have no pods, and hooks run `k
 
   1. verify   reads the backup, before the members stop
   2. seed     creates the new cluster on one member's volume, from the backup or from its own data
-  3. join     archives the data on each other volume, so that its member joins the new cluster
+  3. record   adds the recovery's identity to a ConfigMap
+  4. join     archives the data on each other volume, so that its member joins the new cluster
 
-Members start only once the values are cleared, so neither a restart nor a leftover value can
-overwrite a running cluster.
+Members start only once the values are cleared. Until then, the recovery can be retried. Afterward
+it never runs again, because each volume has these files:
+
+  recoveries/IDENTITY   written before the data changes; a starting member also copies the ConfigMap's
+  recoveries/current    the identity that may be retried, then also "done"; a starting member deletes it
+
+The files protect the data. kvstore.check.replay and recovery-guard.yaml keep the members running.
 */ -}}
 
 {{/* The job of one `step`. Takes `root`, `args`, and the `pod` whose volume it mounts, if any. */}}
@@ -31,7 +37,7 @@ metadata:
     app.kubernetes.io/component: recovery
   annotations:
     helm.sh/hook: {{ eq .step "verify" | ternary "pre-upgrade" "post-upgrade" }}
-    helm.sh/hook-weight: {{ eq .step "join" | ternary 1 0 | quote }}
+    helm.sh/hook-weight: {{ eq .step "join" | ternary 2 0 | quote }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
 spec:
@@ -41,8 +47,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "kvstore.labels" $root | nindent 8 }}
-        app.kubernetes.io/component: recovery
+        {{- include "kvstore.jobLabels" (list $root "recovery") | nindent 8 }}
     spec:
       {{- /* The volume decides where the job runs. */}}
       {{- omit $pod "topologySpreadConstraints" | toYaml | nindent 6 }}
@@ -54,15 +59,33 @@ spec:
             - -ec
             - |
               {{- if .pod }}
+              identity={{ include "kvstore.recovery" $root }}
               # A job can stay pending until long after its upgrade has timed out.
-              if [ "$RECOVERY" != {{ include "kvstore.recovery" $root }} ]; then
+              if [ "$RECOVERY" != $identity ]; then
                 echo "This recovery was canceled; nothing was changed." >&2
                 exit 1
               fi
               # Wait for the member to stop. If it does not, kvstore reports the lock.
               lock=/var/lib/kvstore/member/wal/lock
               [ ! -e $lock ] || flock --wait {{ add 60 $v.terminationGracePeriodSeconds }} $lock true || true
-              {{- else if $readsVolume }}
+              records=/var/lib/kvstore/recoveries
+              current=$(cat $records/current 2>/dev/null || true)
+              if [ "$current" = "$identity done" ]; then
+                echo "This volume is already recovered; nothing was changed."
+                exit 0
+              elif [ "$current" != $identity ] && [ -e $records/$identity ]; then
+                echo "$REPLAY_ERROR" >&2
+                exit 1
+              fi
+              mkdir -p $records
+              echo $identity >$records/current
+              touch $records/$identity
+              sync $records/* $records /var/lib/kvstore
+              kvstore recover --yes "$@"
+              echo "$identity done" >$records/current
+              sync $records/current
+              {{- else }}
+              {{- if $readsVolume }}
               if [ ! -f "$BACKUP" ]; then
                 echo "$BACKUP does not exist. Set recovery.backup to one of these:" >&2
                 ls -I lost+found /backups >&2
@@ -70,6 +93,7 @@ spec:
               fi
               {{- end }}
               exec kvstore recover --yes "$@"
+              {{- end }}
             - sh
           args:
             {{- toYaml .args | nindent 12 }}
@@ -81,6 +105,8 @@ spec:
             {{- end }}
           env:
             {{- include "kvstore.stateEnv" (list $root "recovery") | nindent 12 }}
+            - name: REPLAY_ERROR
+              value: {{ include "kvstore.replayError" $root | quote }}
             {{- if $readsBackup }}
             - name: BACKUP
               value: {{ include "kvstore.recoveryBackup" $root | quote }}
@@ -163,7 +189,7 @@ spec:
 {{- range until (int $v.replicaCount) }}
   {{- $voters = append $voters (printf "%s-%d" (include "kvstore.fullname" $) .) }}
 {{- end }}
-{{- $seed := default (first $voters) $v.recovery.member }}
+{{- $seed := include "kvstore.recoverySeed" . }}
 {{- if or (not (has $seed $voters)) (include "kvstore.lacksClaim" (list . (print "data-" $seed))) }}
   {{- fail (printf "cannot recover on %s: set recovery.member to one of %s that has a volume" $seed (join ", " $voters)) }}
 {{- end }}
@@ -179,6 +205,21 @@ spec:
   {{- include "kvstore.recoveryJob" (dict "root" . "step" "verify" "args" (append $args "--dry-run")) }}
 {{- end }}
 {{- include "kvstore.recoveryJob" (dict "root" . "step" "seed" "pod" $seed "args" $args) }}
+---
+# A hook is not part of a revision, so neither a later upgrade nor a rollback removes this.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "kvstore.recoveriesName" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "kvstore.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-upgrade
+    helm.sh/hook-weight: "1"
+    helm.sh/hook-delete-policy: before-hook-creation
+data:
+  recoveries: {{ append (include "kvstore.pastRecoveries" . | splitList " ") (include "kvstore.recovery" .) | compact | uniq | join " " | quote }}
 
 {{- /* The other pods, each with the values that schedule it. */}}
 {{- $others := dict }}

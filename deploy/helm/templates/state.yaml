@@ -11,8 +11,7 @@ backoffLimit: 10
 template:
   metadata:
     labels:
-      {{- include "kvstore.labels" . | nindent 6 }}
-      app.kubernetes.io/component: formation
+      {{- include "kvstore.jobLabels" (list . "formation") | nindent 6 }}
   spec:
     {{- toYaml $pod | nindent 4 }}
     containers:
@@ -35,11 +34,9 @@ template:
 
 {{- $v := .Values }}
 {{- $state := include "kvstore.stateName" . }}
-{{- $recorded := include "kvstore.lookup" (list . "v1" "ConfigMap" $state) | fromJson | dig "data" "formed" "" }}
-{{- /* Without persistent volumes there is no data to wait for, so such a release may start over. */}}
-{{- $formed := and $v.persistence.enabled (or $recorded (include "kvstore.live" . | fromJson).ready (include "kvstore.recovery" .)) }}
-# Containers read this when they start, so a change restarts no pod. Once `formed` is set, a pod with
-# an empty volume can only join the cluster.
+# Containers read this when they start, so a change restarts no pod. Once `formed` or `observed` is set,
+# a pod with an empty volume can only join the cluster. The formation job sets both. No manifest has
+# `observed`, so neither a rollback nor an apply removes it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -50,10 +47,10 @@ metadata:
 data:
   voters: {{ include "kvstore.voters" . | quote }}
   recovery: {{ include "kvstore.recovery" . | quote }}
-  {{- if $formed }}
+  {{- if include "kvstore.isFormed" . }}
   formed: "true"
   {{- end }}
-{{- if and (not $formed) $v.persistence.enabled $v.serviceAccount.create $v.replicaCount (eq (include "kvstore.clusterState" .) "new") }}
+{{- if and (include "kvstore.awaitsFormation" .) $v.serviceAccount.create }}
 {{- $name := printf "%s-formation" (include "kvstore.fullname" .) }}
 {{- $spec := include "kvstore.formationJob" . }}
 ---
@@ -86,7 +83,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name | quot
 subjects:
   - {kind: ServiceAccount, name: {{ $name | quote }}, namespace: {{ .Release.Namespace | quote }}}
 ---
-# Sets `formed`. It needs neither hooks nor `lookup`, so it also works with `kubectl apply`.
+# Records the formation. It needs neither hooks nor `lookup`, so it also works with `kubectl apply`.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -104,15 +104,28 @@ spec:
           command: [sh, -c]
           args:
             - |
-              if [ -n "$FORMED" ] || [ "$KVSTORE_INITIAL_CLUSTER_STATE" = existing ]; then
+              state=/etc/kvstore-state
+              {{- if $v.persistence.enabled }}
+              # Starting ends a recovery. A new volume also learns which ones must not run again.
+              records=/var/lib/kvstore/recoveries
+              rm -f $records/current
+              for recovery in $(cat $state/recoveries 2>/dev/null); do
+                mkdir -p $records && touch "$records/$recovery"
+              done
+              {{- end }}
+              if [ -s $state/formed ] || [ -s $state/observed ] || [ "$KVSTORE_INITIAL_CLUSTER_STATE" = existing ]; then
                 export KVSTORE_INITIAL_CLUSTER_STATE=existing
                 # A pod can join through any voter, because the founders may have lost their volumes.
-                for voter in $(echo "$VOTERS" | tr , ' '); do
+                for voter in $(tr , ' ' <$state/voters); do
                   case ",$KVSTORE_INITIAL_CLUSTER," in
                   *",${voter%%=*}="*) ;;
                   *) export KVSTORE_INITIAL_CLUSTER="$KVSTORE_INITIAL_CLUSTER,$voter" ;;
                   esac
                 done
+              {{- if $v.persistence.enabled }}
+              elif [ -d /var/lib/kvstore/member ]; then
+                echo "warning: the release has not recorded its cluster, so pods with empty volumes could form another. Once it runs, set initialClusterState=existing." >&2
+              {{- end }}
               fi
               # In a new release, the founders form the cluster. All other pods join it.
               case ",$KVSTORE_INITIAL_CLUSTER," in
@@ -145,8 +158,6 @@ spec:
               value: {{ include "kvstore.founders" . | quote }}
             - name: KVSTORE_INITIAL_CLUSTER_STATE
               value: {{ $state }}
-            {{- include "kvstore.stateEnv" (list . "formed") | nindent 12 }}
-            {{- include "kvstore.stateEnv" (list . "voters") | nindent 12 }}
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: {{ $v.initialClusterToken | quote }}
             {{- if $needsPassword }}
@@ -258,6 +269,9 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/kvstore
+            - name: release-state
+              mountPath: /etc/kvstore-state
+              readOnly: true
             {{- if $clientSecret }}
             - name: client-certificate
               mountPath: /etc/kvstore/client
@@ -281,8 +295,13 @@ spec:
             {{- with $v.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $clientSecret $peerSecret $needsPassword $keySecret $v.extraVolumes (not $v.persistence.enabled) }}
       volumes:
+        # Not variables: the kubelet would need the API server to restart a crashed container.
+        - name: release-state
+          projected:
+            sources:
+              - configMap: {name: {{ include "kvstore.stateName" . | quote }}, optional: true}
+              - configMap: {name: {{ include "kvstore.recoveriesName" . | quote }}, optional: true}
         {{- if not $v.persistence.enabled }}
         - name: data
           emptyDir: {}
@@ -318,7 +337,6 @@ spec:
         {{- with $v.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- end }}
   {{- if $v.persistence.enabled }}
   volumeClaimTemplates:
     - metadata:

@@ -5,6 +5,7 @@ containers:
   - name: test
     {{- include "kvstore.jobContainer" . | nindent 4 }}
       {{- include "kvstore.stateEnv" (list . "formed") | nindent 6 }}
+      {{- include "kvstore.stateEnv" (list . "observed") | nindent 6 }}
     command: [sh, -ec]
     args:
       - |
@@ -16,7 +17,7 @@ containers:
           exit 1
         fi
         {{- if and .Values.persistence.enabled (eq (include "kvstore.clusterState" .) "new") }}
-        if [ -z "$FORMED" ]; then
+        if [ -z "$FORMED$OBSERVED" ]; then
           echo "The release has not recorded its cluster, so pods with empty volumes could form another." >&2
           echo "Check the formation job, or run 'helm upgrade --reuse-values', which records it." >&2
           exit 1
@@ -40,8 +41,7 @@ metadata:
   name: {{ printf "%s-test-%s" (include "kvstore.fullname" .) (sha256sum $spec | trunc 8) | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "kvstore.labels" . | nindent 4 }}
-    app.kubernetes.io/component: test
+    {{- include "kvstore.jobLabels" (list . "test") | nindent 4 }}
   annotations:
     helm.sh/hook: test
 spec:

@@ -34,8 +34,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "kvstore.labels" . | nindent 8 }}
-        app.kubernetes.io/component: users
+        {{- include "kvstore.jobLabels" (list . "users") | nindent 8 }}
     spec:
       {{- include "kvstore.jobPod" . | nindent 6 }}
       containers:
