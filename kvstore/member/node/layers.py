@@ -30,6 +30,7 @@ from kvstore.member.node.membership.freshness import Freshness
 from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.node.membership.peer_handler import PeerHandler
+from kvstore.member.node.membership.peer_links import PeerLinks
 from kvstore.member.node.membership.peer_set import PeerSet
 from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.membership.reachability import Reachability
@@ -289,7 +290,10 @@ class Coordination:
         self.membership = MembershipReconciler(
             config, view, core.driver, self.transfer, self.links, self.membership_changes, core.fail
         )
-        self.replacements = Replacements(view, peers, self.lost_members, self.membership_changes)
+        self.peer_links = PeerLinks(view, peers)
+        self.replacements = Replacements(
+            view, self.peer_links, self.lost_members, self.membership_changes
+        )
         self.version_negotiator = VersionNegotiator(
             view, peers, core.internal_proposals, core.reads
         )
@@ -311,6 +315,7 @@ class Coordination:
                 self.revocations.on_link,
                 self.cluster_health.on_link,
                 self.reachability.on_link,
+                self.peer_links.on_link,
                 self.priority.on_link,
                 self.transfer.on_link,
                 ElectionHistory(peers, core.driver.elections).on_link,

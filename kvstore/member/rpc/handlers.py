@@ -120,7 +120,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
     auth = AuthHandlers(backend, node.auth_worker)
-    health = HealthHandlers(backend, node.coordination.reachability)
+    health = HealthHandlers(backend, node.coordination.reachability, node.coordination.peer_links)
     node.coordination.cluster_health.check_readiness = health.failed_checks
     return ServiceHandlers(
         backend,

@@ -5,13 +5,14 @@ from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.formatting import alarm_name
+from kvstore.member.node.membership.peer_links import PeerLinks
 from kvstore.member.node.membership.reachability import Reachability
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.types import AlarmType, RangeRequest
 from raft.types import NodeId
 
-OWN_CHECKS: Final = ("disk_space", "memory", "commits", "peer_url", "shutdown")
+OWN_CHECKS: Final = ("disk_space", "memory", "commits", "peer_url", "peer_links", "shutdown")
 """Checks that etcd lacks."""
 READINESS_CHECKS: Final = (
     "data_corruption",
@@ -30,9 +31,10 @@ class HealthHandlers:
     stored data.
     """
 
-    def __init__(self, backend: Backend, reachability: Reachability) -> None:
+    def __init__(self, backend: Backend, reachability: Reachability, links: PeerLinks) -> None:
         self._backend = backend
         self._reachability = reachability
+        self._links = links
 
     def health(
         self, serializable: bool, exclude: frozenset[AlarmType], reply: Callable[[str], None]
@@ -96,6 +98,7 @@ class HealthHandlers:
             for name, check in (
                 ("linearizable_read", self._linearizable_read),
                 ("peer_url", self._reachability.when_known),
+                ("peer_links", self._links.check),
             )
             if name in results
         ]

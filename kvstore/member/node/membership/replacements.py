@@ -11,14 +11,12 @@ availability: a member that is linked with any peer is not lost, and only one is
 
 from typing import Final
 
-import msgspec
-
 from kvstore.errors import KvError
 from kvstore.member.node.membership.changes import ChangeResult, MembershipChanges
 from kvstore.member.node.membership.data_loss import LostMembers
+from kvstore.member.node.membership.peer_links import PeerLinks
 from kvstore.member.node.membership.reconfig_check import ChangeRequest
 from kvstore.member.node.status import NodeStatus
-from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
 from kvstore.store.auth.identity import SYSTEM
 from kvstore.store.commands import MembershipAction
 
@@ -26,29 +24,21 @@ PAUSE_SECONDS_MIN: Final = 0.5
 PAUSE_SECONDS_MAX: Final = 8.0
 CALL_SECONDS_MAX: Final = 2.0
 
-_LINKED: Final = "replacement.linked"
-_YES: Final = b"1"
-_NO: Final = b"0"
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode_member = msgspec.msgpack.Decoder(int).decode
-
 
 class Replacements:
     """Replaces lost members while this member is the leader."""
 
     def __init__(
-        self, view: NodeStatus, peers: Peers, lost: LostMembers, changes: MembershipChanges
+        self, view: NodeStatus, links: PeerLinks, lost: LostMembers, changes: MembershipChanges
     ) -> None:
         self._view = view
-        self._peers = peers
+        self._links = links
         self._lost = lost
         self._changes = changes
         self._next_step = 0.0
         self._pause = PAUSE_SECONDS_MIN
         self._busy = False
         self.replaced_total = 0
-        peers.serve(_LINKED, self._on_linked)
         view.on_tick(self._tick)
 
     def _tick(self, now: float) -> None:
@@ -81,8 +71,8 @@ class Replacements:
         """Start the replacement unless a peer is linked with the member."""
         lost = request.member_id
 
-        def on_responses(responses: PeerResponses) -> None:
-            linked = [member for member, response in responses.items() if response == _YES]
+        def on_responses(links: dict[int, bool]) -> None:
+            linked = [member for member, is_linked in links.items() if is_linked]
             if linked:
                 # The member is healthy, but the leader's connection reaches a different process.
                 peer = self._view.named(linked[0])
@@ -91,10 +81,7 @@ class Replacements:
                 self._begin(request)
 
         others = [member for member in self._view.others if member != lost]
-        self._peers.call_each(others, _LINKED, _encode(lost), CALL_SECONDS_MAX, on_responses)
-
-    def _on_linked(self, body: bytes, reply: CallReply) -> None:
-        reply(_YES if self._view.is_linked(_decode_member(body)) else _NO)
+        self._links.ask(others, lost, CALL_SECONDS_MAX, on_responses)
 
     def _begin(self, request: ChangeRequest) -> None:
         if not self._view.leads:

@@ -103,6 +103,7 @@ def test_each_check_is_reported_to_metrics():
         ("readyz", "memory", True),
         ("readyz", "commits", True),
         ("readyz", "peer_url", True),
+        ("readyz", "peer_links", True),
         ("readyz", "shutdown", True),
         ("livez", "serializable_read", True),
     ]
@@ -128,7 +129,9 @@ def test_version_reports_decided_and_undecided_cluster_version():
     }
 
 
-@pytest.mark.parametrize("name", ["disk_space", "memory", "commits", "peer_url", "shutdown"])
+@pytest.mark.parametrize(
+    "name", ["disk_space", "memory", "commits", "peer_url", "peer_links", "shutdown"]
+)
 def test_checks_that_etcd_lacks_are_listed_only_on_failure(name):
     status, body = ask_checks("/readyz", **{name: "broken"})
     assert (status, body.endswith(f"ok\n[-]{name} failed: broken\n\n")) == (503, True)

@@ -85,6 +85,57 @@ async def test_down_or_frozen_peer_leaves_the_others_ready(cluster: Cluster) -> 
     await cluster.wait(lambda: not leader.node.view.link_error(down_id))
 
 
+def cut_between(one: Host, other: Host) -> None:
+    one.cluster.wire.cut(one.member_id, other.member_id)
+    one.cluster.wire.cut(other.member_id, one.member_id)
+
+
+@scenario(1, 2)
+async def test_restarted_member_is_ready_only_when_the_next_can_stop(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    restarted, other = await cluster.followers()
+    cut_between(restarted, other)
+    await restarted.stop()
+    await restarted.start()
+    await asyncio.sleep(SETTLE_SECONDS)
+    failed = await failed_checks(restarted)
+    assert list(failed) == ["peer_links"]
+    assert other.config.name in failed["peer_links"]
+    assert await failed_checks(leader) == await failed_checks(other) == {}
+    cluster.wire.heal()
+    await cluster.wait(lambda: restarted.node.view.is_linked(other.member_id))
+    assert await failed_checks(restarted) == {}
+    await leader.stop()
+    await restarted.put(b"key", b"value")
+
+
+@scenario(1, 2)
+async def test_member_that_restarts_beside_a_dead_peer_is_and_stays_ready(cluster: Cluster) -> None:
+    restarted, dead = await cluster.followers()
+    cut_between(restarted, dead)
+    dead.crash()
+    await restarted.stop()
+    await restarted.start()
+    await cluster.wait_leader()
+    assert await failed_checks(restarted) == {}
+    await dead.start()
+    await asyncio.sleep(SETTLE_SECONDS)
+    assert await failed_checks(restarted) == {}
+    assert list(await failed_checks(dead)) == ["peer_links"]
+
+
+@scenario(1)
+async def test_silent_witness_does_not_prove_that_a_peer_is_down(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    restarted, other = await cluster.followers()
+    cut_between(restarted, other)
+    await restarted.stop()
+    await restarted.start()
+    await asyncio.sleep(SETTLE_SECONDS)
+    leader.pause(SETTLE_SECONDS)
+    assert await failed_checks(restarted, "peer_links")
+
+
 @scenario(1)
 async def test_peers_of_an_earlier_version_cannot_probe(cluster: Cluster) -> None:
     """The member then dials its own URL if its flags name another one."""
