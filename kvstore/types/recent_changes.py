@@ -1,6 +1,13 @@
 """Messages for the list of revisions since a time."""
 
+from typing import Final
+
 from kvstore.types.base import Int64, Record, ResponseHeader
+
+KEEP_HISTORY_ADVICE: Final = (
+    "to keep more from now on, run 'kvstore policy set PREFIX --keep-history 90d', or 'policy "
+    "update' if a policy covers the keys"
+)
 
 
 class RecentChangesRequest(Record):

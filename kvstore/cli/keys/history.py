@@ -136,7 +136,8 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
         has_retained = len(versions) > 1 and versions[1].revision <= oldest.revision
         first = versions[0] if has_retained else oldest
         print_status(
-            f"history is available from revision {first.revision}: {local_time(first.time)}"
+            f"history is available from revision {first.revision}: {local_time(first.time)}; "
+            f"{t.KEEP_HISTORY_ADVICE}"
         )
     if not versions:
         shown = escape_bytes(name)
@@ -175,7 +176,8 @@ def _show_prefix(
     if oldest.revision > 1 and (not is_limited or changes[0].written.revision <= oldest.revision):
         print_status(
             f"changes before revision {oldest.revision} ({local_time(oldest.time)}) are "
-            "compacted, and listed only if they are still current or a policy keeps them"
+            "compacted, and listed only if they are still current or a policy keeps them; "
+            f"{t.KEEP_HISTORY_ADVICE}"
         )
     if not changes:
         raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")

@@ -1,7 +1,7 @@
 """The list of revisions since a time, limited to what the caller may read.
 
-Nothing in a page depends on a key that the caller may not read. That includes the point at which it
-ends, which follows from a number of revisions, and the reasons that it gives for being partial.
+A page reveals no name, value or author of a key that the caller may not read. Only the volume of
+other changes can show: it may end a page early, or add a reason why the page may be partial.
 """
 
 from bisect import insort
@@ -15,6 +15,7 @@ from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.rollout_records import HISTORY, overlaps, rollout_in
 from kvstore.member.rpc.rollouts.history import excerpts
 from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.mvcc.recent_versions import RecentVersions, Step
@@ -24,7 +25,7 @@ PAGE_REVISIONS_MAX: Final = 1000
 PAGE_KEYS_MAX: Final = 1000
 """A page ends once it has this many keys, so that it is quick to encode."""
 SCANNED_REVISIONS_MAX: Final = 100_000
-"""A page ends after this many revisions, listed or not, so that no request times out."""
+"""A page ends after reading this many revisions, listed or not, so that no request times out."""
 REVISION_KEYS_MAX: Final = 100
 EXCERPT_BYTES_MAX: Final = 256
 
@@ -32,8 +33,8 @@ _STEP: Final = 32
 """Skipped versions between budget checks."""
 _WARNINGS: Final = {
     "forbidden": "only the keys that you may read are listed",
-    "compacted": "part of this period is compacted; its changes are listed only if they are still "
-    "current or a policy keeps them",
+    "compacted": "changes before {oldest} are compacted, and listed only if they are still "
+    f"current or a policy keeps them; {t.KEEP_HISTORY_ADVICE}",
     "leased": "changes of leased keys, such as registrations and locks, are not listed",
     "reserved": "changes of the cluster's own keys under __kvstore/ are not listed",
     "limit": "some revisions have more keys than are listed; the history of their prefix has all",
@@ -50,10 +51,15 @@ class RecentChanges:
         start = request.revision if 0 < request.revision < store.revision else store.revision
         self._machine = machine
         self._request = request
-        self._versions = RecentVersions(store, request.since, start)
         self._readable = read_coverage(machine.auth, identity)
         self._visibility = Visibility(self._readable)
         self._lists_all = request.all_keys or request.prefix.startswith(t.SYSTEM_PREFIX)
+        self._versions = RecentVersions(
+            store, request.since, start, request.prefix, all_keys=self._lists_all
+        )
+        self._oldest = f"revision {store.oldest_revision}"
+        if time := store.time_of(store.oldest_revision):
+            self._oldest += f" ({timestamp(time)})"
         self._skipped: set[str] = set()
         self._steps = 0
 
@@ -80,14 +86,16 @@ class RecentChanges:
 
     def _explain(self, page: t.RecentChangesResponse) -> None:
         """Add the reasons why a page is partial."""
-        if not self._visibility.may_read([self._request.prefix]):
+        if self._visibility.may_read([self._request.prefix]):
+            self._skipped |= self._versions.unread
+        else:
             self._skipped.add("forbidden")
         if not self._versions.is_complete:
             self._skipped.add("compacted")
         if any(each.omitted_keys for each in page.revisions):
             self._skipped.add("limit")
         page.skipped = [reason for reason in _WARNINGS if reason in self._skipped]
-        page.warnings = [_WARNINGS[reason] for reason in page.skipped]
+        page.warnings = [_WARNINGS[reason].format(oldest=self._oldest) for reason in page.skipped]
 
     def _summarize(self, steps: Iterable[Step], budget: Budget) -> Sliced[t.RevisionSummary | None]:
         """Describe one revision, or return None if it has nothing to list."""

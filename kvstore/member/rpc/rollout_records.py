@@ -24,6 +24,7 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind
+from kvstore.store.mvcc.change_index import ROLLOUT_HISTORY
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 
@@ -32,7 +33,7 @@ ROLLOUTS: Final = t.ROLLOUTS_PREFIX
 DRIVERS: Final = t.SYSTEM_PREFIX + b"drivers/"
 CHECKS: Final = t.SYSTEM_PREFIX + b"checks/"
 RESULTS: Final = t.SYSTEM_PREFIX + b"results/"
-HISTORY: Final = t.SYSTEM_PREFIX + b"history/"
+HISTORY: Final = ROLLOUT_HISTORY
 
 ENDINGS: Final = {
     t.RolloutAction.COMMIT: t.RolloutState.COMMITTED,

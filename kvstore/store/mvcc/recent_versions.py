@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from heapq import merge
+from itertools import islice
 from operator import itemgetter
 from typing import Final, TypeAlias
 
@@ -10,8 +11,8 @@ from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
 from kvstore.types import KeyValue
 
-_SLOTS: Final = 256
-"""Log slots read in one step."""
+SAMPLES_MAX: Final = 1000
+"""How many unwanted versions of each kind are read, so that the reader can say what it omits."""
 
 Step: TypeAlias = tuple[int, KeyValue | None]
 """A revision and one of its versions, or None, which only lets the reader pause."""
@@ -24,10 +25,19 @@ class RecentVersions:
         store: The store.
         since: The earliest time, in Unix milliseconds. Versions without a time are older.
         revision: The newest revision.
+        prefix: Versions outside this prefix may be omitted.
+        all_keys: Whether to include all leased and reserved keys, instead of a sample.
     """
 
-    def __init__(self, store: Store, since: int, revision: int) -> None:
+    def __init__(
+        self, store: Store, since: int, revision: int, prefix: bytes, *, all_keys: bool
+    ) -> None:
         self._store = store
+        self._index = store.changes
+        self._prefix = prefix
+        self._all_keys = all_keys
+        self.unread: set[str] = set()
+        """The kinds that had more versions than their sample: ``leased`` or ``reserved``."""
         self._since = max(since, 1)
         self._revision = revision
         self._compacted = store.compacted_revision
@@ -61,16 +71,24 @@ class RecentVersions:
         return last is not None and last.mod_revision == record.mod_revision and last != record
 
     def _logged(self) -> Iterator[Step]:
-        store, revision = self._store, self._revision
-        first, stop = store.log_position(self._last_earlier + 1), store.log_position(revision + 1)
-        while stop > first:
-            start = max(first, stop - _SLOTS)
-            records, _ = store.log_slice(start, _SLOTS, stop)
-            for record in reversed(store.survivors(records, self._compacted)):
+        store, index, revision = self._store, self._index, self._revision
+        span = range(store.log_position(self._last_earlier + 1), store.log_position(revision + 1))
+        for _ in index.extend(span.stop):
+            yield revision, None
+        leased = self._wanted("leased", index.leased(span, self._prefix))
+        reserved = self._wanted("reserved", index.reserved(span, self._prefix))
+        for ordinal in merge(index.ordinary(span), leased, reserved, reverse=True):
+            record = index.record(ordinal)
+            if record is not None and store.survivors([record], self._compacted):
                 revision = record.mod_revision
                 yield revision, record
-            yield revision, None
-            stop = start
+            else:
+                yield revision, None
+
+    def _wanted(self, kind: str, ordinals: Iterator[int]) -> Iterator[int]:
+        yield from islice(ordinals, None if self._all_keys else SAMPLES_MAX)
+        if next(ordinals, None) is not None:
+            self.unread.add(kind)
 
     def _retained(self) -> Iterator[Step]:
         retained = self._store.retained

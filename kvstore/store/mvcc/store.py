@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Final
 
 from kvstore.errors import ErrorKind
+from kvstore.store.mvcc.change_index import ChangeIndex
 from kvstore.store.mvcc.children import Level
 from kvstore.store.mvcc.compaction import Pin, Sweeper
 from kvstore.store.mvcc.hints import HintTable
@@ -60,6 +61,7 @@ class Store:
         policies: The prefix policies.
         retained: The compacted versions that policies keep.
         hints: The types and positions that versions have in their documents.
+        changes: The index of the log for lists of recent changes.
     """
 
     __slots__ = (
@@ -68,6 +70,7 @@ class Store:
         "_loaded_end",
         "_log",
         "_sweeper",
+        "changes",
         "compacted_revision",
         "deletes_total",
         "hints",
@@ -93,6 +96,7 @@ class Store:
         self.policies = PolicyTable()
         self.retained = RetainedHistory(self.policies)
         self.hints = HintTable(self.policies)
+        self.changes = ChangeIndex(self._log, NEVER_COMPACTED)
 
     @property
     def puts_total(self) -> int:
@@ -513,6 +517,7 @@ class Store:
         self.compacted_revision = Revision(compacted_revision)
         self.time = time
         self._sweeper = Sweeper(restored.log, restored.index, compacted_revision)
+        self.changes = ChangeIndex(restored.log, compacted_revision)
         self._log.on_remove = self._on_swept if self.policies else None
 
     def rewind(self, time: int, budget: Budget) -> Sliced[None]:
@@ -587,6 +592,7 @@ class Store:
             raise ErrorKind.FUTURE_REVISION.error()
         self.compacted_revision = Revision(revision)
         self._counter.forget_below(revision)
+        self.changes = ChangeIndex(self._log, revision)
 
     @property
     def swept_revision(self) -> int:
@@ -639,7 +645,7 @@ class Store:
             yield
         index, log = self._index, self._log
         # Make later reads fail instead of returning nothing.
-        del self._counter, self._index, self._log, self._sweeper
+        del self._counter, self._index, self._log, self._sweeper, self.changes
         self.last = None
         yield from index.dismantle(budget)
         yield from log.dismantle(budget)

@@ -87,7 +87,12 @@ def test_compacted_history_reports_the_oldest_revision(run, written):
     assert run("compaction", "3")[0] == 0
     code, out, err = run("history", "config/db")
     assert (code, out[:1]) == (0, b"3")
-    assert re.fullmatch(rf"history is available from revision 3: {TIME}\n", err)
+    assert re.fullmatch(rf"history is available from revision 3: {TIME}; to keep more .*\n", err)
+    assert run("compaction", "4")[0] == 0
+    for form in (["config/db"], ["--prefix", "config/"], ["--since=1h"]):
+        _, out, err = run("history", *form)
+        assert re.search(r"revision 4\W+\d{4}-.* --keep-history 90d", err)
+        assert b"--keep-history" not in out
     assert "no history for the key x" in run("history", "x")[2]
 
 

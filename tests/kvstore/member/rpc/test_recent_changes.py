@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given, settings
@@ -24,6 +25,8 @@ from kvstore.member.rpc.recent_changes import (
 )
 from kvstore.member.rpc.rollouts.visibility import HIDDEN
 from kvstore.store.auth.identity import ANONYMOUS
+from kvstore.store.mvcc import change_index, recent_versions
+from kvstore.store.mvcc.revision_log import RevisionLog
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
@@ -167,6 +170,60 @@ def test_leased_and_reserved_keys_appear_only_on_request() -> None:
     assert page.skipped == ["leased", "reserved"]
     assert (len(listed(everything)), everything.skipped) == (7, [])
     assert len(page_of(rig, prefix=t.SYSTEM_PREFIX).revisions) == 1
+
+
+@pytest.mark.parametrize(("prefix", "all_keys"), [(b"", False), (b"config/", True)])
+def test_background_writes_are_not_scanned(
+    monkeypatch: pytest.MonkeyPatch, prefix: bytes, *, all_keys: bool
+) -> None:
+    monkeypatch.setattr(recent_versions, "SAMPLES_MAX", 5)
+    monkeypatch.setattr(recent_changes, "SCANNED_REVISIONS_MAX", 20)
+    rig = PolicyRig()
+    rig.put(b"config/a", b"")
+    rig.write(t.LeaseGrantRequest(60, 1))
+    for _ in range(200):
+        for key in (b"services/a", b"services/a", t.SYSTEM_PREFIX + b"report"):
+            rig.write(t.PutRequest(key, lease=1))
+        rig.write(t.DeleteRangeRequest(b"services/a"))
+    page = page_of(rig, prefix=prefix, all_keys=all_keys)
+    assert (listed(page), page.next_revision) == ([(2, b"config/a", "added")], 0)
+    assert page.skipped == ([] if all_keys else ["leased", "reserved"])
+    monkeypatch.delattr(RevisionLog, "walk")
+    assert page_of(rig, prefix=prefix, all_keys=all_keys) == page
+
+
+@patch.object(change_index, "FOLDERS_MAX", 1)
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from(["put", "lease", "lease", "delete", "compact", "read"]),
+            st.sampled_from([b"a/1", b"b/1", b"c"]),
+        ),
+        min_size=8,
+        max_size=30,
+    )
+)
+def test_index_omits_no_wanted_change(steps: list[tuple[str, bytes]]) -> None:
+    rig = PolicyRig()
+    store = rig.machine.store
+    rig.set(b"a/", keep_versions=9)
+    rig.write(t.LeaseGrantRequest(60, 1))
+    for action, key in (*steps, ("read", b"b/1")):
+        if action in ("put", "lease"):
+            rig.write(t.PutRequest(key, lease=int(action == "lease")))
+        elif action == "delete":
+            rig.write(t.DeleteRangeRequest(key))
+        elif action == "compact" and store.compacted_revision < store.revision:
+            rig.compact()
+        else:
+            scanned = page_of(rig, prefix=key)
+            with patch.object(recent_versions, "SAMPLES_MAX", 0):
+                indexed = page_of(rig, prefix=key)
+                everything = page_of(rig, prefix=key, all_keys=True)
+            assert indexed.revisions == scanned.revisions
+            assert set(indexed.skipped) >= set(scanned.skipped)
+            logged = {each.mod_revision for each in store.history(key, store.oldest_revision)}
+            assert logged <= {each.revision for each in everything.revisions}
 
 
 def test_large_revisions_and_values_are_summarized() -> None:
