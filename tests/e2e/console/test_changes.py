@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 from kvstore.client import Store, connect, op
 from tests.e2e.cluster import Cluster
@@ -43,6 +43,23 @@ def test_changes_appear_live_with_diffs(page: Page, db: Store) -> None:
     expect(items).to_have_count(4)
     expect(items.nth(2).locator(".line.added")).to_be_visible()
     db.delete("elsewhere")
+
+
+@pytest.mark.parametrize("empty_pages", [9, 10])
+def test_unfinished_scan_is_continued_or_reported(page: Page, db: Store, empty_pages: int) -> None:
+    prefix = f"feed/scan-{empty_pages}/"
+    revision = db.put(f"{prefix}a", "x")
+    empty = {"revisions": [], "skipped": [], "more": True, "next_revision": revision}
+
+    def end_early(route: Route) -> None:
+        route.fulfill(json=empty)
+
+    page.route(re.compile(f"/v1/history/{prefix}"), end_early, times=empty_pages)
+    follow(page, "", prefix)
+    if empty_pages == 10:
+        expect(page.get_by_text("earlier revisions have not been searched")).to_be_visible()
+        page.get_by_role("button", name="older").click()
+    expect(changes(page)).to_have_count(1)
 
 
 def test_pause_freezes_the_feed_without_losing_changes(page: Page, db: Store) -> None:

@@ -96,6 +96,7 @@ def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -
     db.delete_prefix("past/")
     for start in (100, 200):
         db.txn(then=[op.put(f"past/{number}", "x") for number in range(start, start + 100)])
+    before = db.revisions().current.revision
     open_history(page, then)
     expect(page.get_by_text("Too large for one transaction: at least 3")).to_be_visible()
     expect(page.get_by_text("--max-request-bytes=1572864")).to_be_visible()
@@ -104,6 +105,8 @@ def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -
     page.get_by_role("dialog").get_by_role("button", name="Delete 200 keys").click()
     expect(page.get_by_text("Done: 202 keys")).to_be_visible()
     assert values(db) == {"large": "x" * 900_000, "larger": "x" * 900_001}
+    page.get_by_role("link", name=f"return past/ to revision {before}").click()
+    expect(page.get_by_role("button", name="Restore 200 keys and delete 2 keys…")).to_be_visible()
 
 
 def test_steps_and_times_select_revisions(page: Page, db: Store) -> None:
@@ -149,6 +152,7 @@ def test_compacted_revision_links_to_the_oldest_available(
         client.compact(last - 1)
     page = open_page(cluster.urls[0], "#/past/past/")
     notice = page.get_by_text(f"History before revision {last - 1} was compacted")
+    expect(notice).to_contain_text("--keep-history 90d")
     expect(notice).to_be_visible()
     open_history(page, last - 2)
     expect(page.get_by_text(f"Revision {last - 2} was compacted")).to_be_visible()

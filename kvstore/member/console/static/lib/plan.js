@@ -61,11 +61,11 @@ export const isRunning = () => running > 0 && "Completed changes are kept, and t
  * Apply a plan one transaction at a time, stopping at the first conflict.
  * @param {object} options `signal` prevents further transactions; `progress` receives the number of completed entries;
  *     `whole` forces a single transaction; `message` and `emergency` apply to each
- * @returns {Promise<{done, revision, conflicts, canceled, error, withoutLease}>} `conflicts` lists keys that were
+ * @returns {Promise<{done, firstRevision, revision, conflicts, canceled, error, withoutLease}>} `conflicts` lists keys that were
  *     modified concurrently; `withoutLease` lists keys whose lease has expired
  */
 export async function executePlan(entries, { signal, progress, whole, message, emergency }) {
-  const result = { done: 0, revision: null, conflicts: [], canceled: false, error: null, withoutLease: [] };
+  const result = { done: 0, firstRevision: null, revision: null, conflicts: [], canceled: false, error: null, withoutLease: [] };
   const leases = new Map();
   running += 1;
   try {
@@ -76,6 +76,7 @@ export async function executePlan(entries, { signal, progress, whole, message, e
         signal.throwIfAborted();
         Object.assign(result, await write(...transactionOf(withMarkers(part)), { message, emergency }));
         if (result.conflicts.length) return result;
+        result.firstRevision ??= result.revision;
         result.done += part.length;
         progress(result.done);
       }

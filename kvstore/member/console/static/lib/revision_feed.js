@@ -8,6 +8,9 @@ import { revisions } from "./revisions.js";
 /** A value of `since` that includes all history. */
 export const ALL_TIME = "1971-01-01T00:00:00Z";
 
+/** The member ends a page after a long scan, even if it is empty. This many are read before the user is asked. */
+const EMPTY_PAGES_MAX = 10;
+
 export const historyPath = (prefix, parameters) => `/v1/history/${pathOf(prefix)}?${new URLSearchParams(parameters)}`;
 
 export class RevisionFeed {
@@ -57,7 +60,16 @@ export class RevisionFeed {
     this.next = next;
   }
 
+  /** Read the next page that has entries. */
   async #page(since, revision, after) {
+    let page = { entries: [], next: revision };
+    for (let count = 0; count < EMPTY_PAGES_MAX && page.next && !page.entries.length; count += 1) {
+      page = await this.#request(since, page.next, after);
+    }
+    return page;
+  }
+
+  async #request(since, revision, after) {
     const { limit, all, signal } = this.#options;
     const page = await fetchJson("GET", historyPath(this.prefix, { since, revision, limit, ...(all && { all }) }), { signal });
     for (const [index, reason] of page.skipped.entries()) this.skipped.set(reason, sentence(page.warnings[index]));
@@ -69,3 +81,9 @@ export class RevisionFeed {
 
 /** Check whether an entry's keys were written, rather than only tried by a rollout that was withdrawn. */
 export const wasWritten = ({ rollout }) => !rollout || rollout.state === "committed";
+
+/** Explain why some feeds have no entries, without claiming more than was searched. */
+export function emptyText(feeds) {
+  const next = Math.max(0, ...feeds.map((feed) => feed.next));
+  return next ? `No changes after revision ${next}; earlier revisions have not been searched.` : "No recent changes.";
+}

@@ -1,6 +1,6 @@
 // Runs a plan with a progress bar, a Cancel button and a summary.
 
-import { printable } from "../lib/bytes.js";
+import { printable, startsWith } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { BATCH_CHANGES_MAX, executePlan, transactions } from "../lib/plan.js";
@@ -54,7 +54,7 @@ export async function runPlan(container, entries, { signal, whole, message, emer
       fill(status, `${count(done)} of ${plural(entries.length, "key")}`);
     },
   });
-  fill(container, outcome(result, entries, refresh));
+  fill(container, outcome(result, entries, refresh), undoAdvice(result, entries));
   container.scrollIntoView({ block: "nearest" });
 }
 
@@ -81,6 +81,23 @@ function outcome({ done, revision, conflicts, canceled, error, withoutLease }, e
     leases,
     retry,
   );
+}
+
+/** Explain how to undo a plan that did not end with its first revision. */
+function undoAdvice({ done, firstRevision, revision }, entries) {
+  if (!done || (done === entries.length && firstRevision === revision)) return null;
+  const folder = commonFolder(entries.flatMap(({ key, removes }) => (removes ? [key, removes.key] : [key])));
+  const before = firstRevision - 1;
+  const restore = h("a", { href: link("past", folder, { revision: before }) }, `return ${printable(folder) || "all keys"} to revision ${before}`);
+  return h("p", {}, "To undo all of it, ", restore, ". That also undoes later changes there.");
+}
+
+function commonFolder(keys) {
+  let [prefix] = keys;
+  for (const key of keys) {
+    while (!startsWith(key, prefix)) prefix = prefix.subarray(0, -1);
+  }
+  return prefix.subarray(0, prefix.lastIndexOf("/".charCodeAt(0)) + 1);
 }
 
 function names(keys) {

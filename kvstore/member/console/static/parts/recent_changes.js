@@ -2,7 +2,7 @@
 
 import { fill, fillOnChange, h, loading } from "../lib/dom.js";
 import { Policies } from "../lib/policies.js";
-import { RevisionFeed } from "../lib/revision_feed.js";
+import { RevisionFeed, emptyText } from "../lib/revision_feed.js";
 import { authorNotes } from "./author.js";
 import { revisionRow } from "./revision_row.js";
 
@@ -23,8 +23,9 @@ export function recentChanges(prefixes, signal) {
     const latest = all.sort((first, second) => second.entry.revision - first.entry.revision).slice(0, SHOWN);
     rows = new Map(latest.map(({ entry, prefix }) => [entry, rows.get(entry) ?? revisionRow(entry, { prefix, policies, signal })]));
     fill(list, Array.from(rows.values()));
-    const restricted = feeds.map(({ skipped }) => skipped.get("forbidden")).find(Boolean);
-    const sentences = [rows.size ? null : "No recent changes.", restricted, ...authorNotes(Array.from(rows.keys()))].filter(Boolean);
+    const warning = (reason) => feeds.map(({ skipped }) => skipped.get(reason)).find(Boolean);
+    const whyEmpty = rows.size ? [] : [emptyText(feeds), warning("compacted")];
+    const sentences = [...whyEmpty, warning("forbidden"), ...authorNotes(Array.from(rows.keys()))].filter(Boolean);
     fillOnChange(notes, sentences, () => sentences.map((text) => h("p", {}, text)));
   }
 

@@ -7,6 +7,7 @@ import { revisionAt } from "../lib/prefix_history.js";
 import { revisions, timeOf } from "../lib/revisions.js";
 import { kvPath } from "../lib/store.js";
 import { attempt, errorBox, notify } from "./notice.js";
+import { keepHistoryAdvice } from "./keep_history.js";
 
 const MARKED_REVISIONS = 10000;
 const MARKED_CHANGES = 20000;
@@ -56,7 +57,7 @@ export class Timeline {
       this.bars,
       this.slider,
       h("div.ends.quiet", {}, h("span", {}, `revision ${oldest}`, time ? `, ${formatTime(time)}` : ""), this.newest),
-      oldest > 1 ? h("p.quiet", {}, `History before revision ${oldest} was compacted. If a policy keeps it, enter an earlier revision or time.`) : null,
+      oldest > 1 ? h("p.quiet", {}, `History before revision ${oldest} was compacted. If a policy keeps it, enter an earlier revision or time.`, keepHistoryAdvice()) : null,
       h("div.fields", {}, h("label", {}, "Revision", this.number), h("label", {}, "Time", this.time)),
       h(
         "div.buttons",

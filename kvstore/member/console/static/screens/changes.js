@@ -6,7 +6,7 @@ import { count } from "../lib/format.js";
 import { LATE, lateCalls } from "../lib/http.js";
 import { isRunning } from "../lib/plan.js";
 import { Policies, isReserved } from "../lib/policies.js";
-import { ALL_TIME, RevisionFeed, historyPath } from "../lib/revision_feed.js";
+import { ALL_TIME, RevisionFeed, emptyText, historyPath } from "../lib/revision_feed.js";
 import { revisions } from "../lib/revisions.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl } from "../lib/snippets.js";
@@ -130,7 +130,7 @@ class RevisionList {
     setText(this.state, this.#stateText());
     const notes = [...authorNotes(entries), ...this.feed.skipped.values()];
     if (text) notes.unshift(`${count(matching.length)} of the ${count(entries.length)} loaded revisions match.`);
-    else if (!entries.length) notes.unshift("No recent changes. New ones appear here as they happen.");
+    else if (!entries.length) notes.unshift(`${emptyText([this.feed])} New ones appear here as they happen.`);
     setText(this.notes, notes.join("\n"));
   }
 

@@ -7,6 +7,7 @@ import { typeChange } from "../lib/hints.js";
 import { versionsBefore } from "../lib/history.js";
 import { revisions } from "../lib/revisions.js";
 import { author, authorNotes } from "../parts/author.js";
+import { keepHistoryAdvice } from "../parts/keep_history.js";
 import { attempt } from "../parts/notice.js";
 import { lazyDetails } from "../parts/disclosure.js";
 import { relativeTime } from "../parts/relative_time.js";
@@ -103,7 +104,7 @@ export class KeyHistory {
     const when = time ? ` (${formatTime(time)})` : "";
     const isCompacted = revision > 1;
     const remains = this.versions.filter((version) => version.revision < revision).length > 1 ? "a policy retains the versions shown" : "only the last value before it remains";
-    fill(this.end, isCompacted ? h("p.quiet", {}, `History before revision ${count(revision)}${when} was compacted; ${remains}.`) : null);
+    fill(this.end, isCompacted ? h("p.quiet", {}, `History before revision ${count(revision)}${when} was compacted; ${remains}.`, keepHistoryAdvice()) : null);
   }
 
   #row(version, index, isOpen) {
