@@ -17,7 +17,7 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import PointType
-from kvstore.cli.gitops.apply import confirm_and_write
+from kvstore.cli.gitops.apply import Written, confirm_and_write
 from kvstore.cli.gitops.common import keys_only_option
 from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.cli.rollout.command import roll_out
@@ -29,6 +29,7 @@ from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.backup_revert import plan_backup_revert
 from kvstore.tools.gitops.prefix_revert import plan_prefix_revert
 from kvstore.tools.gitops.revert import plan_revert, write_revert
+from kvstore.util.quoting import counted, escape_bytes
 
 _ROLLOUT_ADVICE: Final = "add --rollout to this command"
 
@@ -78,7 +79,8 @@ def revert(
     also works after compaction if a policy keeps the history; otherwise nothing is written.
 
     With --prefix and --from-backup, the keys come from a backup of this cluster or another one.
-    --prefix '' restores all keys, after a confirmation.
+    --prefix '' restores all keys, after a confirmation. It skips the keys that change meanwhile,
+    names them, and exits with 1.
 
     --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.
     """
@@ -129,9 +131,30 @@ def _revert_prefix(client: Client, backup: BackupSource | None, options: dict[st
     if options["rollout"] and plan.changes:
         return _roll_out(client, plan, options)
     plan.check_direct(_ROLLOUT_ADVICE)
-    written = confirm_and_write(store, plan, options | {"yes": not asks}) if plan.changes else None
-    _show_result(plan, written, options)
-    return 0
+    written = Written()
+    if plan.changes:
+        confirmed = options | {"yes": not asks}
+        written = confirm_and_write(store, plan, confirmed, skips_changed=not prefix)
+    _report(plan, written, options)
+    return 1 if written.skipped else 0
+
+
+def _report(plan: Plan, written: Written, options: dict[str, Any]) -> None:
+    """Show the changes that were made, and name the keys that were skipped."""
+    changes = [each for each in plan.changes if each.subject not in written.skipped]
+    if changes or not written.skipped or current_options().write_out == "json":
+        _show_result(plan._replace(changes=changes), written.revision, options)
+    sys.stdout.flush()
+    if written.undo and sys.stdout.isatty():
+        # The changes have scrolled it off the screen.
+        print_status(written.undo)
+    for key in sorted(written.skipped):
+        print_status(f"skipped {escape_bytes(key)}")
+    if written.skipped:
+        print_status(
+            f"did not restore {counted(len(written.skipped), 'key')} that changed since the plan "
+            "was made; to restore one, stop its writer, and repeat the command with --prefix KEY"
+        )
 
 
 def _roll_out(client: Client, plan: Plan, options: dict[str, Any]) -> int:

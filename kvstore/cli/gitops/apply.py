@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -45,6 +45,7 @@ from kvstore.tools.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.tools.gitops.sources import DIRTY, SourcePoller
+from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.gitops.validation import check_plan
 from kvstore.tools.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
 from kvstore.types import InstanceReport
@@ -157,7 +158,7 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     if plan.changes:
         options["message"] = options["message"] or default_message(store, source)
         with attributed(options["message"], source.commit):
-            revision = confirm_and_write(store, plan, options)
+            revision = confirm_and_write(store, plan, options).revision
     if revision is not None:
         record_sent(plan, location)
     if as_json:
@@ -190,10 +191,26 @@ def _wait(
     print_status(f"applied by {counted(len(names), 'instance')}: {listed}")
 
 
-def confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int | None:
-    """Confirm and write a plan, and return the revision of its last transaction.
+class Written(NamedTuple):
+    """The result of writing a plan.
 
-    With --dry-run, run all checks but write nothing, and return None.
+    Attributes:
+        revision: The revision of the last transaction, or None if nothing was written.
+        skipped: The keys that were left alone because they had changed.
+        undo: The advice that was printed, if the plan could take several revisions.
+    """
+
+    revision: int | None = None
+    skipped: frozenset[bytes] = frozenset()
+    undo: str = ""
+
+
+def confirm_and_write(
+    store: Store, plan: Plan, options: dict[str, Any], *, skips_changed: bool = False
+) -> Written:
+    """Confirm and write a plan. With --dry-run, run all checks but write nothing.
+
+    A key that has changed since the plan was made is an error, unless ``skips_changed`` is set.
 
     Raises:
         click.ClickException: Keys have changed.
@@ -220,16 +237,24 @@ def confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int 
             "if interrupted, run the command again to finish"
         )
     if options["dry_run"]:
-        return None
+        return Written()
     url = store.transport.endpoints[0].url
     question = f"{plan.counts()} at {url}, in {parts}: apply?"
     if not options["yes"] and not click.confirm(question, err=True):
         print("nothing was written")
         raise click.exceptions.Exit(1)
-    return _write(writer, batches)
+    undo = ""
+    if len(batches) > 1 or skips_changed:
+        undo = undo_advice(Client.of(store.transport), plan.prefix)
+        print_status(undo)
+    skipped: set[bytes] = set()
+    writes = writer.write_unchanged(batches, skipped) if skips_changed else writer.write(batches)
+    revision = _write(writes, batches)
+    is_written = any(change.subject not in skipped for change in plan.changes)
+    return Written(revision if is_written else None, frozenset(skipped), undo)
 
 
-def _write(writer: PlanWriter, batches: Sequence[Any]) -> int:
+def _write(writes: Iterator[int], batches: Sequence[Any]) -> int:
     """Run all transactions, and return the revision of the last one.
 
     Raises:
@@ -237,7 +262,7 @@ def _write(writer: PlanWriter, batches: Sequence[Any]) -> int:
     """
     revisions = []
     try:
-        for revision in writer.write(batches):
+        for revision in writes:
             revisions.append(revision)  # noqa: PERF402 # an error must not lose those before it
     except ConcurrentChangeError as error:
         names = some_of(list(map(escape_bytes, error.keys)))

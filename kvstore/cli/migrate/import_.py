@@ -21,6 +21,7 @@ from kvstore.client import Client
 from kvstore.errors import KvError
 from kvstore.tools.common.permissions import check_deletable
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.migration.conflict_watch import IMPORT_KEYS, PROGRESS_KEY, ClientWrites
 from kvstore.tools.migration.import_leases import ImportedLeases
 from kvstore.tools.migration.import_writes import ImportWriter
@@ -128,6 +129,7 @@ def _import_live(etcd: Client, destination: Client, revision: int, *, dry_run: b
     if not revision:
         omitted = describe_not_copied(etcd, leases=False)
         print_status(f"not copied: {omitted}; import a FILE to include them")
+    print_status(f"at the destination, {undo_advice(destination, b'')}")
     ended = threading.Event()
     threading.Thread(target=leases.keep, args=(ended,), name="leases", daemon=True).start()
     try:

@@ -20,6 +20,7 @@ from kvstore.client import Client, WatchCanceledError, prefix_end
 from kvstore.errors import KvError
 from kvstore.tools.common.permissions import check_deletable
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.migration.replicator import (
     BUMP_MARGIN,
     ClusterMirror,
@@ -80,6 +81,7 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
             preview_mirror(client, other, prefix, new_prefix)
             return
         print_status(f"not copied: {describe_not_copied(client, leases=True)}")
+        print_status(f"at the destination, {undo_advice(other, new_prefix)}")
         mirror = ClusterMirror(
             client, other, prefix, new_prefix, options["max_txn_ops"], print_status
         )

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from kvstore.client import Store, attributed
+from kvstore.client import Client, Store, attributed
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error
 from kvstore.tools.common.plan import Plan
@@ -17,6 +17,7 @@ from kvstore.tools.gitops.baseline import read_header
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import PlanWriter
 from kvstore.tools.gitops.sources import SourcePoller, State
+from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.gitops.validation import check_plan
 
 T = TypeVar("T")
@@ -124,7 +125,11 @@ class ApplyLoop:
         plan.check_message(message)
         writer = PlanWriter(self._store, self._retry)
         with attributed(message, commit):
-            *_, self._revision = writer.write(writer.split(plan.changes))
+            batches = writer.split(plan.changes)
+            if len(batches) > 1:
+                advice = undo_advice(Client.of(self._store.transport), plan.prefix)
+                log.warning("using %d transactions; %s", len(batches), advice)
+            *_, self._revision = writer.write(batches)
 
     def _log_notices(self, state: State, notices: list[str]) -> None:
         """Log a state's notices, unless an earlier attempt to apply it did."""

@@ -26,6 +26,8 @@ from kvstore.util.quoting import escape_bytes
 OPERATIONS_MAX: Final = 128
 BYTES_MAX: Final = 1024 * 1024
 """Initial batch limits for a plan that must be split: the server defaults, or slightly less."""
+ATTEMPTS_MAX: Final = 3
+"""How often a batch with busy keys is tried before it is halved."""
 
 _TOO_LARGE: Final = (ErrorKind.TOO_MANY_OPS.message, ErrorKind.REQUEST_TOO_LARGE.message)
 _TOO_LARGE_TO_READ: Final = ("grpc: received message larger than", "kvstore: more than")
@@ -102,6 +104,40 @@ class PlanWriter:
             assert response.header is not None, "response has no header"
             yield response.header.revision
 
+    def write_unchanged(
+        self, batches: Sequence[Sequence[PlannedChange]], skipped: set[bytes]
+    ) -> Iterator[int]:
+        """Like ``write``, but add the keys that have changed to ``skipped``, and write the rest."""
+        for batch in batches:
+            yield self._write_unchanged(batch, skipped)
+
+    def _write_unchanged(self, batch: Sequence[PlannedChange], skipped: set[bytes]) -> int:
+        for _ in range(ATTEMPTS_MAX):
+            response = self._send(batch, [change.condition() for change in batch])
+            assert response.header is not None, "response has no header"
+            revision = response.header.revision
+            if response.succeeded:
+                return revision
+            batch = self._without_changed(batch, skipped)
+            if not batch:
+                return revision
+        subjects = {change.subject for change in batch}
+        if len(subjects) == 1:
+            skipped |= subjects
+            return revision
+        # A smaller batch is quicker to check, and has fewer keys that can change meanwhile.
+        halves = in_batches(batch, (len(subjects) + 1) // 2, BYTES_MAX)
+        return max(self.write_unchanged(halves, skipped))
+
+    def _without_changed(
+        self, batch: Sequence[PlannedChange], skipped: set[bytes]
+    ) -> list[PlannedChange]:
+        """Return the changes that are still needed and possible. A key's markers go with it."""
+        listing = self._read(batch)
+        pending = _pending(batch, listing)
+        skipped.update(it.subject for it in pending if not it.is_current(listing.items.get(it.key)))
+        return [change for change in pending if change.subject not in skipped]
+
     def _send(self, changes: Sequence[PlannedChange], conditions: list[Compare]) -> TxnResponse:
         request = batch_of(changes, conditions)
         response: TxnResponse = self._retry(
@@ -122,13 +158,22 @@ class PlanWriter:
 
     def _check_done(self, batch: Sequence[PlannedChange]) -> None:
         """Raise an error unless every change in the batch is already in the store."""
+        listing = self._read(batch)
+        if _pending(batch, listing):
+            raise ConcurrentChangeError(
+                [each.key for each in batch if not each.is_current(listing.items.get(each.key))]
+            )
+
+    def _read(self, batch: Sequence[PlannedChange]) -> Listing:
         prefix = os.path.commonprefix([change.key for change in batch]) or b""  # noqa: RUF071 # keys
         listing: Listing = self._retry(lambda: read_listing(self._store, prefix))
-        items, hints = listing.items, listing.hints
-        if not all(each.is_done(items.get(each.key), hints.get(each.key, "")) for each in batch):
-            raise ConcurrentChangeError(
-                [each.key for each in batch if not each.is_current(items.get(each.key))]
-            )
+        return listing
+
+
+def _pending(batch: Sequence[PlannedChange], listing: Listing) -> list[PlannedChange]:
+    """Return the changes that are not in the store yet."""
+    items, hints = listing.items, listing.hints
+    return [it for it in batch if not it.is_done(items.get(it.key), hints.get(it.key, ""))]
 
 
 def is_too_large(error: KvError) -> bool:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import json
 import os
+import shlex
 import tracemalloc
 from pathlib import Path
 
@@ -13,10 +15,11 @@ import yaml
 from kvstore.cli.backup import source
 from kvstore.cli.backup.source import BackupSource
 from kvstore.documents.hints import Hint
+from kvstore.documents.planning.changes import always_false
 from kvstore.testing import MemoryServer
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan_writer import PlanWriter
-from kvstore.types import PutRequest
+from kvstore.tools.gitops.plan_writer import ATTEMPTS_MAX, PlanWriter
+from kvstore.types import PutRequest, calls
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.store.apply.support import Rig, captured
@@ -173,6 +176,66 @@ def test_large_plan_is_announced_and_can_be_finished_later(db, run, monkeypatch)
     assert len(state(db)) == 1
     assert run(*REVERT, "--keys-only")[0] == 0
     assert state(db) == {key: (value, "") for key, value in values.items()}
+
+
+def write_before_each_attempt(monkeypatch, db, keys, value="busy"):
+    """Change the next of these keys just before each transaction that would succeed."""
+    invoke, remaining = db.transport.invoke, list(keys)
+
+    async def interfering(row, request, **options):
+        if remaining and getattr(request, "success", None):
+            first = request.compare[0]
+            if first != always_false(first.key):
+                await invoke(calls.PUT, PutRequest(remaining.pop(), value.encode()))
+        return await invoke(row, request, **options)
+
+    monkeypatch.setattr(db.transport, "invoke", interfering)
+
+
+@pytest.mark.parametrize("count", [1, ATTEMPTS_MAX + 1])
+@pytest.mark.parametrize("is_from_backup", [True, False])
+def test_restore_of_all_keys_skips_and_names_busy_ones(
+    db, run, back_up, monkeypatch, count, is_from_backup
+):
+    keys = [b"app/%d" % number for number in range(9)]
+    revision = max(db.put(key, "saved") for key in keys)
+    back_up()
+    db.delete_prefix("app/")
+    busy, quiet = keys[:count], keys[count:]
+    write_before_each_attempt(monkeypatch, db, busy)
+    origin = SOURCE if is_from_backup else f"--to={revision}"
+    code, out, err = run("revert", "--prefix=", origin, "--yes", "-wjson")
+    assert code == 1
+    assert state(db) == dict.fromkeys(busy, (b"busy", "")) | dict.fromkeys(quiet, (b"saved", ""))
+    assert [key for key in keys if f"skipped {key.decode()}\n" in err] == busy
+    assert [each["key"].encode() for each in json.loads(out)["changes"]] == quiet
+
+
+def test_key_that_gets_the_saved_value_meanwhile_is_not_skipped(db, run, monkeypatch):
+    back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
+    write_before_each_attempt(monkeypatch, db, [b"app/a"], "saved")
+    assert run("revert", "--prefix=", SOURCE, "--yes")[0] == 0
+    assert list(state(db)) == [b"app/a", b"app/b"]
+
+
+def test_busy_key_stops_the_revert_of_a_prefix(db, run, monkeypatch):
+    back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
+    write_before_each_attempt(monkeypatch, db, [b"app/a"])
+    assert "nothing was written" in run(*REVERT)[2]
+    assert state(db) == {b"app/a": (b"busy", "")}
+
+
+@pytest.mark.parametrize("existing", [[], ["app/0", "app/other"]])
+@pytest.mark.parametrize("prefix", ["", "app/"])
+def test_printed_command_undoes_every_revision_of_a_split_plan(db, run, existing, prefix):
+    for key in existing:
+        db.put(key, "before")
+    before = state(db)
+    back_up_values({b"app/%d" % number: b"x" * 900_000 for number in range(2)})
+    err = run("revert", f"--prefix={prefix}", SOURCE, "--keys-only", "--yes")[2]
+    assert len({item.revision for item in db.items("app/")}) == 2
+    assert run(*shlex.split(err.rpartition(": kvstore ")[2]))[0] == 0
+    assert state(db) == before
 
 
 def test_export_needs_no_cluster(fake, run):

@@ -1,0 +1,26 @@
+"""Advice for undoing a command that writes several revisions."""
+
+import shlex
+
+from kvstore.client import Client
+from kvstore.errors import KvError
+from kvstore.types import PrefixStateRequest, calls
+from kvstore.util.quoting import escape_bytes
+
+
+def undo_advice(client: Client, prefix: bytes) -> str:
+    """Explain how to return a prefix to its current state. Call this before the first write."""
+    try:
+        state = client.call(calls.PREFIX_STATE, PrefixStateRequest(prefix, limit=1))
+    except KvError as error:
+        # For example, etcd, or a user who may only write.
+        return (
+            f"this writes several revisions, and cannot read their history ({error.message}); "
+            "to undo all of it, restore an earlier export or backup"
+        )
+    name = shlex.quote(escape_bytes(prefix))
+    # A revert rejects a past without keys.
+    command = (
+        f"revert --prefix {name} --to {state.revision}" if state.keys else f"del --prefix {name}"
+    )
+    return f"to undo this whole run, and any later change under the prefix: kvstore {command}"
