@@ -171,11 +171,12 @@ class HintPlanner:
         is_forced = may_move and self._options.first_hints is FirstHints.ALWAYS
         inserted = self._ranked(with_new_keys(order, ranks))
         candidates = [inserted]
-        if not is_in_order(order, inserted):
+        plain = {key for key in order if ranks.get(key) == ""}
+        if not (is_forced or plain.issubset(written)):
             # A plain key has no position that the source could have changed.
-            order = [key for key in order if is_forced or key in written or ranks[key]]
-            if not is_in_order(order, inserted):
-                candidates.insert(0, self._ranked(reordered(order, ranks, written)))
+            order = [key for key in order if key not in plain]
+        if not is_in_order(order, inserted):
+            candidates.insert(0, self._ranked(reordered(order, ranks, written)))
         others = [key for key in order if key not in written and ranks[key]]
         for hints in candidates:
             if is_forced or all(hints[key].rank == ranks[key] for key in others):

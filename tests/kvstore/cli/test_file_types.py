@@ -283,7 +283,8 @@ def test_unchanged_file_of_an_earlier_version_writes_nothing(run, db, tmp_path, 
 @pytest.mark.parametrize(("addition", "options"), [("", ["--force"]), ("name: shop\n", [])])
 def test_missing_types_are_recorded_with_a_change_or_on_request(db, apply, addition, options):
     store_untyped(db, SHOP)
-    assert "5 retyped" in apply(SHOP + addition, *options)
+    # The quoted pin already reads as the file says.
+    assert f"{5 if options else 4} retyped" in apply(SHOP + addition, *options)
     assert document(db) == yaml.safe_load(SHOP + addition)
 
 
@@ -406,14 +407,23 @@ def test_slashes_and_order_are_reported_until_the_upgrade_is_final(run, db, tmp_
     assert ("app/a/b: a slash" in errors, "sorted by name" in errors) == (True, True)
 
 
-@pytest.mark.parametrize(("addition", "options"), [("", ["--force"]), ("name: shop\n", [])])
 @with_hints
-def test_next_change_replaces_markers_in_one_revision(run, db, apply, tmp_path, addition, options):
+def test_change_keeps_the_markers_of_other_keys(db, apply):
+    for key, value in layer_of("a.yaml", SHOP).items():
+        db.put(f"app/{key}", value)
+    assert "1 changed, revision" in apply(text := SHOP.replace("5432", "1"))
+    assert document(db) == yaml.safe_load(text)
+    assert [db.get("app/debug").version, db.get("app/db/.types/port=number/")] == [1, None]
+
+
+@pytest.mark.parametrize("addition", ["", "name: shop\n"])
+@with_hints
+def test_force_replaces_markers_in_one_revision(run, db, apply, tmp_path, addition):
     for key, value in layer_of("a.yaml", SHOP).items():
         db.put(f"app/{key}", value)
     run("export", "app/", folder := str(tmp_path / "out"))
     assert apply(SHOP) == "nothing to change\n"
-    apply(SHOP + addition, *options)
+    apply(SHOP + addition, "--force")
     assert len({item.revision for item in db.items("app/")}) == 1
     assert json.dumps(document(db)) == json.dumps(yaml.safe_load(SHOP + addition))
     run("apply", "-y", "--prefix=copy/", folder)
