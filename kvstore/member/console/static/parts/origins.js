@@ -5,6 +5,7 @@ import { h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { call } from "../lib/http.js";
 import { link } from "../lib/router.js";
+import { can } from "../lib/session.js";
 import { command, curl } from "../lib/snippets.js";
 import { author, authorNotes } from "./author.js";
 import { copyAs } from "./copy_as.js";
@@ -28,13 +29,13 @@ export async function origins(layers, signal) {
   const path = `/v1/config?${queryOf(layers)}&explain`;
   const explanation = JSON.parse(await (await call("GET", path, { signal })).text(), exactly);
   const { properties, warnings } = explanation;
-  const rows = table("Merged configuration", ["Property", "Value", "Type", "Origin", "Last change"]);
+  const rows = table("Merged configuration", ["Property", "Value", "Type", "Origin", "Last change", ""]);
   const filter = h("input", { type: "search", "aria-label": "Filter properties", placeholder: "Filter properties", on: { input: show } });
   const note = h("p.quiet.notes");
 
   function show() {
     const matching = properties.filter(({ name }) => name.toLowerCase().includes(filter.value.toLowerCase()));
-    rows.show(matching.slice(0, SHOWN).map((property) => ({ id: property, signature: "", cells: () => cellsOf(property) })));
+    rows.show(matching.slice(0, SHOWN).map((property) => ({ id: property, signature: "", cells: () => [...cellsOf(property), actionsOf(property, layers)] })));
     if (matching.length > SHOWN) setText(note, `${count(matching.length - SHOWN)} more; filter by name to see them`);
     else setText(note, matching.length ? "" : `0 of ${plural(properties.length, "property", "properties")}`);
   }
@@ -60,6 +61,26 @@ function cellsOf(property) {
     h("div.quiet", {}, author(property), h("div", {}, relativeTime(time))),
   ];
 }
+
+/** Link to the editors that change a property where it is set, or override it in a later layer. */
+function actionsOf({ name, path, key }, layers) {
+  const folders = layers.map(folderOf);
+  const action = (text, target, href) => (can("write", bytesOf(target)) ? h("a", { href, "aria-label": `${text}: ${printable(name)}` }, text) : null);
+  const inKey = (target) => link("key", bytesOf(target), { edit: 1 });
+  const inDocument = (folder) => link("document", bytesOf(folder));
+  // Only a document can tell a slash in a name from nesting.
+  const isPlain = path.every((part) => part && !part.includes("/"));
+  const override = (folder) => {
+    const target = folder + path.join("/");
+    return action(`Override in ${printable(folder)}`, target, isPlain ? inKey(target) : inDocument(folder));
+  };
+  const later = folders.slice(folders.findLastIndex((folder) => key.startsWith(folder)) + 1);
+  const actions = [action("Edit", key, folders.includes(key) ? inDocument(key) : inKey(key)), ...later.map(override)].filter(Boolean);
+  return actions.length ? actions.map((each) => h("div.property-action", {}, each)) : null;
+}
+
+/** Complete a layer that ends with a name, as the member does. */
+const folderOf = (layer) => (/[A-Za-z0-9\P{ASCII}]$/u.test(layer) ? `${layer}/` : layer);
 
 const keyLink = (key) => h("a.mono", { href: link("key", bytesOf(key)) }, printable(key));
 

@@ -1,4 +1,5 @@
 // The latest few revisions under some prefixes, for the overview and a service's page.
+// Values appear only on request, because many passwords have no secret policy.
 
 import { fill, fillOnChange, h, loading } from "../lib/dom.js";
 import { Policies } from "../lib/policies.js";
@@ -21,7 +22,7 @@ export function recentChanges(prefixes, signal) {
     await Promise.all(feeds.map((feed) => feed.refresh()));
     const all = feeds.flatMap(({ entries, prefix }) => entries.map((entry) => ({ entry, prefix })));
     const latest = all.sort((first, second) => second.entry.revision - first.entry.revision).slice(0, SHOWN);
-    rows = new Map(latest.map(({ entry, prefix }) => [entry, rows.get(entry) ?? revisionRow(entry, { prefix, policies, signal })]));
+    rows = new Map(latest.map(({ entry, prefix }) => [entry, rows.get(entry) ?? revisionRow(entry, { prefix, policies, signal, hidesValues: true })]));
     fill(list, Array.from(rows.values()));
     const warning = (reason) => feeds.map(({ skipped }) => skipped.get(reason)).find(Boolean);
     const whyEmpty = rows.size ? [] : [emptyText(feeds), warning("compacted")];

@@ -19,7 +19,8 @@ const ROLLOUT_RESULTS = { committed: "rolled out", rolled_back: "rollout rolled 
 
 /**
  * @param {object} entry see `RevisionFeed`
- * @param {object} context `prefix`, `policies` and `signal`; `action` is an optional {button, body}
+ * @param {object} context `prefix`, `policies` and `signal`; `action` is an optional {button, body};
+ *     `hidesValues` leaves them to the Diff button
  */
 export function revisionRow(entry, context) {
   const { revision, time, keys, omitted_keys: omitted = 0 } = entry;
@@ -44,7 +45,7 @@ function rolloutResult(entry) {
   return [" ", h("span.badge.bad", {}, ROLLOUT_RESULTS[state]), h("span.quiet.name", {}, ` Not written${reason ? `: ${printable(reason)}` : "."}`)];
 }
 
-function changeLine(change, entry, { policies, signal }) {
+function changeLine(change, entry, { policies, signal, hidesValues }) {
   const key = bytesField(change, "key");
   const excerpts = ["old_value", "value"].map((name) => (name in change || `${name}_base64` in change ? bytesField(change, name) : null));
   const diff = expandButton("Diff", async () => {
@@ -52,11 +53,13 @@ function changeLine(change, entry, { policies, signal }) {
     return maskIfSecret(policies, [key], valueDiff(...versions.map((version) => version?.value ?? null)));
   });
   const brief = excerpts.some(Boolean) ? [shortDiff(...excerpts), change.truncated ? h("span.quiet", {}, " (excerpt)") : null] : null;
+  // A change that was never written has no versions to compare.
+  const request = wasWritten(entry) ? diff : hidesValues && brief && !change.masked ? expandButton("Diff", async () => brief) : null;
   return h(
     "div.change",
     {},
     h(`span.action.${TONES[change.action]}`, {}, change.action),
-    h("span", {}, h("a.mono.name", { href: link("key", key) }, printable(key)), " ", change.masked ? mask() : brief, " ", wasWritten(entry) ? diff.button : null),
-    diff.body,
+    h("span", {}, h("a.mono.name", { href: link("key", key) }, printable(key)), " ", hidesValues ? null : change.masked ? mask() : brief, " ", request?.button),
+    request?.body,
   );
 }

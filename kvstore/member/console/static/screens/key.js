@@ -63,8 +63,7 @@ class KeyScreen {
     this.below = h("div", {}, this.history.element);
     title(printable(this.key));
     guard(() => this.editor?.hasChanges() ?? false);
-    // A stray key press must not reveal a secret.
-    if (this.mayWrite) shortcut("e", "edit the value", () => (this.item && this.#isMasked() ? this.buttons.querySelector("button")?.focus() : this.edit()));
+    if (this.mayWrite) shortcut("e", "edit the value", () => this.#editUnlessMasked());
     shortcut("Backspace", "go to the parent prefix", () => navigate(link("keys", pathTo(this.key, bytesOf(separator())).at(-1))));
   }
 
@@ -85,6 +84,10 @@ class KeyScreen {
     this.times = updateCountdowns(this.facts, this.signal);
     this.show();
     if (route.query.has("new")) this.#begin();
+    if (route.query.has("edit") && !this.revision) {
+      this.context.moved(link("key", this.key));
+      this.#editUnlessMasked();
+    }
     if (!this.revision) refreshOnChange(this.key, { after: this.item?.revision ?? 0 }, () => this.#refresh(), this.signal);
     await this.history.show();
   }
@@ -113,6 +116,12 @@ class KeyScreen {
     this.context.moved(link("key", this.key));
     if (this.item) notify("This key already exists");
     else if (this.mayWrite) this.edit();
+  }
+
+  /** Open the editor. A link or a stray key press must not reveal a secret. */
+  #editUnlessMasked() {
+    if (this.item && this.#isMasked()) this.buttons.querySelector("button")?.focus();
+    else this.edit();
   }
 
   // --- Rendering ----------------------------------------------------------------------------------
