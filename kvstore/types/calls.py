@@ -376,6 +376,12 @@ DRAIN_STATUS: Final = Rpc(
     access=Access.READ_KEY, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
+SERVICE_HEALTH: Final = Rpc(
+    "service_health", t.ServiceHealthRequest, t.ServiceHealthResponse, Shape.UNARY,
+    rpc="/kvstorepb.Discovery/ServiceHealth", path="/discovery/services", rest=(),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 
 # --- kvstorepb.Usage ------------------------------------------------------------------------------
 

@@ -125,3 +125,31 @@ class DrainStatusResponse(Record):
 
     header: ResponseHeader | None = None
     gateways: list[GatewayDrain] = []
+
+
+class ServiceHealthRequest(Record):
+    """Ask for the verdicts on the services under a prefix, such as ``services/web/``."""
+
+    prefix: bytes = b""
+
+
+class ServiceHealth(Record):
+    """Whether a service is ``healthy``, ``unchecked``, ``degraded`` or ``down``, and why."""
+
+    service: str = ""
+    health: str = ""
+    reason: str = ""
+
+
+class ServiceHealthResponse(Record):
+    """The services that the caller may read, sorted by name.
+
+    Attributes:
+        more: Whether a limit cut off some instances, reports or routes.
+        unserved_routes: The number of routes, if no gateway runs and the caller may read them.
+    """
+
+    header: ResponseHeader | None = None
+    services: list[ServiceHealth] = []
+    more: bool = False
+    unserved_routes: Int64 = 0

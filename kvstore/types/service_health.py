@@ -21,6 +21,12 @@ INVALID: Final = "invalid"
 KEPT: Final = "kept"
 """It is no longer registered, but passes its check, and its service has no other usable one."""
 
+HEALTHY: Final = "healthy"
+DEGRADED: Final = "degraded"
+DOWN: Final = "down"
+"""With ``UNCHECKED``, the verdicts on a whole service."""
+NEEDS_ATTENTION: Final = (DOWN, DEGRADED)
+
 KEEP_SECONDS: Final = 60.0
 """The longest that an instance is kept: enough for the next heartbeat at a TTL of three minutes."""
 

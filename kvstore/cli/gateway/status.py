@@ -12,6 +12,8 @@ import msgspec
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
+from kvstore.cli.common.param_types import encoded
+from kvstore.cli.services.health import read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.models import item_of, range_of
@@ -34,7 +36,7 @@ from kvstore.gateway.discovery.instances import (
     read_instance,
 )
 from kvstore.tools.common.retry import print_status
-from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
+from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue, ServiceHealth
 from kvstore.types.load_options import ignored_options
 from kvstore.util.quoting import escape_text
 
@@ -52,6 +54,7 @@ class Status(msgspec.Struct, frozen=True):
         wrong_documents: Invalid documents, each with its error and the version in effect.
         stale: Why the state, read from a single member, may be outdated; empty if it is current.
         warnings: Valid documents that older gateways reject.
+        health: The members' verdict on each service, or None if it is unknown.
     """
 
     revision: int
@@ -61,6 +64,7 @@ class Status(msgspec.Struct, frozen=True):
     wrong_documents: list[dict[str, str]]
     stale: str = ""
     warnings: list[str] = []
+    health: list[ServiceHealth] | None = None
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -82,10 +86,17 @@ def status(client: Client, service: str | None) -> int:
             raise
         report = _collect_stale(client, service, error)
         print_status(f"the store is unavailable, so this state may be outdated: {report.stale}")
+    else:
+        prefix = SERVICES if service is None else SERVICES + encoded(service) + b"/"
+        report = msgspec.structs.replace(report, health=read_health(client, prefix))
     if current_options().write_out == "json":
         write_line(msgspec.json.encode(report))
     else:
-        for rows in (report.services, report.instances, report.gateways, report.wrong_documents):
+        if report.services:
+            write_service_table(list(report.services[0]), report.services, report.health)
+        else:
+            report_health(report.health)
+        for rows in (report.instances, report.gateways, report.wrong_documents):
             if rows:
                 write_table(list(rows[0]), [row.values() for row in rows])
         if not report.gateways:

@@ -14,8 +14,10 @@ import msgspec
 
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import cell, write_line, write_table
+from kvstore.cli.services.health import report_health, write_service_table
 from kvstore.client import Instance, Item, KvError
 from kvstore.client.recipes.registry import SERVICES
+from kvstore.types import ServiceHealth
 from kvstore.types.service_health import (
     DRAINING,
     KEPT,
@@ -30,11 +32,16 @@ from kvstore.types.service_instance import AGENT_STATE
 _NAMES: Final = ("service", "instance")
 
 
-def write_list(items: Sequence[Item], statuses: Mapping[bytes, str], revision: int) -> None:
+def write_list(
+    items: Sequence[Item],
+    statuses: Mapping[bytes, str],
+    revision: int,
+    health: list[ServiceHealth] | None,
+) -> None:
     """Print the instances of one service."""
     rows = [described(item, statuses[item.key_bytes]) for item in items]
     if current_options().write_out == "json":
-        write_line(msgspec.json.encode({"revision": revision, "instances": rows}))
+        write_line(msgspec.json.encode({"revision": revision, "instances": rows, "health": health}))
         return
     rows = [_without_agent_state(row) for row in rows]
     details = (name for name in Instance.__struct_fields__ if name not in ("name", "address"))
@@ -44,16 +51,19 @@ def write_list(items: Sequence[Item], statuses: Mapping[bytes, str], revision: i
         *(name for name in details if any(name in row for row in rows)),
     ]
     write_table(columns, [[row.get(column, "") for column in columns] for row in rows])
+    report_health(health)
 
 
-def write_services(items: Sequence[Item], revision: int) -> None:
-    """Print the number of instances of each service."""
+def write_services(
+    items: Sequence[Item], revision: int, health: list[ServiceHealth] | None
+) -> None:
+    """Print the number of instances of each service, and its health."""
     counts = Counter(described(item, PASSING)["service"] for item in items)
+    rows = [{"service": name, "instances": count} for name, count in counts.items()]
     if current_options().write_out == "json":
-        rows = [{"service": name, "instances": count} for name, count in counts.items()]
-        write_line(msgspec.json.encode({"revision": revision, "services": rows}))
+        write_line(msgspec.json.encode({"revision": revision, "services": rows, "health": health}))
         return
-    write_table(("service", "instances"), counts.items())
+    write_service_table(("service", "instances"), rows, health)
 
 
 class ChangePrinter:

@@ -18,6 +18,7 @@ from kvstore.cli.common.global_options import ClientGroup, DurationType, client_
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.compare_and_swap import save
+from kvstore.cli.services.health import read_health
 from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
 from kvstore.client import Client, Item, KvError, Resynced, Store
@@ -268,10 +269,11 @@ def list_(client: Client, name: str | None, *, passing: bool) -> None:
     """List the instances of service NAME with their statuses, or all services."""
     lookup = Lookup(client.transport, *range_of(_prefix(name, is_required=passing)))
     items = run(lookup.select(passing=passing))
+    health = read_health(client, _prefix(name))
     if name is None:
-        write_services(items, lookup.revision)
+        write_services(items, lookup.revision, health)
         return
-    write_list(items, lookup.statuses, lookup.revision)
+    write_list(items, lookup.statuses, lookup.revision, health)
 
 
 @service.command("watch", forms=("simple", "json"))

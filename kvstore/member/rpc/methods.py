@@ -113,4 +113,5 @@ class RpcMethods:
 
         self.lookup = handlers.lookups.lookup
         self.health_report = handlers.lookups.health_report
+        self.service_health = handlers.lookups.service_health
         self.expiries = handlers.lookups.expiries

@@ -65,6 +65,7 @@ from kvstore.types import (
     RolloutStatusRequest,
     RolloutUpdateRequest,
     SearchRequest,
+    ServiceHealthRequest,
     TxnRequest,
     UnlockRequest,
     UpgradeRequest,
@@ -270,6 +271,7 @@ def _below(
     | RecentChangesRequest
     | RolloutStatusRequest
     | RolloutServicesRequest
+    | ServiceHealthRequest
     | ConfigReadersRequest,
     _: LeaseKeys,
 ) -> None:

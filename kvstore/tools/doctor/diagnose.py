@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from kvstore.client import Client, Store
-from kvstore.client.lowlevel import Lookup, run
+from kvstore.client.lowlevel import Lookup, is_unknown_call, run
 from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
@@ -30,10 +30,10 @@ from kvstore.tools.doctor.probe import (
     revocation_lists_beside,
 )
 from kvstore.tools.doctor.rollout_checks import check_rollouts
-from kvstore.tools.doctor.service_checks import check_services
+from kvstore.tools.doctor.service_checks import check_service_health, check_services
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.tools.errors import NoHealthReportError, ToolError
-from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, calls
+from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, ServiceHealthRequest, calls
 from kvstore.types.readers import ConfigReader, ConfigReadersRequest
 from kvstore.version import KVSTORE_VERSION
 
@@ -124,7 +124,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
     urls = _urls_with_leader(results) if can_read else []
     skipped = [] if urls else ["services, rollouts, readers and stored files (no single leader)"]
     status = _rollout_status(client, urls, skipped) if urls else None
-    findings += check_services(_instance_statuses(client, urls, skipped) if urls else {})
+    findings += _service_findings(client, urls, skipped) if urls else []
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
     findings += check_readers(_readers(client, urls, skipped) if urls else [], health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
@@ -150,14 +150,24 @@ def _urls_with_leader(results: Sequence[EndpointHealth]) -> list[str]:
     ]
 
 
-def _instance_statuses(client: Client, urls: list[str], skipped: list[str]) -> dict[bytes, str]:
-    """Return the statuses of all service instances, if possible."""
-    statuses: dict[bytes, str] = {}
+def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> list[Problem]:
+    """Check all services and their instances, if possible."""
+    findings: list[Problem] = []
     with client.clone(urls) as connected, _skipping("services", skipped):
         lookup = Lookup(connected.transport, *range_of(SERVICES))
         run(lookup.with_kept())
-        statuses = lookup.statuses
-    return statuses
+        findings += check_services(lookup.statuses)
+        try:
+            health = connected.call(calls.SERVICE_HEALTH, ServiceHealthRequest())
+        except KvError as error:
+            if not is_unknown_call(error):
+                raise
+            skipped.append("the health of services (the member is too old)")
+        else:
+            findings += check_service_health(health)
+            if health.more:
+                skipped.append("some services (there are too many instances or routes)")
+    return findings
 
 
 def _readers(client: Client, urls: list[str], skipped: list[str]) -> list[ConfigReader]:

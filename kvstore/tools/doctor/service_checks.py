@@ -5,7 +5,9 @@ from typing import Final
 
 from kvstore.tools.doctor.formatting import listed
 from kvstore.tools.doctor.models import Problem, warning
-from kvstore.types.service_health import KEPT, UNCHECKED
+from kvstore.types import ServiceHealthResponse
+from kvstore.types.service_health import DEGRADED, DOWN, KEPT, UNCHECKED
+from kvstore.util.quoting import counted
 
 NAMED_MAX: Final = 5
 
@@ -30,6 +32,35 @@ def check_services(statuses: Mapping[bytes, str]) -> Iterator[Problem]:
             "Check that it can reach the cluster, and that its token has not expired.",
             command="kvstore gateway status",
             runbook="docs/reference/discovery.md#kept-instances",
+        )
+
+
+def check_service_health(health: ServiceHealthResponse) -> Iterator[Problem]:
+    """Report the members' verdicts. One team's service must not change the exit code."""
+    for verdict in (DOWN, DEGRADED, UNCHECKED):
+        services = [each for each in health.services if each.health == verdict]
+        lines = [f"{each.service}: {each.reason}" for each in services[:NAMED_MAX]]
+        if len(services) > NAMED_MAX:
+            lines.append(f"and {len(services) - NAMED_MAX} more")
+        if services:
+            verb = "is" if len(services) == 1 else "are"
+            yield Problem(
+                id=f"services-{verdict}",
+                severity="info",
+                title=f"{counted(len(services), 'service')} {verb} {verdict}",
+                advice="; ".join(lines) + ".",
+                command="kvstore service list",
+                runbook="docs/reference/discovery.md#healthy-services",
+            )
+    if health.unserved_routes:
+        yield Problem(
+            id="routes-without-gateway",
+            severity="info",
+            title=f"No gateway is running for {counted(health.unserved_routes, 'route')}",
+            advice="Start a gateway, or delete the routes. If one is running, give it write "
+            "permission on gateway/members/.",
+            command="kvstore gateway status",
+            runbook="docs/reference/discovery.md#healthy-services",
         )
 
 

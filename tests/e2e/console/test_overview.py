@@ -72,7 +72,11 @@ def test_administrator_sees_what_needs_attention(open_page: OpenPage, fleet: Clu
     log_in(page, "root")
     expect(page.locator(".state")).to_contain_text("2 services need attention")
     expect(region(page, "Services").get_by_role("listitem")).to_have_text(
-        ["mailnone serving, 1 draining", "billingno instances", f"{MARKUP}1 of 1 serving"]
+        [
+            "billingdown: no instances, no gateway is running for its routes",
+            "maildown: none serving, 1 draining",
+            f"{MARKUP}1 of 1 serving",
+        ]
     )
     expect(region(page, "Members")).to_contain_text("3 of 3 healthy")
     expect(region(page, "Space")).to_contain_text("of 2.0 GiB")

@@ -307,7 +307,7 @@ def test_text_output_omits_the_state_of_an_agent(monkeypatch, capsys):
     value = b'{"address":"a:1","metadata":{"consul":"{}","team":"x"}}'
     item = Item(b"services/web/a", value, 1, 1, 1)
     ChangePrinter(dict, passing=False).replace([item], 1)
-    write_list([item], {item.key_bytes: "passing"}, 1)
+    write_list([item], {item.key_bytes: "passing"}, 1, None)
     out = capsys.readouterr().out
     assert (out.count("team=x"), out.count("consul")) == (2, 0)
 

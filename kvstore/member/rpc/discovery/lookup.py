@@ -13,7 +13,7 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
-from kvstore.member.rpc.discovery.summaries import ServiceSummaries, summarize
+from kvstore.member.rpc.discovery.summaries import ServiceSummaries, Summarizer
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.views import SharedResult
@@ -52,6 +52,7 @@ class LookupHandlers:
         self._version: object = None
         self._timer: asyncio.TimerHandle | None = None
         self._statuses = statuses
+        self._summarizer = Summarizer(access, statuses)
         self.verdicts = statuses.verdicts
         self.states = statuses.states
         self.admit = access.admit
@@ -125,7 +126,16 @@ class LookupHandlers:
         self, request: t.ChildrenRequest, caller: CallContext, reply: Reply[ServiceSummaries]
     ) -> None:
         """Summarize the services under a prefix, with the permissions of a listing."""
-        self._tasks.start(summarize(self._access, self._statuses, request, caller), reply)
+        self._tasks.start(self._summarizer.summaries(request, caller), reply)
+
+    def service_health(
+        self,
+        request: t.ServiceHealthRequest,
+        caller: CallContext,
+        reply: Reply[t.ServiceHealthResponse],
+    ) -> None:
+        """Judge the health of each service under a prefix."""
+        self._tasks.start(self._summarizer.health(request, caller), reply)
 
     def start_read(
         self, request: t.RangeRequest, convert: Callable[[list[t.KeyValue]], T]

@@ -117,6 +117,11 @@ class Statuses:
         """The keys that gateways avoid after failed requests, as of the last ``verdicts``."""
         return self._ejected
 
+    @property
+    def has_gateways(self) -> bool:
+        """Whether any gateway is running, as of the last ``verdicts``."""
+        return any(self._parsed.values())
+
     def version(self) -> object:
         """Return a value that stays equal while no current verdict can have changed."""
         machine = self._backend.machine

@@ -1,6 +1,6 @@
-"""One summary per service, so that an overview need not download every instance and report."""
+"""The one verdict on each service, which every screen and command shows with its reason."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeVar
 
 import msgspec
@@ -8,15 +8,28 @@ import msgspec
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.discovery.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.rollout_records import REPORTS, report_in
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.store.apply.expiries import Expiry
 from kvstore.store.auth.authorize import read_coverage
+from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
-from kvstore.types.service_health import DRAINING, FAILING, INVALID, KEPT, READY
+from kvstore.types.service_health import (
+    DEGRADED,
+    DOWN,
+    DRAINING,
+    FAILING,
+    HEALTHY,
+    INVALID,
+    KEPT,
+    NEEDS_ATTENTION,
+    READY,
+    UNCHECKED,
+)
 from kvstore.util.time_slicing import Budget, Sliced
 
 T = TypeVar("T")
@@ -31,6 +44,7 @@ EXPIRED: Final = "expired"
 
 _SERVICES: Final = b"services/"
 _FAULTS: Final = frozenset({FAILING, INVALID, KEPT, t.HEALTH_EJECTED})
+_LABELS: Final = {KEPT: "expired but still in use", INVALID: "with an invalid registration"}
 _STEP: Final = 64
 
 
@@ -42,8 +56,12 @@ class ServiceSummary(msgspec.Struct):
         not_serving: The number of the others, by status. ``ejected`` instances fail requests, and
             ``expired`` ones are counted only if the service has no other.
         rejecting: The number of processes that reject their configuration.
-        needs_attention: Whether no instance is serving, or any is faulty or rejecting.
+        needs_attention: Whether it is down or degraded.
         layers: The distinct lists of prefixes that its instances report, if it alone was requested.
+        unchecked: The number of serving instances whose health check nobody runs.
+        health: ``down`` if no instance is serving. ``degraded`` if one is faulty or rejecting, or
+            if a route names the service and no gateway runs. Else ``unchecked`` or ``healthy``.
+        reason: The evidence, such as ``4 of 5 serving, 1 draining``.
     """
 
     service: str
@@ -52,36 +70,79 @@ class ServiceSummary(msgspec.Struct):
     rejecting: int = 0
     needs_attention: bool = False
     layers: list[list[str]] = []
+    unchecked: int = 0
+    health: str = ""
+    reason: str = ""
 
 
 class ServiceSummaries(msgspec.Struct):
     """The services, sorted by name.
 
     Attributes:
-        more: Whether a limit cut off some instances, reports or layers.
+        more: Whether a limit cut off some instances, reports, routes or layers.
         is_restricted: Whether the caller may read only some of the requested keys.
+        unserved_routes: The number of routes, if no gateway runs and the caller may read them.
     """
 
     revision: int
     more: bool
     is_restricted: bool
     services: list[ServiceSummary]
+    unserved_routes: int = 0
 
 
-async def summarize(
-    access: SystemAccess, statuses: Statuses, request: t.ChildrenRequest, caller: CallContext
-) -> ServiceSummaries:
-    """Summarize the instances under a prefix that the caller may read."""
-    identity = await access.admit(request, caller)
-    readable = read_coverage(access.backend.machine.auth, identity)
-    return await access.sliced(_Tally(access, statuses, readable, request.prefix).run)
+class Summarizer:
+    """Summarizes the services that a caller may read."""
+
+    def __init__(self, access: SystemAccess, statuses: Statuses) -> None:
+        self._access = access
+        self._statuses = statuses
+        self._routed = RoutedServices(access)
+
+    async def summaries(self, request: t.ChildrenRequest, caller: CallContext) -> ServiceSummaries:
+        """Return the summaries under a prefix that begins with ``services/``."""
+        return await self._summarize(request.prefix, await self._access.admit(request, caller))
+
+    async def health(
+        self, request: t.ServiceHealthRequest, caller: CallContext
+    ) -> t.ServiceHealthResponse:
+        """Return only the verdicts, under any prefix."""
+        identity = await self._access.admit_current(request, caller)
+        header = self._access.backend.header
+        prefix = _SERVICES if _SERVICES.startswith(request.prefix) else request.prefix
+        if not prefix.startswith(_SERVICES):
+            return t.ServiceHealthResponse(header(self._access.store.revision))
+        result = await self._summarize(prefix, identity, wants_layers=False)
+        verdicts = [
+            t.ServiceHealth(each.service, each.health, each.reason) for each in result.services
+        ]
+        return t.ServiceHealthResponse(
+            header(result.revision), verdicts, result.more, result.unserved_routes
+        )
+
+    async def _summarize(
+        self, prefix: bytes, identity: Identity, *, wants_layers: bool = True
+    ) -> ServiceSummaries:
+        routing = await self._routed.read()
+        readable = read_coverage(self._access.backend.machine.auth, identity)
+        tally = _Tally(
+            self._access, self._statuses, readable, prefix, routing, wants_layers=wants_layers
+        )
+        return await self._access.sliced(tally.run)
 
 
 class _Tally:
     """The summaries of one request, at the revision at which it began."""
 
     def __init__(
-        self, access: SystemAccess, statuses: Statuses, readable: Coverage, prefix: bytes
+        self,
+        access: SystemAccess,
+        statuses: Statuses,
+        readable: Coverage,
+        prefix: bytes,
+        routing: Routing,
+        *,
+        wants_layers: bool,
     ) -> None:
         self._machine = access.backend.machine
         self._revision = access.store.revision
@@ -90,6 +151,9 @@ class _Tally:
         self._prefix = prefix
         self._verdicts = statuses.verdicts(self._revision, prefix, prefix_end(prefix))
         self._ejected = statuses.ejected
+        self._has_gateways = statuses.has_gateways
+        self._routing = routing
+        self._wants_layers = wants_layers and prefix != _SERVICES
         self._departures = Departures(self._machine, self._revision)
         self._expired_since_ms = 1000 * (access.backend.authorizer.wall_clock() - EXPIRED_SECONDS)
         self._services: dict[bytes, ServiceSummary] = {}
@@ -108,10 +172,15 @@ class _Tally:
             yield from _for_each(expiries, self._add_expiry, budget)
         reports = yield from self._read(REPORTS, prefix_end(REPORTS), INSTANCES_MAX, budget)
         yield from _for_each(reports, self._add_report, budget)
+        reads_routes = self._visibility.may_read([ROUTES])
+        if reads_routes and not self._more:
+            yield from _for_each(list(self._routing.services), self._add_target, budget)
         services = [self._services[name] for name in sorted(self._services)]
-        yield from _for_each(services, _judge, budget)
+        yield from _for_each(services, self._judge, budget)
         is_restricted = not self._visibility.may_read([self._prefix])
-        return ServiceSummaries(self._revision, self._more, is_restricted, services)
+        unserved = self._routing.routes if reads_routes and not self._has_gateways else 0
+        more = self._more or self._routing.more
+        return ServiceSummaries(self._revision, more, is_restricted, services, unserved)
 
     def _read(
         self, start: bytes, end: bytes, limit: int, budget: Budget
@@ -137,6 +206,7 @@ class _Tally:
             status = t.HEALTH_EJECTED
         if status in READY:
             summary.serving += 1
+            summary.unchecked += status == UNCHECKED
         else:
             summary.not_serving[status] = summary.not_serving.get(status, 0) + 1
 
@@ -152,7 +222,7 @@ class _Tally:
             counts[EXPIRED] = counts.get(EXPIRED, 0) + 1
 
     def _add_report(self, record: t.KeyValue) -> None:
-        report, wants_layers = report_in(record), self._prefix != _SERVICES
+        report, wants_layers = report_in(record), self._wants_layers
         if report is None or not report.registration:
             return
         key = report.registration.encode()
@@ -172,14 +242,43 @@ class _Tally:
             else:
                 self._more = True
 
+    def _add_target(self, service: str) -> None:
+        """List a route's service even if it has no instances."""
+        prefix = _SERVICES + service.encode(errors="replace") + b"/"
+        if prefix.startswith(self._prefix) and self._visibility.may_read([prefix]):
+            self._summary_of(prefix)
+
+    def _judge(self, summary: ServiceSummary) -> None:
+        lacks_gateway = summary.service in self._routing.services and not self._has_gateways
+        if not summary.serving:
+            summary.health = DOWN
+        elif lacks_gateway or summary.rejecting or not _FAULTS.isdisjoint(summary.not_serving):
+            summary.health = DEGRADED
+        else:
+            summary.health = UNCHECKED if summary.unchecked else HEALTHY
+        summary.needs_attention = summary.health in NEEDS_ATTENTION
+        summary.reason = ", ".join(_evidence(summary, lacks_gateway=lacks_gateway))
+
 
 def _service_name(key: bytes) -> bytes:
     return key.removeprefix(_SERVICES).partition(b"/")[0]
 
 
-def _judge(summary: ServiceSummary) -> None:
-    has_fault = bool(summary.rejecting) or not _FAULTS.isdisjoint(summary.not_serving)
-    summary.needs_attention = has_fault or not summary.serving
+def _evidence(summary: ServiceSummary, *, lacks_gateway: bool) -> Iterator[str]:
+    total = summary.serving + sum(summary.not_serving.values())
+    if summary.serving:
+        yield f"{summary.serving:,} of {total:,} serving"
+    else:
+        yield "none serving" if total else "no instances"
+    if summary.unchecked:
+        yield f"{summary.unchecked:,} with a health check that nobody runs"
+    for status, count in summary.not_serving.items():
+        yield f"{count:,} {_LABELS.get(status, status)}"
+    if summary.rejecting:
+        subject = "process rejects" if summary.rejecting == 1 else "processes reject"
+        yield f"{summary.rejecting:,} {subject} the configuration"
+    if lacks_gateway:
+        yield "no gateway is running for its routes"
 
 
 def _for_each(items: Sequence[T], visit: Callable[[T], None], budget: Budget) -> Sliced[None]:

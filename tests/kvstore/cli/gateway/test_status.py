@@ -65,7 +65,8 @@ def test_route_that_a_rolled_back_gateway_rejects_is_reported(run, db):
     db.put("gateway/routes/plain", "host: plain\nservice: web")
     record = '{"revisions": {"": 99}, "knows_buffer": %s}'
     commands = [("gateway", "status"), ("gateway", "explain", "GET", "http://shop/")]
-    db.put("gateway/members/g/1", record % "true")
+    db.put("gateway/members/g/1", record % "true", ttl=60)
+    db.put("services/web/1", "127.0.0.1:9")
     assert [run(*command)[2] for command in commands] == ["", ""]
     db.put("gateway/members/g/1", record % "false")
     (warning,) = json.loads(run("gateway", "status", "-w=json")[1])["warnings"]

@@ -53,6 +53,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("batch", t.BatchRequest(success=[PUT, ELSEWHERE]), ROOT),
     ("lookup", t.LookupRequest(b"k"), READERS),
     ("lookup", t.LookupRequest(b"z"), ROOT),
+    ("service_health", t.ServiceHealthRequest(b"k"), READERS),
+    ("service_health", t.ServiceHealthRequest(b"z"), ROOT),
     ("expiries", t.ExpiriesRequest(b"k"), READERS),
     ("expiries", t.ExpiriesRequest(b"z"), ROOT),
     ("health_report", t.HealthReportRequest(b"k"), WRITERS),

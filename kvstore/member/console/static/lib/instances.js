@@ -78,6 +78,7 @@ export function stateOf(instance, health, gateways) {
     return { kind: "warning", label: "unknown", more: "too many instances are failing or starting to report" };
   }
   if (fault) return { kind: "warning", label: "serving", more: `last request failed: ${fault}` };
+  if (state === "unchecked") return { kind: "quiet", label: "serving", more: "unchecked: nobody runs its health check" };
   return { kind: "good", label: "serving", more: "" };
 }
 

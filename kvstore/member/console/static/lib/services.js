@@ -1,13 +1,12 @@
 // Services as the member summarizes them, and the routes that lead to them.
 
 import { bytesOf, toBase64 } from "./bytes.js";
-import { count, plural } from "./format.js";
 import { fetchJson } from "./http.js";
-import { SERVICES } from "./instances.js";
 import { can, endOf } from "./session.js";
 
 const ROUTES = bytesOf("gateway/routes/");
-const LABELS = { kept: "expired but still in use", invalid: "with an invalid registration" };
+/** The tone of each verdict, the worst first. */
+const TONES = { down: "bad", degraded: "warning", unchecked: "quiet", healthy: "good" };
 
 const canReadAll = (prefix) => can("read", prefix, endOf(prefix));
 
@@ -25,19 +24,17 @@ export async function readRoutes(signal) {
   return cached.routes;
 }
 
-const withoutInstances = (service) => ({ service, serving: 0, not_serving: {}, rejecting: 0, needs_attention: true, layers: [] });
+const withoutInstances = (service) => ({ service, health: "down", reason: "no instances", rejecting: 0, layers: [] });
 
 /**
- * List the services that the user may read, the worst first. A route's target is listed even without instances.
- * @returns {Promise<{services, more, is_restricted}>} see GET /v1/service-summaries
+ * List the services that the user may read, the worst first.
+ * @returns {Promise<{services, more, is_restricted, unserved_routes}>} see GET /v1/service-summaries
  */
 export async function readServices(signal) {
-  const [listing, routes] = await Promise.all([fetchJson("GET", "/v1/service-summaries", { signal }), readRoutes(signal)]);
-  const missing = new Set((routes ?? []).flatMap(({ targets = [] }) => targets.filter(({ weight }) => weight).map(({ service }) => service)));
-  for (const { service } of listing.services) missing.delete(service);
-  const empty = listing.more ? [] : Array.from(missing).filter((name) => canReadAll(bytesOf(`${SERVICES}${name}/`)));
-  const rank = (summary) => ["bad", "warning", "good"].indexOf(serviceTone(summary));
-  return { ...listing, services: [...listing.services, ...empty.map(withoutInstances)].sort((first, second) => rank(first) - rank(second)) };
+  const listing = await fetchJson("GET", "/v1/service-summaries", { signal });
+  const rank = ({ health }) => Object.keys(TONES).indexOf(health);
+  listing.services.sort((first, second) => rank(first) - rank(second));
+  return listing;
 }
 
 /** Return one service's summary, with its layers and `more`. */
@@ -46,16 +43,7 @@ export async function readService(name, signal) {
   return { ...(services[0] ?? withoutInstances(name)), more };
 }
 
-export function serviceTone({ serving, needs_attention: needsAttention }) {
-  if (!serving) return "bad";
-  return needsAttention ? "warning" : "good";
-}
+export const serviceTone = ({ health }) => TONES[health] ?? "quiet";
 
-/** Describe a summary, as in "4 of 5 serving, 1 draining". */
-export function serviceStatus({ serving, not_serving: others, rejecting }) {
-  const total = Object.values(others).reduce((sum, number) => sum + number, serving);
-  const parts = Object.entries(others).map(([status, number]) => `${count(number)} ${LABELS[status] ?? status}`);
-  if (rejecting) parts.push(`${plural(rejecting, "process rejects", "processes reject")} the configuration`);
-  const head = serving ? `${count(serving)} of ${count(total)} serving` : "none serving";
-  return [total ? head : "no instances", ...parts].join(", ");
-}
+/** Describe the member's verdict, as in "degraded: 4 of 5 serving, 1 failing". An older member has none. */
+export const serviceStatus = ({ health = "unknown", reason = "the member is too old" }) => (health === "healthy" ? reason : `${health}: ${reason}`);

@@ -128,12 +128,16 @@ function backupTile({ age, isComplete }) {
 function servicesPart(signal) {
   const { element, show } = card("Services", "services");
   async function refresh() {
-    const { services, more, is_restricted: isRestricted } = await readServices(signal);
-    const unwell = services.filter((service) => service.needs_attention);
+    const { services, more, is_restricted: isRestricted, unserved_routes: unserved } = await readServices(signal);
+    const others = services.filter(({ health }) => health !== "healthy");
+    const pressing = services.filter((service) => service.needs_attention);
     // A team has few services, and wants a link to each.
-    show({ total: services.length, healthy: services.length - unwell.length, listed: services.length > SHOWN ? unwell : services, more, isRestricted }, servicesPanel);
-    if (unwell.length) return { tone: serviceTone(unwell[0]), text: `${plural(unwell.length, "service needs", "services need")} attention` };
-    return more ? UNKNOWN : null;
+    show({ total: services.length, healthy: services.length - others.length, listed: services.length > SHOWN ? others : services, more, isRestricted }, servicesPanel);
+    const routes = unserved ? [`No gateway is running for ${plural(unserved, "route")}`] : [];
+    if (pressing.length) return { tone: serviceTone(pressing[0]), text: [`${plural(pressing.length, "service needs", "services need")} attention`, ...routes].join(" · ") };
+    if (unserved) return { tone: "warning", text: routes[0] };
+    if (more) return UNKNOWN;
+    return others.length ? { tone: "quiet", text: `${plural(others.length, "service is", "services are")} unchecked` } : null;
   }
   return { element, refresh };
 }

@@ -5,7 +5,7 @@ from typing import Any
 from unittest import mock
 
 from kvstore import types as t
-from kvstore.member.rpc.discovery import summaries
+from kvstore.member.rpc.discovery import routed, summaries
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, upgraded
@@ -71,3 +71,22 @@ async def test_user_sees_only_readable_services_and_layers(cluster: Cluster) -> 
     assert (await rest("GET", f"{PATH}?service=mail")).status == 403
     with mock.patch.object(summaries, "LAYER_LISTS_MAX", 0):
         assert (await rest("GET", f"{PATH}?service=shop")).json["more"]
+
+
+@scenario(size=1)
+async def test_team_gets_the_verdict_on_its_service_but_not_the_routes(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    rest = RestClient(host)
+    await host.put(b"services/shop/a", b"host:80")
+    for name, text in (("a", b"service: shop"), ("b", b"service: mail"), ("c", b"[invalid")):
+        await host.put(f"gateway/routes/{name}".encode(), text)
+    for limit, more in ((2, True), (3, False)):
+        with mock.patch.object(routed, "ROUTES_MAX", limit):
+            body = (await rest("GET", PATH)).json
+        assert (body["more"], body["unserved_routes"]) == (more, 3)
+    assert await counts(rest) == {"mail": (0, {}, True), "shop": (1, {}, True)}
+    await add_user(host, "ann", (READ, b"services/", b"services0"))
+    await enable(host)
+    rest.caller = await log_in(host, "ann")
+    assert await counts(rest) == {"shop": (1, {}, True)}
+    assert (await rest("GET", PATH)).json["unserved_routes"] == 0
