@@ -16,6 +16,7 @@ from kvstore.client.browse import KeyVersion, key_version_of, milliseconds, time
 from kvstore.client.models import Item
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.documents.keys import neighbor_warnings
 from kvstore.errors import Code, KvError
 from kvstore.types import calls
 
@@ -140,6 +141,8 @@ async def plan_revert(
         request.limit = 1
         if not (await transport.invoke(calls.PREFIX_STATE, request)).keys:
             raise KvError(Code.FAILED_PRECONDITION, t.EMPTY_PAST)
+    changed = (each.key for each in state.keys if not each.follows_lease)
+    state.warnings += neighbor_warnings(request.prefix, changed)
     return state
 
 

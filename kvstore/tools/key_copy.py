@@ -76,7 +76,7 @@ def plan_copy(store: Store, source: bytes, target: bytes, options: CopyOptions) 
     removals = [PlannedChange(key, item, None) for key, item in sources.items.items()]
     conditions = [each.condition() for each in (*changes, *removals)]
     leases = {names[key]: item.lease for key, item in sources.items.items() if item.lease}
-    notices = []
+    notices = [f"warning: {each}" for each in policies.rename_warnings(listed.items())]
     if options.move:
         changes += removals
     elif leases:

@@ -9,8 +9,11 @@ from typing import NamedTuple
 
 from kvstore.client import Client, prefix_end
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
+from kvstore.tools.common.consequences import Reader, holders
+from kvstore.tools.common.consequences.coverage import suggested_prefix
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType
+from kvstore.util.quoting import escape_text, some_of
 
 
 class Grants(NamedTuple):
@@ -31,15 +34,16 @@ class Grants(NamedTuple):
 def granted_roles(client: Client, name: str, grants: Grants) -> Iterator[list[str]]:
     """Yield the roles for a new credential, after creating the role ``name`` for any prefixes.
 
-    An existing role is never changed. It is reused if it has exactly these permissions, so that a
-    revoked token can be created again. A new role is deleted if the credential is rejected.
+    An existing role is reused if it has exactly these permissions, so that a revoked token can be
+    created again. It is replaced only if nobody has it, and the prefixes correct it as a warning
+    suggests. A new role is deleted if the credential is rejected.
 
     Raises:
         ToolError: The role exists with other permissions.
     """
     permissions = grants.permissions()
     roles = list(dict.fromkeys([*grants.roles, name] if permissions else grants.roles))
-    if not permissions or _exists(client, name, permissions):
+    if not permissions or _reuse_or_clear(client, name, permissions):
         yield roles
         return
     client.role_add(name)
@@ -54,18 +58,41 @@ def granted_roles(client: Client, name: str, grants: Grants) -> Iterator[list[st
         raise
 
 
-def _exists(client: Client, name: str, permissions: list[Permission]) -> bool:
+def _reuse_or_clear(client: Client, name: str, permissions: list[Permission]) -> bool:
+    """Return whether the role can be reused. Otherwise, its name is free afterward."""
     if name == "root":
         raise ToolError("the role root has all permissions; choose another name")
     if name not in client.role_list().roles:
         return False
-    if sorted(client.role_get(name).perm, key=lambda each: each.key) != permissions:
-        role = shlex.quote(name)
+    stored, role = client.role_get(name).perm, shlex.quote(name)
+    if sorted(stored, key=lambda each: each.key) == permissions:
+        return True
+    if not _corrects(permissions, stored):
         raise ToolError(
             f"nothing was created: the role {role} already exists with other permissions; choose "
             f"another name, or check it with 'kvstore role get {role}' and pass only --role {role}"
         )
-    return True
+    reader = Reader.of(client.transport)
+    labels = [f"user {escape_text(user)}" for user in holders.users_with(reader, name)]
+    labels += [holder.label for holder in holders.services_with(reader, name)]
+    if labels:
+        raise ToolError(
+            f"nothing was created: the role {role} has the uncorrected prefix, and is in use by "
+            f"{some_of(labels)}; revoke that first, as with 'kvstore token revoke {role}', or "
+            "choose another name"
+        )
+    client.role_delete(name)
+    return False
+
+
+def _corrects(permissions: list[Permission], stored: list[Permission]) -> bool:
+    """Check whether the permissions differ only by an added slash, or a removed ``*``."""
+    wanted = {(each.permType, each.key) for each in permissions}
+    corrected = {
+        (each.permType, each.key if each in permissions else suggested_prefix(each.key))
+        for each in stored
+    }
+    return corrected == wanted and all(each.range_end == prefix_end(each.key) for each in stored)
 
 
 def _delete_unused(client: Client, name: str) -> None:

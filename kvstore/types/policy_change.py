@@ -28,10 +28,10 @@ HISTORY_RULES: Final = ("keep_versions", "keep_seconds")
 
 _GATEWAY: Final = b"gateway/"
 _NESTED_NAMES_MAX: Final = 5
-_ROLLOUT_LOSSES: Final = {
-    "require_rollout": "the rollout requirement: any writer can change them directly",
-    "require_approval": "the approval requirement: one user can change them alone",
-}
+_ROLLOUT_LOSSES: Final = (
+    ("require_rollout", "the rollout requirement", "any writer can change them directly"),
+    ("require_approval", "the approval requirement", "one user can change them alone"),
+)
 
 
 class PolicyPlan(NamedTuple):
@@ -118,21 +118,55 @@ def _losses(
         PolicyLoss(rule, f"{subject} lose {name}{source}: {effect}.")
         for rule, name, effect in _lost_rules(prefix, before, after)
     ]
-    # These rules also apply to the keys of nested policies.
     losses += [
-        PolicyLoss(rule, f"{subject} lose {text}.")
-        for rule, text in _ROLLOUT_LOSSES.items()
-        if getattr(before, rule) and not any(getattr(each, rule) for each in remaining)
+        PolicyLoss(rule, f"{subject} lose {name}: {effect}.")
+        for rule, name, effect in _lost_rollout_rules(before, remaining)
     ]
-    bake = max((each.min_bake_seconds for each in remaining), default=0)
-    if before.min_bake_seconds > bake:
-        effect = f"rollouts can bake for {bake}s" if bake else "rollouts need no canary step"
-        name = f"the minimum bake time of {before.min_bake_seconds}s"
-        losses.append(PolicyLoss("min_bake", f"{subject} lose {name}: {effect}."))
     if exists and before.quota_bytes and not (after.prefix == prefix and after.quota_bytes):
         quota = f"the quota of {before.quota_bytes:,} bytes{_nested_text(prefix, policies)}"
         losses.append(PolicyLoss("quota", f"{subject} lose {quota}."))
     return losses
+
+
+def _lost_rollout_rules(
+    before: Policy, remaining: Sequence[Policy]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the lost rules among those that also apply to the keys of nested policies."""
+    for rule, name, effect in _ROLLOUT_LOSSES:
+        if getattr(before, rule) and not any(getattr(each, rule) for each in remaining):
+            yield rule, name, effect
+    bake = max((each.min_bake_seconds for each in remaining), default=0)
+    if before.min_bake_seconds > bake:
+        effect = f"rollouts can bake for {bake}s" if bake else "rollouts need no canary step"
+        yield "min_bake", f"the minimum bake time of {before.min_bake_seconds}s", effect
+
+
+def rename_losses(
+    old: bytes, new: bytes, matching: Sequence[Policy], remaining: Sequence[Policy]
+) -> Iterator[str]:
+    """Describe each rule that a key has under its old name, but not under the new one.
+
+    Args:
+        old: The old name.
+        new: The new name.
+        matching: The policies that cover the old name, outermost first.
+        remaining: Those that cover the new one.
+    """
+    before, after = _innermost(matching), _innermost(remaining)
+    if old.removeprefix(before.prefix) == new.removeprefix(after.prefix):
+        # The same schema then describes the key in the same way.
+        after = replace(after, prefix=before.prefix)
+    for rule, name, effect in _lost_rules(old, before, after):
+        # The versions so far stay with the old name.
+        result = "fewer of the future versions are kept" if rule == "history" else effect
+        yield f"{name} of the policy on {_quoted(before.prefix)}: {result}"
+    has_new_quota = any(each.quota_bytes for each in remaining if each not in matching)
+    for policy in (each for each in matching if each not in remaining):
+        source = f"of the policy on {_quoted(policy.prefix)}"
+        for _, name, effect in _lost_rollout_rules(policy, remaining):
+            yield f"{name} {source}: {effect}"
+        if policy.quota_bytes and not has_new_quota:
+            yield f"the quota of {policy.quota_bytes:,} bytes {source}"
 
 
 def strictest_rollout_policy(policies: Iterable[Policy]) -> Policy | None:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import click
 
+from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
+from kvstore.tools.common.consequences import Reader
+from kvstore.tools.common.consequences.coverage import grant_warnings
+from kvstore.types import Permission
 
 
 def _prefixes(_context: object, _parameter: object, values: tuple[str, ...]) -> list[bytes]:
@@ -28,6 +32,15 @@ def access_options(function: Callable[..., Any]) -> Callable[..., Any]:
             help=f"Allow {verb} under this prefix, with a new role NAME. Repeat for more.",
         )(function)
     return function
+
+
+def warn_about_grants(client: Client, permissions: Iterable[Permission], undo: str) -> None:
+    """Warn about prefixes that cover other keys than they appear to, and say how to ``undo`` it."""
+    reader = Reader.of(client.transport)
+    if warnings := [line for each in permissions for line in grant_warnings(reader, each)]:
+        print_warnings(
+            [*warnings, f"to correct it, {undo}, and repeat this command with that prefix"]
+        )
 
 
 def warn_if_unenforced(client: Client) -> None:

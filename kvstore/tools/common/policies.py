@@ -17,7 +17,8 @@ from kvstore.types import (
     rollout_required,
     strictest_rollout_policy,
 )
-from kvstore.util.quoting import escape_bytes
+from kvstore.types.policy_change import rename_losses
+from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
@@ -79,9 +80,24 @@ class Policies:
 
     def rollout_policy(self, key: bytes) -> Policy | None:
         """Return the strictest policy that requires a rollout for a key, if any."""
+        return strictest_rollout_policy(self._covering(key))
+
+    def _covering(self, key: bytes) -> list[Policy]:
+        """Return the policies whose prefixes a key has, outermost first."""
         lengths = () if key.startswith(SYSTEM_PREFIX) else reversed(self._lengths)
-        enclosing = (self._by_prefix.get(key[:length]) for length in lengths)
-        return strictest_rollout_policy(filter(None, enclosing))
+        prefixes = (key[:length] for length in lengths if length <= len(key))
+        return list(filter(None, map(self._by_prefix.get, prefixes)))
+
+    def rename_warnings(self, names: Iterable[tuple[bytes, bytes]]) -> Iterator[str]:
+        """Name every rule that keys lose in a copy or a rename, given their old and new names."""
+        losing: dict[str, list[str]] = {}
+        for pair in names:
+            old, new = map(real_key, pair)
+            for loss in rename_losses(old, new, self._covering(old), self._covering(new)):
+                losing.setdefault(loss, []).append(escape_bytes(new))
+        for loss, keys in losing.items():
+            verb = "loses" if len(keys) == 1 else "lose"
+            yield f"{some_of(keys)} {verb} {loss}; to keep it, set a policy on the target"
 
     def shape_of(self, prefix: bytes) -> Shape:
         """Return the types that the schemas give the document of a prefix.

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from kvstore.client import Store
 from kvstore.documents.hints import Hint
+from kvstore.documents.keys import neighbor_warnings
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker, restored_hint
@@ -50,6 +51,8 @@ def plan_backup_revert(
     changes = [each for each in differences if each.key not in leased]
     if skipped := [escape_bytes(each.key) for each in differences if each.key in leased]:
         notices.append(f"skipping keys that have or had a lease: {some_of(skipped)}")
+    neighbors = neighbor_warnings(prefix, (each.key for each in changes))
+    notices += [f"warning: {each}" for each in neighbors]
     notices += _exposure_notices(changes, saved_policies, policies)
     notices += consequences_of(store, changes)
     policies = Policies(policies, also_masking=saved_policies)

@@ -133,7 +133,7 @@ def test_previews_are_masked(page: Page, db: Store) -> None:
     expect(page.get_by_role("button", name="Reveal")).to_have_count(2)
     expect_masked(page)
     go(page, "bulk/app/secret/pass?do=copy&to=plain/")
-    expect(page.get_by_text("1 secret will not be masked under the new name")).to_be_visible()
+    expect(page.get_by_text("loses the secret masking of the policy on")).to_be_visible()
     page.get_by_role("button", name="Value").click()
     expect_masked(page)
 

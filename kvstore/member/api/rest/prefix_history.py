@@ -7,6 +7,7 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
+from kvstore.documents.keys import neighbor_warnings
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
@@ -229,6 +230,7 @@ class RestPrefixHistory(Handlers):
         if t.outlives_revert(status.rollouts, read.prefix, keys):
             raise KvError(Code.FAILED_PRECONDITION, t.REVERT_DURING_ROLLOUT)
         body = Reverted(0, page.revision, len(keys), page.warnings)
+        body.warnings += neighbor_warnings(read.prefix, (each.key for each in keys))
         if keys and "steps" in query.given:
             steps, bake_ms = query.steps.decode(errors="replace").split(","), query.bake * 1000
             body.rollout = secrets.token_hex(8)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -9,10 +10,11 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.auth.ranges import Coverage
 from kvstore.tools.common.consequences import holders
+from kvstore.tools.common.consequences.coverage import grant_warnings
 from kvstore.tools.common.consequences.holders import Holder
 from kvstore.tools.common.consequences.reader import Reader, checked
 from kvstore.tools.common.permissions import ROOT, describe_range
-from kvstore.util.quoting import escape_bytes, some_of
+from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
 _MISSING: Final = (ErrorKind.USER_NOT_FOUND, ErrorKind.ROLE_NOT_FOUND)
@@ -20,7 +22,29 @@ _MISSING: Final = (ErrorKind.USER_NOT_FOUND, ErrorKind.ROLE_NOT_FOUND)
 
 def access_warnings(reader: Reader, action: t.Record) -> Iterator[str]:
     """Yield the warnings about an action. Nobody loses access while authentication is disabled."""
-    return checked("who loses access", _warnings(reader, action))
+    if isinstance(action, t.AuthRoleGrantPermissionRequest) and action.perm is not None:
+        yield from grant_warnings(reader, action.perm)
+        yield from checked(
+            "the role's other permissions", _still_wider(reader, action.name, action.perm)
+        )
+    yield from checked("who loses access", _warnings(reader, action))
+
+
+def _still_wider(reader: Reader, role: str, new: t.Permission) -> Iterator[str]:
+    """Warn if a folder is granted to a role that keeps its name as a prefix without the slash."""
+    name = new.key.removesuffix(b"/")
+    if (
+        name == new.key
+        or role not in reader.read(t.AuthRoleListRequest(), t.AuthRoleListResponse).roles
+    ):
+        return
+    for old in holders.permissions_of(reader, role):
+        if old.key == name and any(grant_warnings(reader, old)):
+            arguments = shlex.join([escape_text(role), "--prefix", escape_bytes(name)])
+            yield (
+                f"the role keeps the wider prefix '{escape_bytes(name)}'; "
+                f"to remove it, run `kvstore role revoke-permission {arguments}`"
+            )
 
 
 def _warnings(reader: Reader, action: t.Record) -> Iterator[str]:

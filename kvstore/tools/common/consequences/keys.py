@@ -10,6 +10,7 @@ from typing import Final
 from kvstore import types as t
 from kvstore.documents.keys import is_lock_key
 from kvstore.tools.common.consequences.changes import KeyChanges
+from kvstore.tools.common.consequences.coverage import deletion_warnings
 from kvstore.tools.common.consequences.reader import Reader, checked
 from kvstore.tools.common.permissions import BATCH_MAX
 from kvstore.tools.common.policies import Policies
@@ -25,7 +26,8 @@ _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
 def key_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     """Yield the warnings about changing keys. Writing ordinary keys needs no request."""
     yield from _subsystem_warnings(reader, changes)
-    yield from checked("whether this unmasks secrets", _unmasked(reader, changes), "the policies")
+    yield from deletion_warnings(reader, changes)
+    yield from checked("which rules the keys lose", _lost_rules(reader, changes), "the policies")
     yield from checked("whether this deletes a required key", _missing(reader, changes))
     yield from checked("whether this breaks a reader", _broken_readers(reader, changes))
     yield from checked("whether this releases a lock", _deleted_locks(reader, changes), "the key")
@@ -58,18 +60,14 @@ def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         yield from instance_warnings(reader, changes)
 
 
-def _unmasked(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+def _lost_rules(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     copies = [put for put in changes.puts if put.source not in (b"", put.key)]
     if not copies:
         return
     keys = [t.real_key(key) for put in copies for key in (put.source, put.key)]
     request = t.PolicyListRequest(os.path.commonprefix(keys) or b"")  # noqa: RUF071 # keys, not paths
-    is_secret = Policies(reader.read_extension(request, t.PolicyListResponse).policies).is_secret
-    if number := sum(is_secret(put.source) and not is_secret(put.key) for put in copies):
-        yield (
-            f"{counted(number, 'secret')} will not be masked under the new name; "
-            "set a secret policy on the target first"
-        )
+    policies = Policies(reader.read_extension(request, t.PolicyListResponse).policies)
+    yield from policies.rename_warnings((put.source, put.key) for put in copies)
 
 
 def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:

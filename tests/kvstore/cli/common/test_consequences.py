@@ -234,7 +234,7 @@ def test_renaming_a_secret_warns_unless_the_target_is_secret(warned, db):
     db.put("vault/a", "x")
     assert rename(db, "vault/a", "vault/b") == []
     (warning,) = rename(db, "vault/a", "plain/a")
-    assert warning.startswith("1 secret will not be masked under the new name")
+    assert " loses the secret masking of the policy on " in warning
 
 
 def test_deleting_reserved_keys_warns(warned, db):

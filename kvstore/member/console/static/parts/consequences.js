@@ -7,7 +7,9 @@ import { fill, h } from "../lib/dom.js";
 import { fetchJson } from "../lib/http.js";
 import { endOf } from "../lib/session.js";
 import { confirm } from "./dialog.js";
+import { attempt, warningBox } from "./notice.js";
 
+const NEIGHBORS_MAX = 100;
 const CHECK_MS = 12000;
 /** The readers of a bulk action are checked with all of its values, if they fit in a request. */
 const VALUES_BYTES_MAX = 512 * 1024;
@@ -53,6 +55,17 @@ export function consequences(action) {
       return warnings.length > 0;
     });
   return { element, warned };
+}
+
+/** Return an element that warns if a prefix names a folder, and a plan also changes that folder's neighbors. */
+export function neighborWarning(prefix, entries, signal) {
+  const folder = Uint8Array.of(...prefix, ...bytesOf("/"));
+  if (!prefix.length || prefix.at(-1) === folder.at(-1)) return null;
+  const sample = (isInside) => entries.filter(({ key }) => startsWith(key, folder) === isInside).slice(0, NEIGHBORS_MAX);
+  const json = [toBase64(prefix), [...sample(true), ...sample(false)].map(({ key }) => toBase64(key))];
+  const element = h("div");
+  attempt(element, async () => fill(element, warningBox(await fetchJson("POST", "/ui/convert/neighbors", { json, reads: true, signal }))));
+  return element;
 }
 
 /** Ask for confirmation with the consequences of an action above `content`. */

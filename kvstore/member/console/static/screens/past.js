@@ -18,6 +18,7 @@ import { get, kvPath } from "../lib/store.js";
 import { canAccessPrefix, prefixForm, requireReadAccess } from "../parts/prefix.js";
 import { author } from "../parts/author.js";
 import { changeSummaries } from "../parts/change_summary.js";
+import { neighborWarning } from "../parts/consequences.js";
 import { copyAs } from "../parts/copy_as.js";
 import { attempt } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
@@ -105,7 +106,7 @@ function titleOf({ revision, time, written }) {
 function restoreForm(entries, revision, { prefix, policies, signal, refresh, detail, warning }) {
   const about = (chosen) => h("p", {}, `Restore to revision ${revision}: ${tally(chosen)}.`);
   const plan = canAccessPrefix("write", prefix)
-    ? [h("h2", {}, "Restore preview"), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail })]
+    ? [h("h2", {}, "Restore preview"), neighborWarning(prefix, entries, signal), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail })]
     : [h("h2", {}, "Differences"), planView(entries, { signal, policies, detail, chooses: false }).element];
   return [h("p", {}, `Since then: ${tally(entries, SINCE)}.`), warning, plan];
 }

@@ -93,8 +93,10 @@ export async function addRole() {
   const permission = permissionFields();
   const content = [h("label", {}, "Name", name), h("fieldset.framed", {}, h("legend", {}, "Permission"), permission.element)];
   if (!(await confirm("Add a role", content, "Add"))) return false;
+  const json = name.value === ROOT ? null : { name: name.value, perm: permission.value() };
+  if (json && !(await confirmIfWarned({ path: "auth/role/grant", json }, `Add the role ${printable(name.value)}?`, "Add"))) return false;
   await auth("role/add", { name: name.value });
-  if (name.value !== ROOT) await auth("role/grant", { name: name.value, perm: permission.value() });
+  if (json) await auth("role/grant", json);
   notify(`Role ${name.value} added`);
   return true;
 }
@@ -108,7 +110,7 @@ export async function grantPermission(role) {
   const text = h("p.quiet", {}, "This replaces any existing permission for the same keys.");
   if (!(await confirm(`Grant the role ${printable(role)} a permission`, [permission.element, text], "Grant"))) return false;
   const json = { name: role, perm: permission.value() };
-  if (!(await confirmIfWarned({ path: "auth/role/grant", json }, `Replace a permission of ${printable(role)}?`, "Replace"))) return false;
+  if (!(await confirmIfWarned({ path: "auth/role/grant", json }, `Change the permissions of ${printable(role)}?`, "Change"))) return false;
   await auth("role/grant", json);
   return true;
 }

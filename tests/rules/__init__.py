@@ -1,0 +1,1 @@
+"""Each question has one rule, which every command, route and screen uses."""
