@@ -36,7 +36,7 @@ def assemble(
     document: dict[str, Any] = parsed.document(format_name)
     if validate is not None and not parsed.stack.is_valid:
         validate(parsed.document() if format_name in PROPERTY_OF else document)
-        parsed.stack.is_valid = True
+        parsed.stack.mark_valid()
     return document
 
 

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import hashlib
 import re
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial, reduce
-from itertools import accumulate, chain
+from itertools import accumulate, chain, groupby
 from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
-from kvstore.documents.merging import Merge, Setting, document_of
+from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
 from kvstore.documents.properties import PROPERTY_OF, Path, dotted_key, spellings_in
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import folded
@@ -96,6 +97,7 @@ class TypedLayer:
         sources: The value of each key by its path, which several keys may share.
         hints: Its hints, including inherited ones.
         depends_on_format: Whether a flat format reads a number differently, to keep its digits.
+        valid_stack: The layers with which it last formed a document that satisfies the schemas.
     """
 
     def __init__(
@@ -110,6 +112,7 @@ class TypedLayer:
         self.sources = sources
         self.hints = hints
         self.depends_on_format = depends_on_format
+        self.valid_stack: list[weakref.ref[TypedLayer]] = []
         self._settings: list[Setting] | None = None
 
     def settings(self, tick: Callable[[], None]) -> list[Setting]:
@@ -129,17 +132,37 @@ class LayerStack:
         below: The stack of the earlier layers, or None if this one is empty.
         layers: The parsed layers, in order.
         size_bytes: An estimate of the memory of all of them, if the stack is shared.
-        is_valid: Whether their merge is known to satisfy the schemas.
     """
 
     def __init__(self, below: LayerStack | None = None, top: TypedLayer | None = None) -> None:
         self.below = below
         self.layers: tuple[TypedLayer, ...] = (*below.layers, top) if below and top else ()
         self.size_bytes = 0
-        self.is_valid = False
         self._inherited: _InheritedHints | None = None
         self._outline = b""
         self._merges: dict[object, Merge] = {}
+        self._roots: frozenset[str] | None = None
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the merge of the layers is known to satisfy the schemas."""
+        checked = self.layers[-1].valid_stack if self.layers else []
+        return bool(checked) and tuple(each() for each in checked) == self.layers
+
+    def mark_valid(self) -> None:
+        """Record that the merge satisfies the schemas, for all stacks of the same layers."""
+        if self.layers:
+            self.layers[-1].valid_stack = [weakref.ref(each) for each in self.layers]
+
+    def roots(self, tick: Callable[[], None]) -> frozenset[str]:
+        """Return the first word of each property's name, which all its nested spellings share."""
+        if self._roots is None:
+            roots = set()
+            for setting in chain(*self.settings(tick)):
+                tick()
+                roots.add(_root_of(setting.path[0]))
+            self._roots = frozenset(roots)
+        return self._roots
 
     def parse(
         self, layer: Layer, shape: Shape, tick: Callable[[], None], *, is_flat: bool
@@ -191,8 +214,9 @@ class SharedStacks(Protocol):
         parse: Callable[[], TypedLayer],
         *,
         is_flat: bool,
+        is_last: bool,
     ) -> LayerStack:
-        """Return the stack of some layers, of which ``parse`` reads the last."""
+        """Return the stack of a document's first layers, of which ``parse`` reads the last."""
 
 
 class ParsedLayers:
@@ -224,13 +248,17 @@ class ParsedLayers:
         self._is_shared = shared is not None
         self.stack = LayerStack()
         leading: tuple[Layer, ...] = ()
+        layers = tuple(layers)
         for layer in layers:
             leading += (layer,)
             parse = partial(self.stack.parse, layer, shape, tick, is_flat=is_flat)
             if shared is None:
                 self.stack = LayerStack(self.stack, parse())
             else:
-                self.stack = shared.stack_of(leading, self.stack, parse, is_flat=is_flat)
+                is_last = len(leading) == len(layers)
+                self.stack = shared.stack_of(
+                    leading, self.stack, parse, is_flat=is_flat, is_last=is_last
+                )
         self._parsed = self.stack.layers
 
     @property
@@ -242,7 +270,12 @@ class ParsedLayers:
         """Return the merged object."""
         if len(self._parsed) == 1 or not self.is_object:
             return self._parsed[-1].document
-        return document_of(self.settings(format_name), self._tick)
+        below, tick = self.stack.below, self._tick
+        layers = self.stack.settings(tick)
+        if below is None or format_name in PROPERTY_OF or has_dotted(layers):
+            return document_of(self.settings(format_name), tick)
+        layers[-1] = _with_whole_objects(self._parsed[-1], below.roots(tick), tick)
+        return document_of(self._merged(layers, format_name).settings(), tick)
 
     def settings(self, format_name: str) -> list[Setting]:
         """Return the leaves of the merged object."""
@@ -252,12 +285,13 @@ class ParsedLayers:
     def merge(self, format_name: str) -> Merge:
         """Return the merge by the rules of a format."""
         if (rules := PROPERTY_OF.get(format_name)) not in self._merges:
-            stack, tick = self.stack, self._tick
-            start = (
-                stack.below.merge(format_name, tick) if self._is_shared and stack.below else None
-            )
-            self._merges[rules] = Merge(stack.settings(tick), format_name, tick, start=start)
+            self._merges[rules] = self._merged(self.stack.settings(self._tick), format_name)
         return self._merges[rules]
+
+    def _merged(self, layers: list[list[Setting]], format_name: str) -> Merge:
+        below = self.stack.below
+        start = below.merge(format_name, self._tick) if self._is_shared and below else None
+        return Merge(layers, format_name, self._tick, start=start)
 
     def _retyped(self, setting: Setting) -> Setting:
         """Apply the schema of the object into which a name from a properties file has moved."""
@@ -271,6 +305,24 @@ class ParsedLayers:
             return setting._replace(value=_parse(setting.value.encode(), shape.types, self._tick))
         except ValueError as error:
             raise ValueError(f"{_quoted(setting.keys[0])}: {error}") from None
+
+
+def _root_of(name: str) -> str:
+    return name.partition(".")[0].partition("[")[0]
+
+
+def _with_whole_objects(
+    layer: TypedLayer, earlier_roots: frozenset[str], tick: Callable[[], None]
+) -> list[Setting]:
+    """Return a layer's leaves, but only one setting for an object that can override nothing."""
+    settings: list[Setting] = []
+    for name, leaves in groupby(layer.settings(tick), lambda setting: setting.path[0]):
+        tick()
+        if _root_of(name) in earlier_roots:
+            settings += leaves
+        else:
+            settings.append(Setting((name,), layer.document[name]))
+    return settings
 
 
 def _outline_of(value: Any, name: str = "", depth: int = 0) -> Iterator[object]:

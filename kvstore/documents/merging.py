@@ -119,7 +119,7 @@ class Merge:
     def _resume(self, start: Merge) -> int:
         """Copy the state of another merge if possible, and return how many layers it covers."""
         # The names of a properties file also move into the objects of later layers.
-        if start._folders != self._folders and _has_dotted(start._layers):
+        if start._folders != self._folders and has_dotted(start._layers):
             return 0
         self._settings, self._places = start._settings.copy(), start._places.copy()
         for path, children in start._children.items():
@@ -315,14 +315,15 @@ def _items_of(settings: Iterable[Setting]) -> list[Item]:
     return [Item(each.name, each.value, each.is_untyped) for each in settings]
 
 
-def _has_dotted(layers: Sequence[Sequence[Setting]]) -> bool:
+def has_dotted(layers: Sequence[Sequence[Setting]]) -> bool:
+    """Return whether any setting comes from a properties file."""
     return any(each.is_dotted for layer in layers for each in layer)
 
 
 def _folders_of(layers: Sequence[Sequence[Setting]], tick: Callable[[], None]) -> dict[str, Path]:
     """Return the objects into which the names of properties files move, by dotted name."""
     folders: dict[str, Path] = {}
-    if len(layers) > 1 and _has_dotted(layers):
+    if len(layers) > 1 and has_dotted(layers):
         for parent in dict.fromkeys(each.path[:-1] for layer in layers for each in layer):
             tick()
             for end in range(1, len(parent) + 1):

@@ -139,6 +139,11 @@ class DeliveryQueue:
         self._delivered = 0
         """The deliveries in this iteration. Unless it is 0, the next iteration is scheduled."""
 
+    @property
+    def has_backlog(self) -> bool:
+        """Whether results wait for a later iteration."""
+        return bool(self._waiting)
+
     def deliver(self, results: Sequence[tuple[Callable[[Any], None], Any]]) -> None:
         """Pass results to their callers in order, now or in later iterations."""
         self._waiting.extend(results)

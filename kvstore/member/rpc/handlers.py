@@ -115,7 +115,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     waiters = LockWaiters(backend, kv, lease, watch, node.replication.internal_proposals)
     node.before_stop.append(waiters.stop)
     statuses = Statuses(backend)
-    rollouts = RolloutHandlers(access, node.hub, watch, kv, policies, statuses.states)
+    rollouts = RolloutHandlers(
+        access, node.hub, watch, kv, policies, statuses.states, tasks.deliveries
+    )
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)

@@ -52,6 +52,32 @@ class Heartbeats:
         self._due: dict[Heartbeat, float | None] = {}
         """The time of each request's next renewal, or None until a sweep has seen it."""
         self._is_sweeping = False
+        self._gathered: set[bytes] = set()
+        """The keys whose heartbeats wait for a batch."""
+
+    def gather(
+        self, key: bytes, value: bytes, caller: CallContext, start: Callable[[None], None]
+    ) -> None:
+        """Start a registration now, or with the next batch if it only repeats the stored one."""
+        self.release(key)
+        batches = self.backend.renewal_batches
+        is_periodic = batches.is_periodic("heartbeat", caller)
+        stored = self.backend.machine.store.get(key) if is_periodic else None
+        if stored is None or stored.value != value:
+            start(None)
+            return
+
+        def start_gathered(_: None) -> None:
+            self._gathered.discard(key)
+            start(None)
+
+        self._gathered.add(key)
+        batches.add(start_gathered)
+
+    def release(self, key: bytes) -> None:
+        """Start a key's waiting heartbeat, which would otherwise undo a later write."""
+        if key in self._gathered:
+            self.backend.renewal_batches.flush()
 
     def open(
         self,

@@ -10,7 +10,6 @@ from kvstore.member.rpc.handlers import ServiceHandlers, create_handlers
 from kvstore.member.rpc.heartbeats import Heartbeats
 from kvstore.member.rpc.interceptor import GetHandler, Interceptor
 from kvstore.member.rpc.methods import RpcMethods
-from kvstore.member.rpc.renewal_batches import RenewalBatches
 from kvstore.shared.policy.checker import Formats
 from kvstore.store.apply import StateMachine
 from kvstore.types.calls import CALLS
@@ -65,7 +64,7 @@ class Service(RpcMethods):
         self.cluster_health = handlers.cluster.cluster_health
         self.when_leaderless = handlers.watch.when_leaderless
         lease = handlers.lease
-        self.renewal_batches = RenewalBatches()
+        self.renewal_batches = backend.renewal_batches
         self.intake = lease.manager.overload.intake
         is_intercepted = self.lease_keep_alive != lease.lease_keep_alive
         leases = None if is_intercepted else lease.manager

@@ -22,9 +22,9 @@ STOP_SECONDS: Final = 1.0
 class Tasks:
     """Coroutines that run for callback-style handlers, and are canceled at shutdown."""
 
-    def __init__(self) -> None:
+    def __init__(self, deliveries: DeliveryQueue | None = None) -> None:
         self._running: dict[asyncio.Task[Any], None] = {}
-        self.deliveries = DeliveryQueue()
+        self.deliveries = deliveries or DeliveryQueue()
         """Paces the results that many calls wait for."""
 
     def start(self, work: Coroutine[Any, Any, Any], reply: Reply[Any]) -> None:

@@ -1,14 +1,18 @@
 """The parsed layers that a member's documents share, in bounded memory."""
 
-from collections.abc import Callable
+import random
+import threading
+from collections.abc import Callable, Container, Hashable
 from typing import Any, Final, NamedTuple
 
 from kvstore.documents.layers import Layer, LayerStack, TypedLayer
 from kvstore.shared.runtime.result_cache import ResultCache
 
-BYTES_MAX: Final = 32 * 1024 * 1024
-"""The limit for the layers, and again for the stacks, which mostly hold the same objects."""
+BYTES_MAX: Final = 512 * 1024 * 1024
+"""The limit on the estimates of all results."""
+LAYER_BYTES_MAX: Final = 96 * 1024 * 1024
 
+_EVICTED_FRACTION: Final = 1 / 64
 _VALUE_BYTES: Final = 1024
 _LEVEL_BYTES: Final = 256
 _TEXT_COPIES: Final = 4
@@ -16,16 +20,57 @@ _TEXT_COPIES: Final = 4
 
 
 class LayerCache:
-    """The results that outlive the build of one document.
+    """Everything that is derived from each layer, for as long as the layer has readers.
+
+    Beyond the limit, random layers are dropped. A shared change visits all layers in turn, so the
+    least recently used one would always be the next one needed. Threads may share the cache.
 
     Attributes:
-        stacks: The leading layers of documents, until one of their values changes.
-        layers: Single layers and their sizes, until they or the types of earlier layers change.
+        size_bytes: The memory in use, which is at most ``bytes_max``.
     """
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
-        self.stacks: ResultCache[LayerStack] = ResultCache(bytes_max)
-        self.layers: ResultCache[tuple[TypedLayer, int]] = ResultCache(bytes_max)
+        self._bytes_max = bytes_max
+        self._lock = threading.Lock()
+        self._layers: dict[bytes, ResultCache[Any]] = {}
+        self._used: set[bytes] = set()
+        """The cached layers that were used since the last sweep."""
+        self._random = random.Random(0)
+        self.size_bytes = 0
+
+    def get(self, prefix: bytes, name: Hashable, source: object) -> Any:
+        """Return a layer's result that was computed from an equal source, or None."""
+        if (results := self._layers.get(prefix)) is None:
+            return None
+        self._used.add(prefix)
+        return results.get(name, source)
+
+    def put(
+        self, prefix: bytes, name: Hashable, source: object, result: object, size_bytes: int
+    ) -> None:
+        """Store a layer's result, unless it is too large."""
+        with self._lock:
+            if prefix not in self._layers:
+                self._layers[prefix] = ResultCache(min(self._bytes_max, LAYER_BYTES_MAX))
+            results = self._layers[prefix]
+            self._used.add(prefix)
+            self.size_bytes -= results.size_bytes
+            results.put(name, source, result, size_bytes)
+            self.size_bytes += results.size_bytes
+            while self.size_bytes > self._bytes_max:
+                count = 1 + int(len(self._layers) * _EVICTED_FRACTION)
+                self._drop(self._random.sample(list(self._layers), count))
+
+    def sweep(self, followed: Container[bytes]) -> None:
+        """Drop the layers that nobody follows, or has used since the last sweep."""
+        with self._lock:
+            used, self._used = self._used, set()
+            self._drop([each for each in self._layers if not (each in used or each in followed)])
+
+    def _drop(self, prefixes: list[bytes]) -> None:
+        for prefix in prefixes:
+            self.size_bytes -= self._layers.pop(prefix).size_bytes
+            self._used.discard(prefix)
 
 
 class CachedStacks(NamedTuple):
@@ -46,26 +91,33 @@ class CachedStacks(NamedTuple):
         parse: Callable[[], TypedLayer],
         *,
         is_flat: bool,
+        is_last: bool,
     ) -> LayerStack:
         """Return the stack of some layers, which all formats share if they parse it alike."""
-        name = self.schemas, *(layer.prefix for layer in layers)
-        stacks, typed = self.cache.stacks, self.cache.layers
-        if known := stacks.get((name, None), layers) or stacks.get((name, is_flat), layers):
-            return known
-        source = below.outline(self.tick), layers[-1]
-        if cached := typed.get((name, None), source) or typed.get((name, is_flat), source):
+        prefix = layers[-1].prefix
+        name = "stack", self.schemas, *(layer.prefix for layer in layers)
+        stack: LayerStack | None = self._get(prefix, name, layers, is_flat=is_flat)
+        if stack is not None:
+            return stack
+        typed_name, source = ("typed", *name[1:]), (below.outline(self.tick), layers[-1])
+        if cached := self._get(prefix, typed_name, source, is_flat=is_flat):
             top, size_bytes = cached
         else:
             top = parse()
             size_bytes = _layer_bytes(layers[-1], top, self.tick)
             variant = is_flat if top.depends_on_format else None
-            typed.put((name, variant), source, (top, size_bytes), size_bytes)
+            self.cache.put(prefix, (typed_name, variant), source, (top, size_bytes), size_bytes)
         stack = LayerStack(below, top)
         # A stack keeps the earlier layers alive, even after the cache has dropped them.
         stack.size_bytes = below.size_bytes + size_bytes
-        variant = is_flat if any(each.depends_on_format for each in stack.layers) else None
-        stacks.put((name, variant), layers, stack, stack.size_bytes)
+        if not is_last:
+            variant = is_flat if any(each.depends_on_format for each in stack.layers) else None
+            self.cache.put(prefix, (name, variant), layers, stack, stack.size_bytes)
         return stack
+
+    def _get(self, prefix: bytes, name: Hashable, source: object, *, is_flat: bool) -> Any:
+        get = self.cache.get
+        return get(prefix, (name, None), source) or get(prefix, (name, is_flat), source)
 
 
 def _layer_bytes(layer: Layer, typed: TypedLayer, tick: Callable[[], None]) -> int:

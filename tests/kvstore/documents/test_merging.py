@@ -202,7 +202,7 @@ def test_shared_layer_counts_with_its_expanded_size():
     layers = layers_of(("whole", {"n" * 10_000: dict.fromkeys(range(200), 1)}))
     shared = CachedStacks(cache, b"", lambda: None)
     assert assemble(layers, DocumentShape.of(), "json", lambda: None, shared=shared)
-    assert cache.stacks.size_bytes == cache.layers.size_bytes == 0
+    assert cache.size_bytes == 0
 
 
 @pytest.mark.parametrize("storage", ["json", "whole"])

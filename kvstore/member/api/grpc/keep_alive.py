@@ -16,13 +16,12 @@ from kvstore.member.api.grpc.encode import encode
 from kvstore.member.api.grpc.interfaces import MessageStream
 from kvstore.member.api.response import Outcome
 from kvstore.member.rpc.context import CallContext, nothing
+from kvstore.member.rpc.renewal_batches import PERIODIC_SECONDS
 from kvstore.member.rpc.service import Service
 from kvstore.types import LeaseKeepAliveRequest
 
 KEEP_ALIVES_MAX: Final = 256
 """Maximum keep-alives in flight per stream. Reading pauses at the limit."""
-PERIODIC_SECONDS: Final = 0.5
-"""A renewal that follows this much silence on its stream is periodic: no caller waits for it."""
 
 
 class _Renewal:

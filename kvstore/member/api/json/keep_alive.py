@@ -41,10 +41,11 @@ class SingleKeepAlive:
         counts: The counters for keep-alive streams.
     """
 
-    __slots__ = ("_keep_alive", "counts")
+    __slots__ = ("_batches", "_keep_alive", "counts")
 
     def __init__(self, service: Service, counts: CallCounts) -> None:
         self._keep_alive = service.lease_keep_alive
+        self._batches = service.renewal_batches
         self.counts = counts
 
     def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
@@ -61,7 +62,11 @@ class SingleKeepAlive:
         if body.count(b":") != 1 or _NUMBER.fullmatch(text) is None or int(text) > _ID_MAX:
             raise NotSingleError
         self.counts.received_bytes += len(body)
-        self._keep_alive(LeaseKeepAliveRequest(int(text)), caller, reply)
+        request = LeaseKeepAliveRequest(int(text))
+        if self._batches.is_periodic("keep-alive", caller):
+            self._batches.add(lambda _: self._keep_alive(request, caller, reply))
+        else:
+            self._keep_alive(request, caller, reply)
 
     def finish(self, outcome: Outcome) -> HttpResponse:
         """Return the stream's only line: the result or the error."""

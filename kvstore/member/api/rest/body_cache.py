@@ -50,14 +50,19 @@ class BodyCache(Generic[T]):
     Args:
         measure: Returns the number of records in a list, and the size of their keys and values.
         bytes_max: The limit on the memory in use.
+        entries_max: The limit on the number of entries.
 
     Attributes:
         size_bytes: The memory in use.
     """
 
     def __init__(
-        self, measure: Callable[[list[T]], tuple[int, int]], bytes_max: int = BYTES_MAX
+        self,
+        measure: Callable[[list[T]], tuple[int, int]],
+        bytes_max: int = BYTES_MAX,
+        entries_max: int = ENTRIES_MAX,
     ) -> None:
+        self._entries_max = entries_max
         self._bytes_max = bytes_max
         self._measure = measure
         self._entries: OrderedDict[Hashable, _Entry] = OrderedDict()
@@ -148,7 +153,7 @@ class BodyCache(Generic[T]):
     def _grow(self, entry: _Entry, size_bytes: int) -> None:
         entry.size_bytes += size_bytes
         self.size_bytes += size_bytes
-        while self.size_bytes > self._bytes_max or len(self._entries) > ENTRIES_MAX:
+        while self.size_bytes > self._bytes_max or len(self._entries) > self._entries_max:
             self._remove(next(iter(self._entries)))
 
     def _remove(self, key: Hashable) -> None:

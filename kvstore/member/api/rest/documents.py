@@ -18,7 +18,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
 from kvstore.member.api.json.encode import SLICE_BYTES
 from kvstore.member.api.response import HttpResponse
-from kvstore.member.api.rest.body_cache import ENTRIES_MAX, BodyCache
+from kvstore.member.api.rest.body_cache import BodyCache
 from kvstore.member.api.rest.errors import CORS, NO_SNIFF, RestError, error_fields, rest_error
 from kvstore.member.api.rest.preconditions import opaque_tags
 from kvstore.member.api.rest.query import Syntax
@@ -28,12 +28,13 @@ from kvstore.member.api.rest.watch import EVENTS_HEAD, Streaming, end_event, eve
 from kvstore.member.rpc.context import CallContext, RefreshContext
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.documents import Document
-from kvstore.member.rpc.rollouts.views import SharedResult
+from kvstore.member.rpc.rollouts.views import SNAPSHOTS_MAX, SharedResult
 from kvstore.member.rpc.service import Service
 from kvstore.member.rpc.spanning_rules import policies_of
 from kvstore.util.cycles import copy_of
 
 CACHE_BYTES_MAX: Final = 3 * DOCUMENT_BYTES_MAX
+CACHED_MAX: Final = 2 * SNAPSHOTS_MAX
 KEEP_ALIVE_SECONDS: Final = 15.0
 INVALID_STATUS: Final = 409
 USERS_MAX: Final = 4096
@@ -83,9 +84,9 @@ class RestDocuments:
         self._service = service
         self._users: dict[int, str] = {}
         """Names by the hash of their credential. Verifying it again would slow a read by 5%."""
-        self._cache: BodyCache[object] = BodyCache(lambda _: (0, 0), CACHE_BYTES_MAX)
+        self._cache: BodyCache[object] = BodyCache(lambda _: (0, 0), CACHE_BYTES_MAX, CACHED_MAX)
         self._building: dict[Hashable, SharedResult[Document]] = {}
-        self._policies = lru_cache(ENTRIES_MAX)(partial(_current_policies, service))
+        self._policies = lru_cache(SNAPSHOTS_MAX)(partial(_current_policies, service))
 
     async def get(
         self,
@@ -100,19 +101,12 @@ class RestDocuments:
         assert read.reporter is not None, "the route names the prefixes"
         tags = opaque_tags(if_none_match, "If-None-Match")
 
-        view, document = await self._read(read, format_name, caller, is_required=is_required)
         if read.wait_ms and not read.revision:
-            clock = self._service.handlers.backend.loop.time
-            deadline = clock() + min(read.wait_ms / 1000, caller.timeout_seconds or math.inf)
-            while _is_known(document, tags) and (seconds := deadline - clock()) > 0:
-                revision = view.revision
-                wait = replace(read, revision=revision, wait_ms=math.ceil(seconds * 1000))
-                view, document = await self._read(
-                    wait, format_name, caller, is_required=is_required
-                )
-                # An instance must report every revision, even one with the same document.
-                if view.revision == revision or read.reporter.name:
-                    break
+            view, document = await self._next(
+                read, format_name, tags, caller, is_required=is_required
+            )
+        else:
+            view, document = await self._read(read, format_name, caller, is_required=is_required)
 
         head = as_of(view.revision) + b"Cache-Control: private, no-cache\r\n"
         for prefix in _empty_prefixes(view):
@@ -129,6 +123,47 @@ class RestDocuments:
             return HttpResponse(b"", None, 304, head)
         head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[format_name] + NO_SNIFF
         return _response(document.body, head)
+
+    async def _next(
+        self,
+        read: t.ConfigViewRequest,
+        format_name: str,
+        tags: list[str] | None,
+        caller: CallContext,
+        *,
+        is_required: bool,
+    ) -> tuple[t.ConfigViewResponse, Document]:
+        """Read until the document has none of some tags, or the wait ends."""
+        assert read.reporter is not None, "the route names the prefixes"
+        clock = self._service.handlers.backend.loop.time
+        deadline = clock() + min(read.wait_ms / 1000, caller.timeout_seconds or math.inf)
+        if self._seems_current(read.reporter.prefixes, format_name, tags):
+            gathered = Waiter()
+            self._service.renewal_batches.add(gathered)
+            await gathered.wait()
+        view, document = await self._read(read, format_name, caller, is_required=is_required)
+        while _is_known(document, tags) and (seconds := deadline - clock()) > 0:
+            revision = view.revision
+            wait = replace(read, revision=revision, wait_ms=math.ceil(seconds * 1000))
+            view, document = await self._read(wait, format_name, caller, is_required=is_required)
+            # An instance must report every revision, even one with the same document.
+            if view.revision == revision or read.reporter.name:
+                break
+        return view, document
+
+    def _seems_current(
+        self, prefixes: list[bytes], format_name: str, tags: list[str] | None
+    ) -> bool:
+        """Return whether a client has the document that this member built last."""
+        local = self._service.handlers.rollouts.local_view(prefixes)
+        if local is None:
+            return False
+        layers = tuple(prefixes)
+        policies = self._policies(layers, self._service.machine.policies.revision)
+        document = self._cache.get(
+            (format_name, False, "", layers), [local.stable_digest, policies]
+        )
+        return document is not None and _is_known(document, tags)
 
     async def stored(
         self, prefixes: Sequence[bytes], format_name: str, caller: CallContext

@@ -347,6 +347,7 @@ class RestServices(Handlers):
     ) -> Response:
         """Deregister an instance."""
         service, key = self._service, _instance_key(request.path)
+        service.heartbeats.release(key)
         pending = delete(service, _as_key(request, b""), caller)
         check_deadline(caller)
         response = await await_response(pending)

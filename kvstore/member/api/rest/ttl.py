@@ -44,6 +44,10 @@ async def put_for(
     check_body(request)
     if_match, if_none_match = conditions_of(request)
     passes = partial(_passes, if_match, if_none_match) if if_match or if_none_match else None
+    if merge is not None and passes is None:
+        gathered = Waiter()
+        service.heartbeats.gather(key, request.body, caller, gathered)
+        await gathered.wait()
     heartbeat = service.heartbeats.open(key, seconds, caller, passes, needs_value=merge is not None)
     try:
         waiter = Waiter()

@@ -16,6 +16,7 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
 from kvstore.member.rpc.rollout_records import StoredRollout, overlaps, rollout_in
 from kvstore.member.rpc.rollouts.stored_layers import StoredLayers
+from kvstore.shared.http.intake import OVERLOAD_SECONDS
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.command_formats import FORMAT_WITH_POLICIES
@@ -52,6 +53,12 @@ class SystemAccess:
     def store(self) -> Store:
         """This member's store."""
         return self.backend.machine.store
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether clients wait for this member to read their requests."""
+        intake = self._leases.overload.intake
+        return intake.delay_seconds(self.backend.loop.time()) >= OVERLOAD_SECONDS
 
     async def outcome(self, begin: Callable[[Reply[Any]], object]) -> Any:
         """Start a call that takes a reply callback, and return its result."""

@@ -24,15 +24,11 @@ from kvstore.shared.policy.document import (
     build_document,
     explain_document,
 )
-from kvstore.shared.policy.layer_cache import LayerCache
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.util.cycles import copy_of
 
 T = TypeVar("T")
 
-DECODED_BYTES_MAX: Final = 8 * 1024 * 1024
-"""The memory for the layers that documents share, before they are parsed."""
 _ITEM_BYTES: Final = 400
 
 
@@ -51,8 +47,7 @@ class Documents:
         self._backend = access.backend
         self._checker = checker
         self._tasks = tasks
-        self._layers: ResultCache[Layer] = ResultCache(DECODED_BYTES_MAX)
-        self._parsed = LayerCache()
+        self._parsed = access.layers.cache
 
     def start(
         self,
@@ -149,7 +144,8 @@ class Documents:
         return Document(body, digest)
 
     def _decoded(self, layer: t.ConfigLayer, limit: TimeLimit) -> Layer:
-        if (decoded := self._layers.get(layer.prefix, layer)) is not None:
+        decoded: Layer | None = self._parsed.get(layer.prefix, "decoded", layer)
+        if decoded is not None:
             return decoded
         values, hints, size_bytes = {}, {}, len(layer.prefix)
         for item in layer.items:
@@ -159,7 +155,7 @@ class Documents:
             if item.hint:
                 hints[item.key] = item.hint
         decoded = Layer.of(layer.prefix, values, hints, limit.tick)
-        self._layers.put(layer.prefix, layer, decoded, size_bytes)
+        self._parsed.put(layer.prefix, "decoded", layer, decoded, size_bytes)
         return decoded
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from kvstore import types as t
 from kvstore.errors import KvError
+from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext, Reply, nothing
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
@@ -32,12 +33,14 @@ class RolloutHandlers:
         kv: KvHandlers,
         policies: PolicyHandlers,
         states: States,
+        deliveries: DeliveryQueue,
     ) -> None:
         self.access = access
-        self._tasks = Tasks()
+        self._tasks = Tasks(deliveries)
         self._views = ConfigViews(
             access, hub, watch, self._tasks, policies.view_violations, self._on_conflict
         )
+        self.local_view = self._views.local_view
         self._reports = Reports(access, self._views)
         self._index = ReportIndex(access, hub)
         self._services = RolloutServices(access)

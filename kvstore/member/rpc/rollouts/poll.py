@@ -19,6 +19,8 @@ from kvstore.member.rpc.rollouts.workers import id_of
 log = logging.getLogger("kvstore.service")
 
 WAIT_MS_MAX: Final = 600_000
+BACKGROUND_WAIT_MS_MIN: Final = 1000
+"""A poll that waits at least this long shares its quorum rounds with other background requests."""
 
 _Outcome: TypeAlias = t.ConfigViewResponse | KvError | None
 """The result of a step, which is None if the call continues later."""
@@ -77,6 +79,16 @@ class ViewPoll:
 
     def start(self) -> None:
         """Catch up with all acknowledged writes, and then serve the call."""
+        request = self._request
+        is_long = request.wait_ms >= BACKGROUND_WAIT_MS_MIN and self._caller.timeout_seconds is None
+        local = self._views.local_view(self._reporter.prefixes) if is_long else None
+        if local is not None and local.snapshot.revision <= request.revision:
+            # The caller seems to be up to date, so it gains nothing from a round of its own.
+            self._backend.renewal_batches.add(self._catch_up)
+        else:
+            self._catch_up()
+
+    def _catch_up(self, _: None = None) -> None:
         self._backend.read(self._caller, self._reply, partial(self._run, self._authorize, None))
 
     def cancel(self) -> None:

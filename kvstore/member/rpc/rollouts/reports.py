@@ -4,15 +4,18 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.formatting import history_advice
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollout_records import encode, report_in, report_key, reports_of
 from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
+from kvstore.member.rpc.rollouts.report_writer import ReportWriter
+from kvstore.member.rpc.rollouts.transactions import delete, put
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
-from kvstore.member.rpc.rollouts.views import ConfigViews, checked
+from kvstore.member.rpc.rollouts.views import ConfigViews, SharedResult, checked
 from kvstore.member.rpc.rollouts.workers import EXITS, new_report
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
@@ -39,6 +42,13 @@ class Reports:
         self._access = access
         self._views = views
         self._turns = TurnKeeper(access)
+        self._urgent = ReportWriter(access, views.tasks)
+        self._routine = ReportWriter(access, views.tasks, self._is_busy)
+        """Writes the reports that only say that a later revision was applied."""
+        self._first: dict[
+            bytes, tuple[t.ConfigReportRequest, SharedResult[t.ConfigReportResponse]]
+        ] = {}
+        """The first reports in flight by key, so that a retry does not grant another lease."""
         self._paid_until: dict[str, float] = {}
         """When each user's allowance of bytes is full again."""
 
@@ -64,14 +74,51 @@ class Reports:
             previous = None
         lease = record.lease if record is not None and previous is not None else 0
         if request.remove:
+            self._routine.discard(key)
             await self._remove(report, request, record if lease else None, previous)
             return t.ConfigReportResponse(access.backend.header())
         await self._fill(report, request, previous)
-        if record is None:
-            await self._check_count(user)
-        if lease and not await access.renew(lease, request.ttl or t.REPORT_TTL_SECONDS):
-            lease = 0
-        write = partial(self._store, key, report, request, previous, lease)
+        if not lease:
+            return await self._create(key, report, request, is_new=record is None)
+        if report == previous:
+            self._routine.discard(key)
+            batches = access.backend.renewal_batches
+            is_awaited = request.turn or request.error or request.rollout
+            if not is_awaited and batches.is_periodic("report", caller):
+                await access.outcome(batches.add)
+        if not await access.renew(lease, request.ttl or t.REPORT_TTL_SECONDS):
+            record = None
+        return await self._update(key, report, request, previous, record)
+
+    async def _create(
+        self, key: bytes, report: t.InstanceReport, request: t.ConfigReportRequest, *, is_new: bool
+    ) -> t.ConfigReportResponse:
+        """Store a process's first report, or wait for an equal one that is in flight."""
+
+        async def create() -> t.ConfigReportResponse:
+            try:
+                if is_new:
+                    await self._check_count(report.user)
+                return await self._update(key, report, request, None, None)
+            finally:
+                self._first.pop(key, None)
+
+        if key not in self._first or self._first[key][0] != request:
+            self._first[key] = request, SharedResult(self._views.tasks, create())
+        response: t.ConfigReportResponse = await self._access.outcome(self._first[key][1].then)
+        return response
+
+    async def _update(
+        self,
+        key: bytes,
+        report: t.InstanceReport,
+        request: t.ConfigReportRequest,
+        previous: t.InstanceReport | None,
+        record: t.KeyValue | None,
+    ) -> t.ConfigReportResponse:
+        """Decide on the turn, and store the report under the lease of a record, or a new one."""
+        access = self._access
+        write = partial(self._store, key, report, request, previous, record)
         if request.reload != t.RELOAD_RESTART:
             await write([], [])
             return t.ConfigReportResponse(access.backend.header())
@@ -85,11 +132,12 @@ class Reports:
         report: t.InstanceReport,
         request: t.ConfigReportRequest,
         previous: t.InstanceReport | None,
-        lease: int,
+        record: t.KeyValue | None,
         conditions: list[t.Compare],
         more: list[t.RequestOp],
     ) -> bool:
         """Write whatever has changed, and return whether the conditions held."""
+        lease = 0 if record is None else record.lease
 
         def build(lease_now: int) -> t.TxnRequest:
             is_same = lease_now == lease != 0 and report == previous
@@ -97,7 +145,27 @@ class Reports:
             turns = self._turns.operations(report, request, lease_now)
             return t.TxnRequest(conditions, [*own, *turns, *more])
 
+        if record is not None and previous is not None:
+            is_alone = not (conditions or more or self._turns.operations(report, request, lease))
+            if is_alone and (report == previous or await self._replace(record, previous, report)):
+                return True
         return await self._write(report.user, build, lease, request.ttl)
+
+    async def _replace(
+        self, record: t.KeyValue, previous: t.InstanceReport, report: t.InstanceReport
+    ) -> bool:
+        """Store a report together with others, or return False if it must be written alone."""
+        writer, other = self._urgent, self._routine
+        if _is_routine(previous, report):
+            writer, other = other, writer
+        other.discard(record.key)
+        value = encode(report)
+        if not writer.has(record.key, value):
+            self._charge(report.user, len(record.key) + len(value) + OVERHEAD_BYTES)
+        return bool(await self._access.outcome(partial(writer.add, record, value)))
+
+    def _is_busy(self) -> bool:
+        return self._views.tasks.deliveries.has_backlog or self._access.is_overloaded
 
     async def _remove(
         self,
@@ -125,7 +193,7 @@ class Reports:
             if record is None:
                 return t.TxnRequest([], operations)
             # A new process with this name may have replaced the report in the meantime.
-            is_current = unchanged(record.key, record.mod_revision)
+            is_current = t.Compare(target=t.CompareTarget.LEASE, key=record.key, lease=record.lease)
             return t.TxnRequest([is_current], [delete(record.key), *operations], operations)
 
         lease = 0 if record is None else record.lease
@@ -219,6 +287,13 @@ class Reports:
                 "report only when the configuration changes, and repeat that report unchanged",
             )
         self._paid_until[user] = paid_until
+
+
+def _is_routine(previous: t.InstanceReport, report: t.InstanceReport) -> bool:
+    """Return whether a report only says that a running instance has applied later stable values."""
+    if report.error or report.rollout or report.turn or not 0 < previous.revision < report.revision:
+        return False
+    return report == replace(previous, revision=report.revision, applied_revision=report.revision)
 
 
 def _checked(request: t.ConfigReportRequest) -> t.Reporter:

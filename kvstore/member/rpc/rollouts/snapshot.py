@@ -110,19 +110,19 @@ class Tripwire:
 
 
 class Snapshot:
-    """The stable values and the rollouts of some prefixes, at the revision of its creation.
+    """The stable values and the rollouts of some prefixes, by default at the current revision.
 
     Attributes:
         size_bytes: The size of the stored keys and values.
         conflicted: The rollouts whose candidates are omitted because of a conflicting write.
     """
 
-    def __init__(self, access: SystemAccess, prefixes: Sequence[bytes]) -> None:
+    def __init__(self, access: SystemAccess, prefixes: Sequence[bytes], revision: int = 0) -> None:
         self._access = access
         self._prefixes = list(prefixes)
         self._layers: list[StoredLayer] = []
         self.size_bytes = 0
-        self.revision = access.store.revision
+        self.revision = revision or access.store.revision
         self.rollouts: list[ActiveRollout] = []
         self.conflicted: list[StoredRollout] = []
 
@@ -206,17 +206,21 @@ class Snapshot:
         layers = []
         for stored in self._layers:
             own = {key: value for key, value in changes.items() if key.startswith(stored.prefix)}
-            build = partial(self._view, stored, own, hints, digest, as_markers=as_markers)
+            build = partial(self._view, stored, own, hints, as_markers=as_markers)
             if own or any(key.startswith(stored.prefix) for key in hints):
                 view = await self._access.sliced(build)
             else:
                 async with stored.lock:
-                    inputs = digest.digest(), self._access.backend.machine.policies.revision
+                    inputs = self._access.backend.machine.policies.revision
                     if as_markers not in stored.views or stored.views[as_markers][0] != inputs:
                         stored.views[as_markers] = inputs, await self._access.sliced(build)
                     _, view = stored.views[as_markers]
             layers.append(view.layer)
-            digest = view.digest
+            async with stored.lock:
+                if view.hashed is None or view.hashed[0] != digest.digest():
+                    continued = await self._access.sliced(partial(_hashed, digest, view.layer))
+                    view.hashed = digest.digest(), continued
+                _, digest = view.hashed
         return Values(digest.hexdigest(), layers, violations)
 
     def _view(
@@ -224,12 +228,11 @@ class Snapshot:
         stored: StoredLayer,
         changes: Changes,
         new_hints: dict[bytes, str],
-        earlier: hashlib.blake2b,
         budget: Budget,
         *,
         as_markers: bool,
     ) -> Sliced[LayerView]:
-        """Apply changes to a layer, and continue the hash of the earlier layers with it."""
+        """Apply changes to a layer."""
         assert stored.hints is not None, "the keys are loaded"
         policies = self._access.backend.machine.policies
         prefix, hints = stored.prefix, stored.hints | new_hints
@@ -243,20 +246,33 @@ class Snapshot:
         values |= changes
         if as_markers and hints:
             values |= yield from _markers(prefix, values, hints, budget)
-        layer, digest = t.ConfigLayer(prefix), earlier.copy()
-        digest.update(b"layer")
+        layer = t.ConfigLayer(prefix)
         for count, key in enumerate(sorted(values), 1):
             if (value := values[key]) is not None:
                 item = t.ConfigItem(key[len(prefix) :], value, policies.is_secret(key))
-                digest.update(b"%d %d %d " % (len(key), len(value), item.secret) + key)
-                digest.update(value)
-                if not as_markers and (hint := hints.get(key)):
-                    item.hint = hint
-                    digest.update(b"hint %b " % hint.encode())
+                if not as_markers:
+                    item.hint = hints.get(key, "")
                 layer.items.append(item)
-            if (not count % _STEP or len(value or b"") > _LARGE_BYTES) and budget.spent():
+            if not count % _STEP and budget.spent():
                 yield
-        return LayerView(layer, digest)
+        return LayerView(layer)
+
+
+def _hashed(
+    earlier: hashlib.blake2b, layer: t.ConfigLayer, budget: Budget
+) -> Sliced[hashlib.blake2b]:
+    """Continue the hash of the earlier layers with another one."""
+    digest = earlier.copy()
+    digest.update(b"layer")
+    for count, item in enumerate(layer.items, 1):
+        key = layer.prefix + item.key
+        digest.update(b"%d %d %d %b" % (len(key), len(item.value), item.secret, key))
+        digest.update(item.value)
+        if item.hint:
+            digest.update(b"hint %b " % item.hint.encode())
+        if (not count % _STEP or len(item.value) > _LARGE_BYTES) and budget.spent():
+            yield
+    return digest
 
 
 def _markers(

@@ -2,17 +2,25 @@
 
 import asyncio
 import hashlib
-from typing import NamedTuple
+from typing import Final
 from weakref import WeakValueDictionary
 
 from kvstore import types as t
+from kvstore.shared.policy.layer_cache import LayerCache
+
+_RECORD_BYTES: Final = 200
 
 
-class LayerView(NamedTuple):
-    """A layer as instances get it, and the hash of their view up to its end."""
+class LayerView:
+    """A layer as instances get it.
 
-    layer: t.ConfigLayer
-    digest: hashlib.blake2b
+    Attributes:
+        hashed: The last digest of the layers before it, and that hash continued with this layer.
+    """
+
+    def __init__(self, layer: t.ConfigLayer) -> None:
+        self.layer = layer
+        self.hashed: tuple[bytes, hashlib.blake2b] | None = None
 
 
 class StoredLayer:
@@ -22,7 +30,7 @@ class StoredLayer:
         revision: A revision at which the prefix has these records.
         lock: Held while a snapshot fills in a field, so that the others wait for its result.
         hints: The hints by key, or None until they are read.
-        views: The last view without candidates and its inputs, by whether it has type markers.
+        views: The last view without candidates and its policy revision, by whether it has markers.
     """
 
     def __init__(self, prefix: bytes, records: list[t.KeyValue], revision: int) -> None:
@@ -32,13 +40,14 @@ class StoredLayer:
         self.size_bytes = sum(len(record.key) + len(record.value) for record in records)
         self.lock = asyncio.Lock()
         self.hints: dict[bytes, str] | None = None
-        self.views: dict[bool, tuple[object, LayerView]] = {}
+        self.views: dict[bool, tuple[int, LayerView]] = {}
 
 
 class StoredLayers:
-    """The last layer of each prefix, for as long as a snapshot uses it."""
+    """The last layer of each prefix, for as long as a snapshot uses it or the cache keeps it."""
 
     def __init__(self) -> None:
+        self.cache = LayerCache()
         self._layers: WeakValueDictionary[bytes, StoredLayer] = WeakValueDictionary()
 
     def at(self, prefix: bytes, revision: int) -> StoredLayer | None:
@@ -48,8 +57,13 @@ class StoredLayers:
 
     def of(self, prefix: bytes, records: list[t.KeyValue], revision: int) -> StoredLayer:
         """Return the layer of some records. Unchanged ones compare quickly, by identity."""
-        layer = self._layers.get(prefix)
-        if layer is None or layer.records != records:
-            layer = self._layers[prefix] = StoredLayer(prefix, records, revision)
-        layer.revision = revision
+        latest = self._layers.get(prefix)
+        layer: StoredLayer | None = self.cache.get(prefix, "stored", records)
+        if layer is None:
+            is_same = latest is not None and latest.records == records
+            layer = latest if latest and is_same else StoredLayer(prefix, records, revision)
+            size_bytes = len(prefix) + layer.size_bytes + _RECORD_BYTES * len(records)
+            self.cache.put(prefix, "stored", layer.records, layer, size_bytes)
+        if latest is None or revision >= latest.revision:
+            self._layers[prefix], layer.revision = layer, revision
         return layer

@@ -1,5 +1,6 @@
 """Configuration views: the values that instances should run with, shared by their polls."""
 
+import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, Protocol, TypeVar
 
@@ -27,6 +28,8 @@ REFRESH_IDLE_SECONDS: Final = 1.0
 """The same for an agent's refresh, which would otherwise hold a watch stream permanently."""
 SNAPSHOTS_MAX: Final = 5_000
 """Each snapshot uses a watch stream, so this leaves half of the default limit to clients."""
+REPLACING_MAX: Final = 48
+"""The snapshots that load together after a shared change, which bounds a loop iteration."""
 
 T = TypeVar("T")
 
@@ -113,6 +116,14 @@ class SharedView:
             self._values[ids] = SharedResult(self._views.tasks, work)
         return self._values[ids]
 
+    @property
+    def stable_digest(self) -> str:
+        """The digest of the values without candidates or markers, if they have been computed."""
+        values = self._values.get((False,))
+        if values is None or not values.is_done or isinstance(values.result, KvError):
+            return ""
+        return values.result.digest
+
     def _current_policies(self) -> list[t.Policy]:
         backend = self._views.access.backend
         # A schema's rules span all of its keys, including those outside the layers.
@@ -145,8 +156,8 @@ class SharedView:
     def _outdated(self) -> None:
         self._timer.cancel()
         self._views.forget(self._prefixes)
-        wakeups = [(wait.wake, None) for wait in self.waits]
-        self._loop.call_soon(self._views.tasks.deliveries.deliver, wakeups)
+        if self.waits:
+            self._loop.call_soon(self._views.replace, self._prefixes, list(self.waits))
 
 
 class ConfigViews:
@@ -174,6 +185,34 @@ class ConfigViews:
         self.when_leaderless = watch.when_leaderless
         self._shared: dict[tuple[bytes, ...], SharedView] = {}
         self._closed = False
+        self._replacing = asyncio.Semaphore(REPLACING_MAX)
+        self._sweep_at = 0.0
+        access.backend.view.on_tick(self._sweep)
+
+    def _sweep(self, now: float) -> None:
+        if now >= self._sweep_at:
+            self._sweep_at = now + IDLE_SECONDS
+            self.access.layers.cache.sweep({each for layers in self._shared for each in layers})
+
+    def local_view(self, prefixes: list[bytes]) -> SharedView | None:
+        """Return the snapshot of some prefixes if there is one. It may lag behind the cluster."""
+        return self._shared.get(tuple(prefixes))
+
+    def replace(self, prefixes: tuple[bytes, ...], waits: list[Wait]) -> None:
+        """Load the successor of an outdated snapshot, and then wake the polls that waited.
+
+        If that fails, each poll tries for itself, and reports the error.
+        """
+
+        async def load() -> None:
+            async with self._replacing:
+                shared = self.current(list(prefixes))
+                await self.access.outcome(shared.loaded.then)
+                values = shared.values([])
+            await self.access.outcome(values.then)
+
+        wakeups = [(wait.wake, None) for wait in waits]
+        self.tasks.start(load(), lambda _: self.tasks.deliveries.deliver(wakeups))
 
     def forget(self, prefixes: tuple[bytes, ...]) -> None:
         """Drop an outdated snapshot."""
