@@ -31,10 +31,6 @@ class DocumentCalls(Protocol):
         """Reads the values of the merged document."""
 
     @property
-    def config_readers(self) -> _Method[t.ConfigReadersRequest, t.ConfigReadersResponse]:
-        """Lists the readers that the changes may break."""
-
-    @property
     def policy_validate(self) -> _Method[t.PolicyValidateRequest, t.PolicyValidateResponse]:
         """Validates the changes."""
 

@@ -41,6 +41,7 @@ from kvstore.member.rpc.documents.write_plan import (
     state_tag,
 )
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
+from kvstore.member.rpc.rollout_records import ROLLOUTS
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.waiter import call_async
@@ -49,6 +50,7 @@ from kvstore.shared.policy.missing import removal_advice
 from kvstore.shared.policy.workers import Workers
 from kvstore.store.auth.identity import Identity
 from kvstore.tools.common.plan import Plan, RolloutInProgressError
+from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.util.quoting import escape_bytes, some_of
 
 PENDING_MAX: Final = 256
@@ -145,7 +147,9 @@ class DocumentEditor:
     ) -> t.ConfigApplyResponse | None:
         """Plan and write, or return None if the keys changed in between."""
         # Read first, so that a rollout that commits in the meantime is in one of the two results.
-        activity = await reader.activity()
+        activity = PrefixActivity()
+        if await self._access.rollouts(ROLLOUTS, [reader.prefix]):
+            activity = PrefixActivity((await reader.activity()).rollouts)
         listing = await reader.listing()
         if request.if_match and not await self._has_tag(reader, listing, request.if_match):
             raise StaleDocumentError("the document has changed, or does not exist")
@@ -159,10 +163,34 @@ class DocumentEditor:
         except RolloutInProgressError as error:
             raise DocumentConflictError(str(error)) from None
         if not plan.changes:
+            response.warnings += await reader.rejections()
             return response
         await self._authorize(write, reader.caller, identity)
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
+        # These checks only warn, and take seconds in a large fleet, so the write does not wait.
+        checks = [
+            asyncio.create_task(reader.rejections()),
+            asyncio.create_task(reader.broken_readers(plan.changes, listing.revision)),
+        ]
+        try:
+            is_done = await self._perform(reader, request, write, listing)
+            for check in checks:
+                response.warnings += [each for each in await check if each not in response.warnings]
+        finally:
+            for check in checks:
+                check.cancel()
+        return response if is_done else None
+
+    async def _perform(
+        self,
+        reader: PrefixReader,
+        request: t.ConfigApplyRequest,
+        write: WritePlan,
+        listing: Listing,
+    ) -> bool:
+        """Write, roll out or preview a plan. Return False if the keys have changed since."""
+        plan, response = write.plan, write.response
         if request.rollout is not None:
             rollout = _rollout_of(plan, request.rollout)
             start = t.RolloutStartRequest(rollout, request.dry_run)
@@ -176,11 +204,11 @@ class DocumentEditor:
         else:
             written = await call_async(reader.rpc.batch, write.batch, reader.caller)
             if not written.succeeded:
-                return None
+                return False
             assert written.header is not None, "response has no header"
             response.revision = written.header.revision
             response.etag = state_tag(listing, plan.changes, response.revision)
-        return response
+        return True
 
     def _forbidden(self, identity: Identity) -> Callable[[bytes], bool]:
         auth = self._backend.machine.auth

@@ -6,13 +6,15 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import asdict
+
 from kvstore import types as t
 from kvstore.documents.editing.body import too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, KvError
-from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.context import CallContext, PlannedContext
 from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.documents.worker import compute
 from kvstore.member.rpc.waiter import call_async
@@ -22,6 +24,7 @@ from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.types.rows import Row
 from kvstore.util.cycles import copy_of
+from kvstore.util.quoting import escape_text
 
 T = TypeVar("T")
 
@@ -85,8 +88,35 @@ class PrefixReader:
         status = await call_async(self.rpc.rollout_status, request, self.caller)
         return PrefixActivity.of(status, self.prefix)
 
+    async def rejections(self) -> list[str]:
+        """Warn about the instances that reject the stored values. It never fails."""
+        try:
+            return list(PrefixActivity(rejecting=(await self.activity()).rejecting).warnings())
+        except KvError as error:
+            return [
+                f"cannot check whether instances reject the values: {escape_text(error.message)}"
+            ]
+
+    async def broken_readers(self, changes: Sequence[PlannedChange], revision: int) -> list[str]:
+        """Warn about the readers that changes to the keys at a revision harm. It never fails."""
+        values = _value_changes(changes)
+        if not (values.puts or values.deletes):
+            return []
+        request = t.PolicyValidateRequest(
+            [t.PutRequest(each.key, each.value) for each in values.puts],
+            [t.DeleteRangeRequest(each.key) for each in values.deletes],
+            hints=values.hints,
+            readers_only=True,
+        )
+        caller = PlannedContext(**asdict(self.caller), revision=revision)
+        try:
+            warnings = (await call_async(self.rpc.policy_validate, request, caller)).warnings
+        except KvError as error:
+            warnings = [f"cannot check whether this breaks a reader: {error.message}"]
+        return list(map(escape_text, warnings))
+
     async def consequences(self, changes: Sequence[PlannedChange]) -> list[str]:
-        """Return the CLI's warnings about what some changes break or expose.
+        """Return the CLI's warnings about what some changes break or expose, except readers.
 
         The checks make blocking reads, which the thread must not wait for. They are therefore run
         again after each read, with the responses so far.
@@ -101,8 +131,7 @@ class PrefixReader:
             return response
 
         def check() -> list[str]:
-            values = [each for each in changes if each.changes_value]
-            return warnings_for(Reader(send), KeyChanges.of_plan(values))
+            return warnings_for(Reader(send), _value_changes(changes), with_readers=False)
 
         while True:
             try:
@@ -115,3 +144,7 @@ class PrefixReader:
                 responses[repr(request)] = await call_async(method, request, self.caller)
             except KvError as error:
                 responses[repr(request)] = error
+
+
+def _value_changes(changes: Sequence[PlannedChange]) -> KeyChanges:
+    return KeyChanges.of_plan([each for each in changes if each.changes_value])

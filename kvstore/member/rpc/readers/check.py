@@ -12,7 +12,7 @@ from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import describe_empty_layers
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.context import CallContext, PlannedContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.readers.overrides import OverrideCheck, describe_overrides
 from kvstore.member.rpc.readers.table import Selection
@@ -66,6 +66,7 @@ class ReaderCheck:
         self._documents = documents
         self._find_violations = find_violations
         self._client = caller.address
+        self._revision = caller.revision if isinstance(caller, PlannedContext) else 0
         self._policy = change if isinstance(change, t.Policy) else None
         request = t.PolicyValidateRequest() if isinstance(change, t.Policy) else change
         self._puts = {put.key: put.value for put in request.puts if not put.ignore_value}
@@ -127,7 +128,8 @@ class ReaderCheck:
         for count, (key, value) in enumerate(self._puts.items(), 1):
             if not count % _STEP and budget.spent():
                 yield
-            record = self._access.store.get(key) if self._visibility.may_read([key]) else None
+            may_read = self._visibility.may_read([key])
+            record = self._access.store.get(key, self._revision) if may_read else None
             # The CLI asks after its put, which may have created the key.
             if record is not None and (record.version > 1 or record.value != value):
                 replaced.append(key)
@@ -189,7 +191,7 @@ class ReaderCheck:
         """Return the stored keys of some layers, and their values after the change."""
         if known := self._outcomes.get(prefixes, None):
             return known
-        snapshot = Snapshot(self._access, prefixes)
+        snapshot = Snapshot(self._access, prefixes, self._revision)
         await snapshot.load_keys()
         changes = await self._access.sliced(partial(self._changes, snapshot))
         after = await self._values(snapshot, changes, self._hints, self._policy)

@@ -25,22 +25,24 @@ WARNINGS_MAX: Final = 100
 """The maximum number of warnings about one action."""
 
 
-def warnings_for(reader: Reader, action: Action) -> list[str]:
+def warnings_for(reader: Reader, action: Action, *, with_readers: bool = True) -> list[str]:
     """Describe what an action breaks or exposes, as one line of printable text per warning.
+
+    ``with_readers`` includes the check of configuration readers, which is slow in a large fleet.
 
     Raises:
         KvError: No member is reachable, or the caller is not authenticated.
     """
-    warnings = list(islice(_warnings(reader, action), WARNINGS_MAX + 1))
+    warnings = list(islice(_warnings(reader, action, with_readers), WARNINGS_MAX + 1))
     if len(warnings) > WARNINGS_MAX:
         warnings[-1] = f"only the first {WARNINGS_MAX} warnings are shown"
     return warnings
 
 
-def _warnings(reader: Reader, action: Action) -> Iterable[str]:
+def _warnings(reader: Reader, action: Action, with_readers: bool) -> Iterable[str]:
     # The other checks are imported on demand, so that `kvstore put` starts quickly.
     if isinstance(action, KeyChanges):
-        return key_warnings(reader, action)
+        return key_warnings(reader, action, with_readers=with_readers)
     if isinstance(action, t.PolicyValidateRequest):
         return map(escape_text, reader.read_extension(action, t.PolicyValidateResponse).warnings)
     if isinstance(action, t.LeaseRevokeRequest):

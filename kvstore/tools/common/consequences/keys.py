@@ -23,13 +23,16 @@ _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
 """Only a key with such a name can be a lock, so other deletions need no read."""
 
 
-def key_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+def key_warnings(
+    reader: Reader, changes: KeyChanges, *, with_readers: bool = True
+) -> Iterator[str]:
     """Yield the warnings about changing keys. Writing ordinary keys needs no request."""
     yield from _subsystem_warnings(reader, changes)
     yield from deletion_warnings(reader, changes)
     yield from checked("which rules the keys lose", _lost_rules(reader, changes), "the policies")
     yield from checked("whether this deletes a required key", _missing(reader, changes))
-    yield from checked("whether this breaks a reader", _broken_readers(reader, changes))
+    if with_readers:
+        yield from checked("whether this breaks a reader", _broken_readers(reader, changes))
     yield from checked("whether this releases a lock", _deleted_locks(reader, changes), "the key")
     yield from checked(
         "whether this deletes rollouts", _reserved(reader, changes), t.SYSTEM_PREFIX.decode()
