@@ -1,0 +1,44 @@
+"""The releases to compare with, and each intended difference from them."""
+
+from typing import Final, NamedTuple
+
+
+class Intended(NamedTuple):
+    """An intended difference.
+
+    Attributes:
+        case: A regular expression that finds the requests or command lines.
+        reason: Why the difference is not a break.
+        added: A regular expression. If given, outputs may differ only in the text that it matches.
+    """
+
+    case: str
+    reason: str
+    added: str = ""
+
+
+INTENDED: Final = {
+    "3d5b0532": [
+        Intended(
+            r"^GET /v1/kv/.*\?prefix&.*history.* application/x-ndjson",
+            "It returned the current keys as if they were the history, and now gets 400.",
+        ),
+        Intended(r"/v1/service-summaries", "The route is new."),
+        Intended(
+            r"layers/(yaml|json)/.*layers/items/|layers/items/.*layers/(yaml|json)/",
+            "Overriding one item of a list dropped or renumbered the others.",
+        ),
+        Intended(
+            r"^kvstore history",
+            "Every write has an author, which appears where that of a write with a message did.",
+            added=r"(  |\n)user: root",
+        ),
+        Intended(r"^kvstore export shop/ -$", "It created a folder named '-' instead of printing."),
+    ],
+    "aaf8a96c": [
+        Intended(
+            r"^kvstore history (--prefix )?app/db$",
+            "An author alone selected diffs in a pipe, which broke the scripts of 0.7.0.",
+        ),
+    ],
+}
