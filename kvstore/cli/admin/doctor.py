@@ -38,6 +38,8 @@ def doctor(client: Client, *, cluster: bool) -> int:
     One endpoint is enough, because members query each other. No leader is needed. Exits with 0 if
     the cluster is healthy and 1 if there is a problem. Advice and setup warnings (backups,
     compaction, differing settings) do not affect the exit code.
+
+    The report also shows when the TLS certificates expire.
     """
     options = current_options()
     diagnosis = diagnose(
@@ -117,3 +119,5 @@ def _show_status(diagnosis: Diagnosis) -> None:
         print(f"state format {current}: up to date{requirement}")
     if encryption := encryption_summary(diagnosis.members):
         print(escape_text(encryption))
+    for line in diagnosis.expiries:
+        print(escape_text(line))

@@ -1,9 +1,10 @@
-"""Checks for client certificates that expire soon, and for outdated revocation lists."""
+"""The expiry of certificates, and checks for outdated revocation lists."""
 
 import hashlib
 from collections.abc import Iterator
 from typing import Final
 
+from kvstore.tools.doctor.clock_checks import with_corrected_expiries
 from kvstore.tools.doctor.formatting import HOUR, format_duration
 from kvstore.tools.doctor.member_checks import CERTIFICATE_WARNING_SECONDS
 from kvstore.tools.doctor.models import (
@@ -34,6 +35,25 @@ def describe_revocations(issuer: str, revocations: Revocations, dropped: int = 0
         digest=hashlib.sha256(",".join(serials).encode()).hexdigest()[:16],
         dropped=dropped,
     )
+
+
+def describe_expiries(cluster: ClusterHealth, client: ClientView) -> list[str]:
+    """Return a line for each kind of certificate, with the one that expires first."""
+    kinds: dict[str, list[tuple[float, str]]] = {"member": [], "CA": [], "client": []}
+    for member in with_corrected_expiries(cluster, client).members:
+        for each in member.certificates:
+            kind = "CA" if each.flag.endswith("trusted-ca-file") else "member"
+            kinds[kind].append((each.seconds_left, f"{each.flag} of {member.display_name}"))
+        kinds["client"] += [(it.seconds_left, it.name) for it in member.client_certificates]
+    if client.certificate_seconds_left is not None:
+        kinds["client"].append((client.certificate_seconds_left, "--cert of this client"))
+    lines = []
+    for kind, certificates in kinds.items():
+        if certificates:
+            seconds, owner = min(certificates)
+            expiry = f"expires in {format_duration(seconds)}" if seconds > 0 else "has expired"
+            lines.append(f"{kind} certificates: the first {expiry} ({owner})")
+    return lines
 
 
 def check_client_certificates(

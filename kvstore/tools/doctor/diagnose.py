@@ -12,6 +12,7 @@ from kvstore.client.lowlevel import Lookup, is_unknown_call, run
 from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
+from kvstore.tools.doctor.certificate_checks import describe_expiries
 from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems, state_formats
 from kvstore.tools.doctor.document_checks import check_documents, check_readers
 from kvstore.tools.doctor.marker_checks import check_markers
@@ -52,6 +53,8 @@ class Diagnosis(NamedTuple):
     """Whether rollouts were checked, which needs a leader and read permission."""
     skipped: Sequence[str] = ()
     """The areas that could not be checked, each with the reason."""
+    expiries: Sequence[str] = ()
+    """When the first certificate of each kind expires."""
 
     @property
     def is_healthy(self) -> bool:
@@ -134,8 +137,9 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
             state_format, _ = state_formats(health.members)
             warnings += tuple(check_markers(Store(connected.transport), state_format))
             warnings += tuple(check_documents(connected, skipped))
+    expiries = describe_expiries(health, view)
     return Diagnosis(
-        tuple(findings), warnings, health.members, endpoints, status is not None, skipped
+        tuple(findings), warnings, health.members, endpoints, status is not None, skipped, expiries
     )
 
 
