@@ -134,7 +134,9 @@ SECTIONS: Final = {
         "version": Entry("version:version", "Print the version."),
         "options": Entry("version:options", "List the global options."),
         "completion": Entry("completion.command:completion", "Print a shell completion script."),
-        "help": Entry("version:help_", "Describe all commands, or show the help for one."),
+        "help": Entry(
+            "version:help_", "Describe all commands, show the help for one, or search for WORDS."
+        ),
     },
 }
 """The commands under each heading of the help."""

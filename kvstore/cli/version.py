@@ -7,6 +7,8 @@ from typing import Final
 import click
 
 from kvstore.cli.common.global_options import FORMS, OPTIONS, ClientCommand
+from kvstore.cli.common.help_search import search_help
+from kvstore.cli.common.pflag import FlagsGroup
 from kvstore.cli.main import VERSION_TEXT, cli
 
 VARIABLES_HELP: Final = (
@@ -39,12 +41,24 @@ def options(ctx: click.Context) -> None:
 
 
 @click.command("help", cls=ClientCommand, forms=FORMS)
-@click.argument("names", metavar="[COMMAND…]", nargs=-1)
+@click.argument("names", metavar="[COMMAND… | WORDS…]", nargs=-1)
 @click.pass_context
 def help_(ctx: click.Context, names: tuple[str, ...]) -> None:
-    """Describe all commands, or show the help for one."""
+    """Describe all commands, show the help for one, or search for WORDS."""
     root = ctx.find_root()
     if not names:
         print(cli.describe_commands(root), end="")
         return
+    if not _is_command(root, names) and (results := search_help(root, " ".join(names))):
+        print(results)
+        return
     root.command.main([*names, "--help"], prog_name="kvstore", standalone_mode=False)
+
+
+def _is_command(root: click.Context, names: tuple[str, ...]) -> bool:
+    command: click.Command | None = cli
+    for name in names:
+        if not isinstance(command, FlagsGroup):
+            return False
+        command = command.get_command(root, command.full_name(root, name))
+    return command is not None

@@ -100,6 +100,18 @@ def clear_draining(value: bytes) -> bytes:
     return value if after == _encode(fields) else after
 
 
+def deregistered(value: bytes) -> bytes:
+    """Return the last value of an instance that is deregistered while it is drained or expired.
+
+    History does not tell a deletion from an expiry. A last value that is draining without the mark
+    keeps heartbeats from restoring the drain, and gateways from keeping the key.
+
+    Raises:
+        ValueError: The value is neither an address nor a JSON object.
+    """
+    return draining(clear_draining(value))
+
+
 def merge_registration(before: bytes, after: bytes) -> bytes:
     """Return the value to store on re-registration, preserving a manual drain.
 

@@ -6,7 +6,8 @@ import click
 
 EXAMPLES: Final = {
     "put": "kvstore put config/shop/db/host db1\nkvstore put alive/web-1 10.0.0.7 --ttl 30s",
-    "get": "kvstore get config/shop/db/host\nkvstore get --prefix config/shop/",
+    "get": "kvstore get config/shop/db/host\nkvstore get --prefix config/shop/\n"
+    "kvstore get config/shop/db/host --print-value-only --required",
     "edit": "kvstore edit config/shop/db/host -m 'move the database'",
     "history": "kvstore history config/shop/db/host\nkvstore history --prefix config/shop/\n"
     "kvstore history --since 1h",
@@ -48,6 +49,7 @@ EXAMPLES: Final = {
     "service watch": "kvstore service watch web",
     "service drain": "kvstore service drain web web-1",
     "service leave": "kvstore service leave web web-1",
+    "service deregister": "kvstore service deregister web web-1",
     "gateway run": "kvstore gateway --listen 127.0.0.1:8080",
     "gateway apply": "kvstore gateway apply -f routes/web.yaml",
     "gateway diff": "kvstore gateway diff -f routes/",
@@ -132,7 +134,7 @@ EXAMPLES: Final = {
     "version": "kvstore version",
     "options": "kvstore options",
     "completion": "source <(kvstore completion bash)",
-    "help": "kvstore help rollout start",
+    "help": "kvstore help rollout start\nkvstore help renew certificates",
 }
 """A group shows its first example. ``tests/e2e/test_help_examples.py`` runs all, in this order."""
 

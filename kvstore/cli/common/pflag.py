@@ -188,19 +188,21 @@ class FlagsGroup(CommandWithExample, click.Group):
             return False
         return text.startswith("--") or len(text) == 2
 
+    def full_name(self, ctx: click.Context, typed: str) -> str:
+        """Return the name of the command that a word abbreviates, or else the word."""
+        matches = [name for name in self.list_commands(ctx) if name.startswith(typed)]
+        matches = [name for name in matches if name not in _LATER_COMMANDS] or matches
+        return matches[0] if len(matches) == 1 else typed
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find a command by its name or an unambiguous prefix."""
-        names = self.list_commands(ctx)
-        if args[0] not in names:
-            matches = [name for name in names if name.startswith(args[0])]
-            matches = [name for name in matches if name not in _LATER_COMMANDS] or matches
-            args = [*matches, *args[1:]] if len(matches) == 1 else args
+        args = [self.full_name(ctx, args[0]), *args[1:]]
         if not ctx.resilient_parsing:
             check_supported(ctx, args[0])
             if self.get_command(ctx, args[0]) is None:
-                _suggest_command(ctx, args, names)
+                _suggest_command(ctx, args, self.list_commands(ctx))
         return super().resolve_command(ctx, args)
 
 
@@ -224,13 +226,25 @@ def _with_advice(message: str, ctx: click.Context) -> str:
 
 
 def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[str]) -> None:
-    """Reject an unknown command with advice, if there is any."""
-    from kvstore.cli.common import suggestions  # Needed only for errors.
+    """Reject an unknown command, and name the commands that may have been meant."""
+    # These are needed only for errors.
+    import difflib
 
+    from kvstore.cli.common import suggestions
+    from kvstore.cli.common.help_search import search_help
+
+    typed = args[0]
+    message = f"No such command {typed!r}"
     if ctx.parent is None and (advice := suggestions.alternative_command(args)):
-        ctx.fail(f"No such command {args[0]!r}: {advice}.")
-    if name := suggestions.similar_command(args[0], names):
-        ctx.fail(f"No such command {args[0]!r}. Did you mean '{ctx.command_path} {name}'?")
+        ctx.fail(f"{message}: {advice}.")
+    similar = [name for name in suggestions.synonyms_of(typed) if name in names]
+    context = " ".join([ctx.command_path, *filter(str.isalpha, args[1:2])])
+    # A word of the help is no typo, however much `cert` resembles `revert`.
+    if not similar and (results := search_help(ctx, typed, prefer=context)):
+        ctx.fail(f"{message}.\n\n{results}")
+    if similar := similar or difflib.get_close_matches(typed, names):
+        ctx.fail(f"{message}. Did you mean '{ctx.command_path} {similar[0]}'?")
+    ctx.fail(f"{message}. To search all commands, use 'kvstore help WORDS'.")
 
 
 def suggest_option(name: str, options: Mapping[str, click.Option]) -> None:

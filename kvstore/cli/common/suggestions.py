@@ -1,6 +1,5 @@
 """Advice for the commands and options that users bring from Consul, etcd v2 and other programs."""
 
-import difflib
 from collections.abc import Collection, Sequence
 from typing import Final
 
@@ -8,7 +7,7 @@ _SYNONYMS: Final = (
     ("put", "set", "add", "create"),
     ("list", "ls"),
     ("get", "read", "cat", "show", "info", "inspect", "describe", "status", "timetolive"),
-    ("del", "delete", "remove", "revoke", "leave", "rm", "deregister"),
+    ("del", "delete", "remove", "revoke", "rm", "deregister", "unregister"),
     ("revert", "abort", "undo", "rollback", "cancel"),
     ("status", "verify"),
     ("cp", "copy"),
@@ -17,8 +16,6 @@ _SYNONYMS: Final = (
     ("serve", "server", "start"),
 )
 """Names that other programs use for the same action, with the most likely command first."""
-
-_DNS: Final = "use 'kvstore gateway --listen-dns 127.0.0.1:8600'"
 
 _COMMANDS: Final = {
     "check": "use 'etcdctl check perf' or 'etcdctl check datascale', which work with kvstore; "
@@ -33,7 +30,7 @@ _COMMANDS: Final = {
     "kv delete": "use 'kvstore del KEY'",
     "kv export": "use 'kvstore export PREFIX DIR'",
     "kv import": "use 'kvstore apply FILE', which also reads Consul's exports",
-    **dict.fromkeys(("members", "operator"), "use 'kvstore member list'"),
+    "operator": "use 'kvstore member list'",
     "catalog": "use 'kvstore service list'",
     "acl": "use 'kvstore role' and 'kvstore token'",
     "session": "use 'kvstore lease' or 'kvstore lock'",
@@ -41,31 +38,23 @@ _COMMANDS: Final = {
     "force-leave": "use 'kvstore member remove'",
     "leave": "use 'kvstore member remove', or 'kvstore service leave' for an instance",
     "maint": "use 'kvstore service drain'",
-    **dict.fromkeys(("health", "cluster-health", "info"), "use 'kvstore doctor'"),
+    "info": "use 'kvstore doctor'",
     "demo": "use 'kvstore cluster', or 'make demo' in a clone of the repository",
     "mkdir": "folders exist implicitly, so use 'kvstore put FOLDER/KEY VALUE'",
     "rmdir": "use 'kvstore del --prefix FOLDER/'",
     **dict.fromkeys(
-        ("log", "blame", "audit", "changes"),
+        ("log", "blame", "audit"),
         "use 'kvstore history KEY', or 'kvstore history --since 1h' for all keys",
     ),
     **dict.fromkeys(("du", "df", "usage", "size"), "use 'kvstore top --once'"),
-    **dict.fromkeys(
-        ("route", "routes"),
-        "use 'kvstore gateway apply -f FILE' to add a route, or 'kvstore gateway get' to list them",
-    ),
-    **dict.fromkeys(("schema", "validate"), "use 'kvstore policy set PREFIX --schema FILE'"),
-    **dict.fromkeys(("secret", "secrets"), "use 'kvstore policy set PREFIX --secret'"),
-    **dict.fromkeys(
-        ("apikey", "api-key", "consumer"),
-        "use 'kvstore gateway consumer add NAME' for a gateway's API key, "
-        "or 'kvstore token create NAME' for access to the store",
-    ),
-    "dns": _DNS,
-    "restore": "use 'kvstore revert --prefix PREFIX --from-backup FILE' for keys in a running "
-    "cluster, or 'kvstore recover --from-backup FILE' for a lost cluster",
+    "validate": "use 'kvstore policy set PREFIX --schema FILE'",
+    "apikey": "use 'kvstore gateway consumer add NAME' for a gateway's API key, "
+    "or 'kvstore token create NAME' for access to the store",
 }
-"""Alternatives to top-level commands, by their first one or two words."""
+"""Alternatives to top-level commands, by their first one or two words.
+
+Only words that the search of the help misses, or finds in another sense, belong here.
+"""
 
 _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("recurse", "recursive", "r", "dir"), "--prefix"),
@@ -96,7 +85,9 @@ _OTHER_OPTIONS: Final = {
     **dict.fromkeys(("acquire", "release"), "use 'kvstore lock'"),
     "type": "to watch, use 'kvstore watch [--prefix] KEY' or 'kvstore service watch NAME'",
     "separator": "use 'kvstore tree' to list folders",
-    **dict.fromkeys(("dns", "dns-port", "listen-dns"), _DNS),
+    **dict.fromkeys(
+        ("dns", "dns-port", "listen-dns"), "use 'kvstore gateway --listen-dns 127.0.0.1:8600'"
+    ),
     "role": "use 'kvstore user grant-role USER ROLE' to give a user a role",
     "datacenter": "select the cluster with --endpoints",
     "dev": "use 'kvstore cluster' to run a local cluster",
@@ -121,10 +112,9 @@ def alternative_command(arguments: Sequence[str]) -> str:
     return _COMMANDS.get(" ".join(arguments[:2])) or _COMMANDS.get(arguments[0], "")
 
 
-def similar_command(typed: str, names: Sequence[str]) -> str:
-    """Return the command with the same meaning as an unknown one, or a similar name, or ""."""
-    synonyms = [name for group in _SYNONYMS if typed in group for name in group if name in names]
-    return next(iter(synonyms or difflib.get_close_matches(typed, names)), "")
+def synonyms_of(name: str) -> list[str]:
+    """Return the names that mean the same as a command's, the most likely first."""
+    return [each for group in _SYNONYMS if name in group for each in group]
 
 
 def alternative_option(typed: str, options: Collection[str]) -> str:

@@ -20,6 +20,7 @@ from kvstore.cli.common.param_types import encoded, key_range, range_options
 from kvstore.cli.common.time_options import revision_at, time_option
 from kvstore.client import Client
 from kvstore.types import calls
+from kvstore.util.quoting import escape_bytes
 
 
 def _revisions(function: Callable[..., None]) -> Callable[..., None]:
@@ -65,6 +66,7 @@ def _revisions(function: Callable[..., None]) -> Callable[..., None]:
 @click.option("--keys-only", is_flag=True, help="Print only the keys.")
 @click.option("--count-only", is_flag=True, help="Print only the number of keys.")
 @click.option("--print-value-only", is_flag=True, help="Print only the values.")
+@click.option("--required", is_flag=True, help="Fail with exit code 1 if the key is missing.")
 @click.option(
     "--stream", is_flag=True, hidden=True, help="Ignored, for compatibility with etcdctl."
 )
@@ -78,6 +80,11 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
     request = range_request(options)
     request.revision = revision_at(client, request.revision, moment)
     response = client.call(calls.RANGE, request)
+    # The count ignores the revision filters.
+    if options["required"] and not (response.count if request.count_only else response.kvs):
+        name = escape_bytes(encoded(options["key"]))
+        problem = f"no key matches {name}" if request.range_end else f"key {name} not found"
+        raise click.ClickException(problem)
 
     def simple() -> None:
         if request.count_only:

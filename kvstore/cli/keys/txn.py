@@ -226,6 +226,8 @@ def request_of(line: str) -> t.RequestOp:
             raise click.UsageError("a transaction has one message: use 'kvstore txn -m'")
         if options.get("ttl"):
             raise click.UsageError("in a transaction, use --lease with 'kvstore lease grant'")
+        if options.get("required"):
+            raise click.UsageError('to require a key, add the comparison version("KEY") > "0"')
         if name == "put":
             return t.RequestOp(request_put=kv.put_request(options))
         if options.get("dry_run") or options.get("moment"):

@@ -1,4 +1,4 @@
-"""``kvstore service``: register, drain, list and watch service instances."""
+"""``kvstore service``: register, drain, deregister, list and watch service instances."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.consequences import print_warnings, warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.following import follow_cluster
@@ -21,7 +21,7 @@ from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.services.health import read_health
 from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
-from kvstore.client import Client, Item, KvError, Resynced, Store
+from kvstore.client import Client, Instance, Item, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
 from kvstore.client.recipes.drain import drain_expired, plan_expired_drain, wait_drained
@@ -33,8 +33,9 @@ from kvstore.tools.common.retry import may_repeat, print_status, with_retries
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import report_busy
-from kvstore.types.service_drain import clear_draining, draining, mark_draining
+from kvstore.types.service_drain import clear_draining, deregistered, draining, mark_draining
 from kvstore.types.service_health import DRAINING, KEPT, registered_status
+from kvstore.types.service_instance import AGENT_STATE, MARK
 
 START_SECONDS: Final = 60.0
 """How long ``register`` waits for a store that is still starting."""
@@ -198,6 +199,53 @@ def drain(
     if dry_run:
         write_lines(f"would resume gateway requests to {escape_bytes(key)}")
     return 0
+
+
+@service.command("deregister", forms=("simple",))
+@click.argument("name")
+@click.argument("instance")
+@message_option
+@dry_run_option
+@client_command
+def deregister(client: Client, name: str, instance: str, *, dry_run: bool) -> None:
+    """Remove an instance from its service.
+
+    This does not wait for requests in flight. A program or agent that is still running registers
+    the instance again, so stop it first, or use 'drain'.
+    """
+    transport, key = client.transport, _prefix(name) + encoded(instance)
+    store = Store(transport)
+    item = store.get(key)
+    if item is None and not run(plan_expired_drain(transport, key, deregistered)):
+        raise click.ClickException(
+            f"key {escape_bytes(key)} not found; 'kvstore service list NAME' lists the instances"
+        )
+    warn_about(transport, KeyChanges.of([(key, None)]))
+    if item is None or item.lease:
+        print_warnings([_return_warning(item)])
+    if dry_run:
+        check_writable(transport, [key])
+        write_lines(f"would deregister {escape_bytes(key)}")
+        return
+    if item is not None and item.lease and MARK.encode() in item.value:
+        with suppress(ValueError, RecursionError):
+            save(store, key, deregistered(item.value), item)
+    if not store.delete(key):
+        run(drain_expired(transport, key, deregistered))
+    write_lines(f"deregistered {escape_bytes(key)}")
+
+
+def _return_warning(item: Item | None) -> str:
+    """Say who registers a leased or expired instance again."""
+    if item is not None and AGENT_STATE in Instance.of(item).metadata:
+        return (
+            "the instance will register again while its agent runs; "
+            "send PUT /v1/agent/service/deregister/ID to that agent"
+        )
+    return (
+        "the instance will register again if its program is still running; "
+        "stop the program, or use 'kvstore service drain' to keep requests away"
+    )
 
 
 def _drain(

@@ -45,8 +45,8 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("history app/", "kvstore history --prefix app/"),
         ("kv get app/port", "'kvstore get KEY'"),
         ("kv delete app/port", "'kvstore del KEY'"),
-        ("members", "'kvstore member list'"),
-        ("service deregister web", "'kvstore service leave'"),
+        ("members", "kvstore member list"),
+        ("service remove web", "'kvstore service deregister'"),
         ("get -recurse app/", "use --prefix"),
         ("del --recursive app/", "use --prefix"),
         ("get -prefix app/", "use --prefix"),
@@ -65,9 +65,9 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("diff app/ staging/", "'kvstore explain PREFIX --against OTHER'"),
         ("import app.json --prefix app/", "'kvstore apply FILE --prefix PREFIX'"),
         ("export app/ --format yaml", "'kvstore export PREFIX -'"),
-        ("route add shop", "'kvstore gateway apply -f FILE'"),
-        ("schema set app/", "--schema FILE"),
-        ("restore friday.backup", "revert --prefix PREFIX --from-backup"),
+        ("route add shop", "kvstore gateway apply"),
+        ("schema set app/", "kvstore policy set"),
+        ("restore friday.backup", "kvstore revert --prefix"),
         ("serve --dev", "'kvstore cluster'"),
         ("serve --dns", "gateway --listen-dns"),
         ("agent --dns", "gateway --listen-dns"),
@@ -138,3 +138,16 @@ def test_put_with_the_same_value_and_ttl_only_renews(db, run):
 def test_rejected_put_leaves_no_lease(db, run):
     assert run("put", "missing", "--ignore-value", "--ttl=1m")[0] == 1
     assert run("lease", "list")[1] == b"found 0 leases\n"
+
+
+def test_get_fails_on_a_missing_key_only_if_it_is_required(db, run):
+    db.put("app/empty", "")
+    db.put("app/port", "80")
+    get = ("get", "--print-value-only", "--required")
+    assert run(*get, "app/port") == (0, b"80\n", "")
+    assert run(*get, "app/empty") == (0, b"\n", "")
+    assert run(*get, "app/host") == (1, b"", "Error: key app/host not found\n")
+    assert run(*get, "--prefix", "web/") == (1, b"", "Error: no key matches web/\n")
+    assert run(*get, "app/port", "--min-mod-rev=99")[0] == 1
+    assert run("get", "--required", "--count-only", "app/port") == (0, b"1\n", "")
+    assert run("get", "app/host") == (0, b"", "")

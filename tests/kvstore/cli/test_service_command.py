@@ -179,6 +179,43 @@ def test_leave_works_for_any_registration_format(run, db):
     assert "key services/web/c not found" in run("service", "leave", "web", "c")[2]
 
 
+def test_deregister_removes_only_the_named_instance(run, db):
+    db.put("services/web/a", "{")
+    db.put("services/web/ab", "ab:1")
+    deregister = ("service", "deregister", "web", "a")
+    assert run(*deregister, "--dry-run") == (0, b"would deregister services/web/a\n", "")
+    assert run(*deregister, "-m", "retired") == (0, b"deregistered services/web/a\n", "")
+    assert [each.key for each in db.items("services/")] == ["services/web/ab"]
+    assert db.history("services/web/a")[-1].message == "retired"
+    assert run(*deregister)[:2] == (1, b"")
+    assert "loses its last available instance" in run("service", "deregister", "web", "ab")[2]
+
+
+@pytest.mark.parametrize(
+    ("value", "advice"),
+    [
+        ("a:1", "stop the program"),
+        ("{", "stop the program"),
+        ('{"address": "a:1", "metadata": {"consul": "{}"}}', "/v1/agent/service/deregister/"),
+    ],
+)
+def test_deregister_says_that_a_leased_instance_will_register_again(value, advice, run, db):
+    with db.lease(60) as lease:
+        db.put("services/web/a", value, lease=lease)
+        db.put("same/lease", "", lease=lease)
+        code, _, err = run("service", "deregister", "web", "a")
+        assert (code, "will register again" in err, advice in err) == (0, True, True)
+        assert [each.key for each in db.items("s")] == ["same/lease"]
+
+
+def test_deregister_ends_a_drain(run, db):
+    with db.lease(60) as lease:
+        db.put("services/web/a", "a:1", lease=lease)
+        for command in ("drain", "deregister"):
+            assert run("service", command, "web", "a")[0] == 0
+    assert merge_registration(db.history("services/web/a")[-2].item.value, b"a:1") == b"a:1"
+
+
 def test_drain_persists_until_undone(run, db):
     before = db.put("services/web/a", "a:1")
     last = (
@@ -393,10 +430,11 @@ def test_instance_is_started_only_once_it_is_registered(run, db, monkeypatch, tm
     assert "cannot register the instance: denied" in err
 
 
-def test_dry_run_predicts_the_drain_of_an_expired_instance(run, db, kvstore_server):
+@pytest.mark.parametrize("command", ["drain", "deregister"])
+def test_dry_run_predicts_the_drain_of_an_expired_instance(command, run, db, kvstore_server):
     with db.lease(600) as lease:
         db.put("services/web/1", '{"address": "127.0.0.1:1", "health": "/"}', lease=lease)
         expire(kvstore_server, lease.id)
-    drain = ("service", "drain", "web", "1")
+    drain = ("service", command, "web", "1")
     for code in (0, 1):  # The first drain removes the instance.
         assert (run(*drain, "--dry-run")[0], run(*drain)[0]) == (code, code)

@@ -52,7 +52,7 @@ from kvstore.types.health_check import from_stored
 from kvstore.types.rows import Rest
 from kvstore.types.service_drain import (
     clear_draining,
-    draining,
+    deregistered,
     last_write,
     mark_draining,
     merge_registration,
@@ -353,10 +353,8 @@ class RestServices(Handlers):
         response = await await_response(pending)
         last = service.heartbeats.ended(key, service.machine.store.revision)
         if last and last.lease and response.status != 412:
-            # History does not tell a deletion from an expiry. A last value that is draining without
-            # the mark keeps heartbeats from restoring the drain, and gateways from keeping the key.
             with suppress(ValueError, RecursionError):
-                value = draining(clear_draining(last.value))
+                value = deregistered(last.value)
                 is_expired = not service.machine.lessor.exists(t.LeaseId(last.lease))
                 if value != last.value and (is_expired or MARK.encode() in last.value):
                     await self._write_briefly(t.PutRequest(key, value), caller)

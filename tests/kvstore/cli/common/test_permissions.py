@@ -142,7 +142,7 @@ def test_gateway_and_service_commands_are_denied(run, log_in):
     root.put("services/web/w2", "10.0.0.8:80")
     log_in("ann")
     assert run("gateway", "delete", "shop", "--dry-run")[2] == missing("gateway/routes/shop")
-    for command in ("leave", "drain"):
+    for command in ("leave", "drain", "deregister"):
         message = ("service", command, "web", "w1")
         assert run(*message, "--dry-run")[2] == missing("services/web/w1")
         assert run(*message)[0] == 1
