@@ -41,6 +41,7 @@ nav:
       - docs/guides/safe-changes.md
       - docs/guides/rollouts.md
       - docs/guides/service-discovery.md
+      - docs/guides/connecting.md
       - docs/guides/settings.md
       - docs/guides/programs.md
       - docs/guides/gitops.md
