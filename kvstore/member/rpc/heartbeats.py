@@ -38,16 +38,23 @@ class Heartbeats:
 
     Args:
         get: The single-key read, with its interceptors.
+        renewal_get: The same without fair scheduling, from which renewals are exempt.
         keep_alive: The lease renewal, with its interceptors.
         leases: The lease manager, or None if an interceptor must see every renewal.
     """
 
     def __init__(
-        self, backend: Backend, get: GetHandler, keep_alive: KeepAlive, leases: LeaseManager | None
+        self,
+        backend: Backend,
+        get: GetHandler,
+        renewal_get: GetHandler,
+        keep_alive: KeepAlive,
+        leases: LeaseManager | None,
     ) -> None:
         self.leases = leases
         self.backend = backend
         self.get = get
+        self.renewal_get = renewal_get
         self.keep_alive = keep_alive
         self._due: dict[Heartbeat, float | None] = {}
         """The time of each request's next renewal, or None until a sweep has seen it."""
@@ -56,20 +63,24 @@ class Heartbeats:
         """The keys whose heartbeats wait for a batch."""
 
     def gather(
-        self, key: bytes, value: bytes, caller: CallContext, start: Callable[[None], None]
+        self, key: bytes, value: bytes, caller: CallContext, start: Callable[[bool], None]
     ) -> None:
-        """Start a registration now, or with the next batch if it only repeats the stored one."""
+        """Start a registration now, or with the next batch if it only repeats the stored one.
+
+        ``start`` receives whether it is such a repetition.
+        """
         self.release(key)
         batches = self.backend.renewal_batches
         is_periodic = batches.is_periodic("heartbeat", caller)
-        stored = self.backend.machine.store.get(key) if is_periodic else None
-        if stored is None or stored.value != value:
-            start(None)
+        stored = self.backend.machine.store.get(key)
+        is_repeated = stored is not None and stored.value == value
+        if not (is_periodic and is_repeated):
+            start(is_repeated)
             return
 
         def start_gathered(_: None) -> None:
             self._gathered.discard(key)
-            start(None)
+            start(True)
 
         self._gathered.add(key)
         batches.add(start_gathered)
@@ -188,7 +199,7 @@ class Heartbeat:
         self.is_readable = True
         self.lease = 0
 
-    def read_and_renew(self, reply: Reply[RangeResponse]) -> None:
+    def read_and_renew(self, reply: Reply[RangeResponse], *, is_repeated: bool = False) -> None:
         """Read the key linearizably, renew its lease if it may, and reply with the read."""
         self._reply = reply
         heartbeats, caller = self._heartbeats, self._caller
@@ -199,7 +210,8 @@ class Heartbeat:
         if lease:
             self._early_term = heartbeats.backend.raft.term
             heartbeats.keep_alive(LeaseKeepAliveRequest(lease), caller, self._on_early_renewal)
-        heartbeats.get(self._key, caller, self._on_read, is_serializable=False)
+        get = heartbeats.renewal_get if is_repeated else heartbeats.get
+        get(self._key, caller, self._on_read, is_serializable=False)
 
     def may_wait(self, waited_seconds: float) -> bool:
         """Return whether the early renewal still protects the lease of a waiting request."""

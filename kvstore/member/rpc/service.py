@@ -48,10 +48,7 @@ class Service(RpcMethods):
             for interceptor in reversed(chain):
                 handler = interceptor.wrap(row, handler)
             setattr(self, row.method, handler)
-        get: GetHandler = handlers.kv.get
-        for interceptor in reversed(chain):
-            get = interceptor.wrap_get(get)
-        self.get = get
+        self.get = _wrapped(handlers.kv.get, chain)
 
         # These are not RPCs, so interceptors do not see them.
         self.header, self.now = backend.header, backend.view.now
@@ -68,7 +65,8 @@ class Service(RpcMethods):
         self.intake = lease.manager.overload.intake
         is_intercepted = self.lease_keep_alive != lease.lease_keep_alive
         leases = None if is_intercepted else lease.manager
-        self.heartbeats = Heartbeats(backend, self.get, self.lease_keep_alive, leases)
+        renewal_get = _wrapped(handlers.kv.get, interceptors)
+        self.heartbeats = Heartbeats(backend, self.get, renewal_get, self.lease_keep_alive, leases)
 
     @property
     def machine(self) -> StateMachine:
@@ -91,6 +89,12 @@ class Service(RpcMethods):
             return self.authorizer.identify(caller, 0).name
         except KvError:
             return ""
+
+
+def _wrapped(get: GetHandler, interceptors: Sequence[Interceptor]) -> GetHandler:
+    for interceptor in reversed(interceptors):
+        get = interceptor.wrap_get(get)
+    return get
 
 
 def of_node(node: Node, formats: Formats | None = None) -> Service:

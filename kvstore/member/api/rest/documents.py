@@ -137,33 +137,29 @@ class RestDocuments:
         assert read.reporter is not None, "the route names the prefixes"
         clock = self._service.handlers.backend.loop.time
         deadline = clock() + min(read.wait_ms / 1000, caller.timeout_seconds or math.inf)
-        if self._seems_current(read.reporter.prefixes, format_name, tags):
-            gathered = Waiter()
-            self._service.renewal_batches.add(gathered)
-            await gathered.wait()
-        view, document = await self._read(read, format_name, caller, is_required=is_required)
-        while _is_known(document, tags) and (seconds := deadline - clock()) > 0:
-            revision = view.revision
-            wait = replace(read, revision=revision, wait_ms=math.ceil(seconds * 1000))
-            view, document = await self._read(wait, format_name, caller, is_required=is_required)
+        is_named = bool(read.reporter.name)
+        if not (is_named or is_required):
+            # This saves the first read, which would only find that the client has to wait.
+            read = replace(read, revision=self._revision_of(read.reporter, format_name, tags))
+        while True:
+            view, document = await self._read(read, format_name, caller, is_required=is_required)
+            seconds = deadline - clock()
             # An instance must report every revision, even one with the same document.
-            if view.revision == revision or read.reporter.name:
-                break
-        return view, document
+            is_over = read.revision and (view.revision == read.revision or is_named)
+            if is_over or seconds <= 0 or not _is_known(document, tags):
+                return view, document
+            read = replace(read, revision=view.revision, wait_ms=math.ceil(seconds * 1000))
 
-    def _seems_current(
-        self, prefixes: list[bytes], format_name: str, tags: list[str] | None
-    ) -> bool:
-        """Return whether a client has the document that this member built last."""
-        local = self._service.handlers.rollouts.local_view(prefixes)
+    def _revision_of(self, reporter: t.Reporter, format_name: str, tags: list[str] | None) -> int:
+        """Return the revision of this member's latest document if the client has it, or else 0."""
+        local = self._service.handlers.rollouts.local_view(reporter.prefixes)
         if local is None:
-            return False
-        layers = tuple(prefixes)
+            return 0
+        layers = tuple(reporter.prefixes)
         policies = self._policies(layers, self._service.machine.policies.revision)
-        document = self._cache.get(
-            (format_name, False, "", layers), [local.stable_digest, policies]
-        )
-        return document is not None and _is_known(document, tags)
+        source: list[object] = [local.stable_digest, policies]
+        document = self._cache.get((format_name, False, "", layers), source)
+        return local.snapshot.revision if document is not None and _is_known(document, tags) else 0
 
     async def stored(
         self, prefixes: Sequence[bytes], format_name: str, caller: CallContext

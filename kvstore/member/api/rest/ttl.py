@@ -44,14 +44,15 @@ async def put_for(
     check_body(request)
     if_match, if_none_match = conditions_of(request)
     passes = partial(_passes, if_match, if_none_match) if if_match or if_none_match else None
+    is_repeated = False
     if merge is not None and passes is None:
         gathered = Waiter()
         service.heartbeats.gather(key, request.body, caller, gathered)
-        await gathered.wait()
+        is_repeated = await gathered.wait()
     heartbeat = service.heartbeats.open(key, seconds, caller, passes, needs_value=merge is not None)
     try:
         waiter = Waiter()
-        heartbeat.read_and_renew(waiter)
+        heartbeat.read_and_renew(waiter, is_repeated=is_repeated)
         current: RangeResponse | KvError = await waiter.wait()
         if isinstance(current, KvError):
             raise current

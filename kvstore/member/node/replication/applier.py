@@ -40,14 +40,13 @@ SHARE_SECONDS_MAX = 0.02
 
 
 def with_equal_share(
-    work: "Sliced[T]", budget: "Budget", clock: Callable[[], float]
+    work: "Sliced[T]", budget: "Budget", clock: Callable[[], float], until: float = 0.0
 ) -> "Sliced[T]":
     """Run slices in each loop iteration for as long as the rest of the iteration took.
 
     All writes wait for a huge command. With one slice per iteration, busy readers would stretch it
-    many times over.
+    many times over. The first iteration's slices end at ``until``.
     """
-    until = 0.0
     with closing(work):
         while True:
             try:
@@ -108,7 +107,7 @@ class Applier:
         self._enqueued_at = 0.0
         """When entries were enqueued since the last ``run``, or 0.0."""
         self._paused_at = 0.0
-        """When the last ``run`` ran out of time, or 0.0 if it did not."""
+        """When the last ``run`` or huge command left entries over, or 0.0 if it did not."""
         self._huge: SlicedTask | None = None
         self.state_hashes = StateHashes()
         self.commands_total = 0
@@ -141,9 +140,8 @@ class Applier:
         if self._huge is not None or not queue:
             return
         began = began or self._clock()
-        until = began + RUN_SECONDS
-        if paused:
-            until = max(until, began + min(began - paused, BACKLOG_SECONDS_MAX))
+        backlog_until = began + min(began - paused, BACKLOG_SECONDS_MAX) if paused else 0.0
+        until = max(began + RUN_SECONDS, backlog_until)
         apply = self.machine.apply
         now = self._loop.time()
         left = CHECK_EVERY
@@ -151,8 +149,12 @@ class Applier:
             result = apply(queue.popleft(), now)
             if not isinstance(result, CommandOutcome | RunOutcome):
                 self.huge_total += 1
-                self._start_huge(result)
-                return
+                # Under load, many entries take a few slices. They must not cost an iteration each.
+                self._start_huge(result, min(backlog_until, self._clock() + SHARE_SECONDS_MAX))
+                if not self._paused_at or self._paused_at >= backlog_until:
+                    return
+                self._paused_at = 0.0
+                continue
             left -= self._applied(result)
             if left <= 0:
                 if (checked := self._clock()) >= until:
@@ -174,7 +176,7 @@ class Applier:
             self.state_hashes.note(result.index, self.machine.effects_hash)
         return count
 
-    def _start_huge(self, work: "Sliced[Applied]") -> None:
+    def _start_huge(self, work: "Sliced[Applied]", until: float) -> None:
         began = self._loop.time()
 
         def done(result: "Applied | BaseException") -> None:
@@ -187,9 +189,10 @@ class Applier:
                 self.slow_total += 1
                 log.warning("entry %d took %.0f ms to apply", result.index, seconds * 1000)
             self._applied(result)
+            self._paused_at = self._clock() if self._queue else 0.0
             self._wake()
 
-        shared = with_equal_share(work, self._budget, self._clock)
+        shared = with_equal_share(work, self._budget, self._clock, until)
         task = SlicedTask(self._loop, shared, self._budget, done)
         if task.running:
             self._huge = task
