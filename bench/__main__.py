@@ -48,7 +48,7 @@ PARTS: Final = {
     "failover": "time from killing the leader to the next write",
     "startup": "startup time of the server and the CLI",
     "clients": "request rates of Python clients: kvstore, etcd3gw, aetcd and http.client",
-    "gateway": "requests through the gateway, nginx, HAProxy and Envoy",
+    "gateway": "requests through the gateway, nginx, HAProxy, Traefik and Envoy",
 }
 SELECTIVE: Final = ("throughput", "secure")
 """Parts whose workloads can be filtered with --only and --match."""

@@ -1,17 +1,13 @@
 -- wrk script that sends one kind of JSON request, with 256-byte values over 10,000 keys.
 -- Usage: wrk -s load.lua URL -- put|get|serializable|txn|range|mixed SEED
--- Through a gateway: wrk -s load.lua URL -- service SEED SERVICES PAGE
 local KEYS = 10000
 local STRIDE = 7919 -- Coprime with KEYS, so every key is used and consecutive keys are far apart.
 local RANGE_KEYS = 1000
 local PUT_EVERY = 5 -- One in this many requests of the mixed workload is a put.
-local SAMPLE_EVERY = 100 -- One in this many traces through a gateway is sampled.
 local VALUE = string.rep("dmFsdWUt", 42) .. "dmFsdg==" -- 256 bytes in base64
 local HEAD = { ["Content-Type"] = "application/json" }
 local ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
-local services = 1
-local page = "hello"
 local requests = {}
 local position
 
@@ -68,19 +64,7 @@ function calls.mixed(_, turn)
   return turn % PUT_EVERY == 0 and calls.put(number) or calls.get(number)
 end
 
--- As in production, each request has its own path and trace. No cache holds all of them.
-function calls.service(number, turn)
-  local flags = turn % SAMPLE_EVERY == 0 and 1 or 0
-  wrk.headers["User-Agent"] = "python-requests/2.32"
-  wrk.headers["Accept"] = "*/*"
-  wrk.headers["Accept-Encoding"] = "gzip"
-  wrk.headers["traceparent"] = string.format("00-%032x-%016x-%02x", turn + 1, turn + 1, flags)
-  return wrk.format("GET", string.format("/svc-%05d/%s/%d", number % services, page, turn))
-end
-
 function init(arguments)
-  services = tonumber(arguments[3] or 1)
-  page = arguments[4] or page
   local call = calls[arguments[1]]
   math.randomseed(tonumber(arguments[2]))
   local number = math.random(0, KEYS - 1)

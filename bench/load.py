@@ -96,41 +96,6 @@ def run(urls: Sequence[str], call: str, connections: int, seconds: int, seed: in
     return result
 
 
-def run_paths(
-    url: str,
-    key: str,
-    services: int,
-    connections: int,
-    seconds: int,
-    pids: Sequence[int],
-    page: str = "hello",
-) -> Run:
-    """Send GET requests to the services round-robin, each with its own path and trace.
-
-    Args:
-        url: The gateway, or a backend for the direct baseline.
-        key: The caller's API key.
-        services: Number of services.
-        connections: Number of requests in flight.
-        seconds: Duration of the run.
-        pids: Processes whose CPU time is measured.
-        page: The start of the paths to request from each service.
-
-    Raises:
-        BenchError: wrk failed, or no request succeeded.
-    """
-    command = [
-        *(wrk(), "-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=10s"),
-        *("-H", f"X-API-Key: {key}", "-s", str(SCRIPT), url),
-        *("--", "service", "1", str(services), page),
-    ]
-    before = cpu_seconds(pids)
-    (result,) = run_wrk([command], seconds + START_SECONDS_MAX)
-    if not result.succeeded:
-        raise BenchError(f"{url}: no request succeeded ({result.errors} errors)")
-    return msgspec.structs.replace(result, cpu_us=round((cpu_seconds(pids) - before) * 1e6))
-
-
 def shares(connections: int, nodes: int) -> list[int]:
     """Divide the connections among the nodes as evenly as possible."""
     return [connections // nodes + (number < connections % nodes) for number in range(nodes)]

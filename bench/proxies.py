@@ -70,6 +70,9 @@ class Proxy:
         command: The command line; ``{directory}`` is replaced with the proxy's directory.
     """
 
+    log_options: Sequence[str] = ()
+    """The arguments that turn on the access log."""
+
     def __init__(self, name: str, version: str, port: int, command: Sequence[str]) -> None:
         self.name = name
         self.version = version
@@ -77,25 +80,28 @@ class Proxy:
         self._command = command
         self._child: NodeProcess | None = None
         self._file = Path()
+        self._has_access_log = False
 
     @property
     def pids(self) -> list[int]:
         """The proxy's main process."""
         return [] if self._child is None else [self._child.pid]
 
-    def start(self, directory: Path, services: int) -> None:
+    def start(self, directory: Path, services: int, *, has_access_log: bool = False) -> None:
         """Start the proxy and wait until it serves the last service.
 
         Raises:
             BenchError: The proxy exited or did not become ready.
         """
+        self._has_access_log = has_access_log
         own = directory / self.name
         own.mkdir(parents=True, exist_ok=True)
         self._file = own / "configuration.yaml"
         certificate = trustme.CA().issue_cert(HOST).private_key_and_cert_chain_pem
         certificate.write_to_path(own / "tls.pem")
         self.write(services, INSTANCE_PORTS[:2])
-        command = [part.format(directory=own) for part in self._command]
+        options = self.log_options if has_access_log else ()
+        command = [part.format(directory=own) for part in (*self._command, *options)]
         settings = os.environ | {
             "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{HOST}:{COLLECTOR_PORT}",
             "GOMAXPROCS": "1",
@@ -124,6 +130,12 @@ class Proxy:
             stop_all([self._child], seconds=5)
 
 
+class Kvstore(Proxy):
+    """The kvstore gateway."""
+
+    log_options = ("--access-log={directory}/access.log",)
+
+
 class Nginx(Proxy):
     """Debian's nginx, with upstream keep-alive as in production."""
 
@@ -142,10 +154,13 @@ class Nginx(Proxy):
             "proxy_set_header X-Request-Id $request_id;"
         )
         listen = (
-            f"listen {HOST}:{self.port}; listen {HOST}:{self.port + 1} ssl; ssl_protocols TLSv1.3; "
+            f"listen {HOST}:{self.port}; listen {HOST}:{self.port + 1} ssl http2; "
+            "ssl_protocols TLSv1.3; keepalive_timeout 1h; "
             f"ssl_certificate {directory}/tls.pem; ssl_certificate_key {directory}/tls.pem; "
             "proxy_max_temp_file_size 0;"
         )
+        if self._has_access_log:
+            listen += f" access_log {directory}/access.log combined buffer=64k flush=200ms;"
         server = f"server {{ {listen} {headers}\n{chr(10).join(locations)} }}"
         return NGINX.format(directory=directory, servers="\n".join([*upstreams, server]))
 
@@ -177,7 +192,7 @@ class Haproxy(Proxy):
         lines = [
             *("global", " nbthread 1", " maxconn 8192"),
             *("defaults", " mode http", " http-reuse always"),
-            *(" timeout connect 2s", " timeout client 60s", " timeout server 60s"),
+            *(" timeout connect 2s", " timeout client 1h", " timeout server 60s"),
             *("frontend all", f" bind {HOST}:{self.port}", " option forwardfor"),
             f" bind {HOST}:{self.port + 1} ssl crt {directory}/tls.pem",
             " unique-id-format %{+X}o%pid%ts%rt",
@@ -192,6 +207,8 @@ class Haproxy(Proxy):
 
 class Traefik(Proxy):
     """Traefik from PATH, with its file provider."""
+
+    log_options = ("--accessLog.filePath={directory}/access.log", "--accessLog.bufferingSize=100")
 
     def configuration(self, directory: Path, services: int, ports: Sequence[int]) -> str:
         """See ``Proxy``."""
@@ -272,7 +289,7 @@ def ours(store: str) -> Proxy:
         *(f"--listen={HOST}:16010", f"--listen=https://{HOST}:16011", f"--endpoints={store}"),
         *("--cert-file={directory}/tls.pem", "--key-file={directory}/tls.pem"),
     ]
-    return Proxy("kvstore", f"kvstore {KVSTORE_VERSION}", 16_010, command)
+    return Kvstore("kvstore", f"kvstore {KVSTORE_VERSION}", 16_010, command)
 
 
 def others() -> tuple[list[Proxy], list[str]]:

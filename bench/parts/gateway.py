@@ -13,8 +13,8 @@ from pathlib import Path
 from statistics import median
 from typing import Final, TypeAlias
 
-from bench import load
 from bench.figures import Goal, Section, Table
+from bench.gateway_load import IN_FLIGHT, KEY, Workload, connected, signed_in_users
 from bench.growth import running
 from bench.load import Run
 from bench.machine import machine, measured_on
@@ -25,10 +25,9 @@ from bench.systems import ours as our_store
 from kvstore.cli.serve.cluster_nodes import HOST
 from kvstore.client import Client, connect
 
-CONNECTIONS: Final = 64
 SERVICES: Final = (1, 1_000)
-KEY: Final = "a-key-of-the-benchmark"
-WARM_SECONDS: Final = 2
+USERS: Final = 1_500
+USERS_QUICK: Final = 100
 CHANGE_SECONDS: Final = 1.0
 NEW_INSTANCES: Final = 100
 NEW_INSTANCES_QUICK: Final = 20
@@ -37,15 +36,24 @@ DIRECT: Final = "direct"
 TO_NGINX_MIN: Final = 0.5
 TO_ENVOY_MIN: Final = 2.0
 P99_TO_NGINX_MAX: Final = 2.0
+CPU_TO_TRAEFIK_MAX: Final = 0.75
 NEW_MS_MAX: Final = 50.0
 
 TEXT: Final = """\
-wrk uses {connections} connections to request a short response from nginx through each gateway, for
-{rounds} of {seconds} s. Each request has its own path and trace, and 1% of the traces are sampled.
+A Go program keeps {in_flight} requests for a short response from nginx in flight through each
+gateway, for {rounds} of {seconds} s. It opens its connections first, so handshakes are not
+measured. Each request has its own path and trace, and 1% of the traces are sampled.
 Each gateway has one worker and keeps its connections to the instances
 alive. kvstore also authenticates the caller by API key, and records traces and metrics. With TLS,
 the instances still use plain HTTP. With churn, one instance is added or removed every second, and
 nginx reloads its configuration each time.
+
+In the workloads with users, {users:,} browsers take turns, each with its own TLS connection,
+cookies and RS256 JWT, and the gateways write buffered access logs. Only kvstore checks the tokens,
+on a route with `allow`. It verifies each signature once, before the measured time.
+
+The load generator and the instances share the cores with the gateway, which limits the highest
+rates. CPU time per request is therefore the better comparison.
 
 Through kvstore, the median time from registering a service to its first response is
 {new}.{absent}
@@ -64,6 +72,7 @@ def measure(options: Options, base_dir: Path) -> Section:
     competitors, absent = others()
     workloads: dict[str, Results] = {}
     goals = []
+    users = USERS_QUICK if options.quick else USERS
     store = our_store(first_port=16_100, nodes=1)
     with running(store, base_dir), _started(backends(), base_dir, 1):
         gateways = [ours(store.urls[0]), *competitors]
@@ -73,27 +82,33 @@ def measure(options: Options, base_dir: Path) -> Section:
                 for each in gateways:
                     stack.enter_context(_started(each, base_dir, services))
                 title = plural(services, "service")
-                workloads[title] = _rounds(gateways, services, options)
+                workloads[title] = _rounds(gateways, Workload(services=services), options)
                 goals += goals_of(workloads[title], title)
                 if services == 1:
-                    workloads["TLS"] = _rounds(gateways, services, options, is_tls=True)
+                    workloads["TLS"] = _rounds(gateways, Workload("https"), options)
                     goals += goals_of(workloads["TLS"], "with TLS")
-                    large = _rounds(gateways, services, options, "large", is_tls=True)
+                    large = _rounds(gateways, Workload("https", page="large"), options)
                     workloads["TLS, 1 MB responses"] = large
                 else:
                     changing = [each for each in gateways if each.name in ("kvstore", "nginx")]
                     with _changes(store, changing, services):
-                        workloads[f"{title}, churn"] = _rounds(changing, services, options)
-                    goals.append(_new_instances(store, gateways[0], options))
+                        churn = _rounds(changing, Workload(services=services), options)
+                    workloads[f"{title}, churn"] = churn
+                    discovery = _new_instances(store, gateways[0], options)
+                    goals.append(discovery)
+        for title, results in _user_workloads(store, gateways, users, options, base_dir).items():
+            workloads[title] = results
+            goals += cpu_goals(results, title)
     text = "".join(f"\n\n{name} was skipped: it is not installed." for name in absent)
     return Section(
         part="gateway",
         title="Gateway",
         text=TEXT.format(
-            connections=CONNECTIONS,
+            in_flight=IN_FLIGHT,
+            users=users,
             rounds=plural(options.rounds, "round"),
             seconds=options.seconds,
-            new=goals[-1].result,
+            new=discovery.result,
             absent=text,
         ),
         measured_on=measured_on(each.version for each in gateways),
@@ -104,9 +119,11 @@ def measure(options: Options, base_dir: Path) -> Section:
 
 
 @contextlib.contextmanager
-def _started(proxy: Proxy, base_dir: Path, services: int) -> Iterator[None]:
+def _started(
+    proxy: Proxy, base_dir: Path, services: int, *, has_access_log: bool = False
+) -> Iterator[None]:
     try:
-        proxy.start(base_dir, services)
+        proxy.start(base_dir, services, has_access_log=has_access_log)
         yield
     finally:
         proxy.stop()
@@ -116,41 +133,55 @@ def _register(store: System, services: int) -> None:
     """Register all instances and one consumer in the store."""
     digest = hashlib.sha256(KEY.encode()).hexdigest()
     with connect(store.urls) as db:
-        db.put("gateway/consumers/wrk", f'{{"keys": [{{"sha256": "{digest}"}}]}}')
+        db.put("gateway/consumers/bench", f'{{"keys": [{{"sha256": "{digest}"}}]}}')
         for number in range(services):
             for port in INSTANCE_PORTS[:2]:
                 db.put(f"services/{service(number)}/{port}", f"{HOST}:{port}")
 
 
-def _rounds(
-    gateways: Sequence[Proxy],
-    services: int,
-    options: Options,
-    page: str = "hello",
-    *,
-    is_tls: bool = False,
-) -> Results:
+def _user_workloads(
+    store: System, gateways: Sequence[Proxy], users: int, options: Options, base_dir: Path
+) -> dict[str, Results]:
+    """Measure signed-in users over both HTTP versions."""
+    compared = [each for each in gateways if each.name in ("kvstore", "nginx", "Traefik")]
+    issuer, callers = signed_in_users(users)
+    route = f"{{service: {service(0)}, by_name: true, allow: {{consumers: ['*']}}}}"
+    with contextlib.ExitStack() as stack:
+        db = stack.enter_context(connect(store.urls))
+        db.put("gateway/issuers/users", issuer)
+        for each in compared:
+            stack.enter_context(_started(each, base_dir, 1, has_access_log=True))
+        # Only now, because the readiness check has no token.
+        db.put("gateway/routes/users", route)
+        return {
+            "users over HTTP/1.1": _rounds(compared, Workload("https", callers=callers), options),
+            "users over HTTP/2": _rounds(compared, Workload("h2", callers=callers), options),
+        }
+
+
+def _rounds(gateways: Sequence[Proxy], workload: Workload, options: Options) -> Results:
     results: dict[str, list[Run]] = defaultdict(list)
-    if is_tls:
-        targets = [(one.name, f"https://{HOST}:{one.port + 1}", one.pids) for one in gateways]
+    if workload.protocol == "http":
+        targets = [(one.name, one.port, one.pids) for one in gateways]
+        targets.insert(0, (DIRECT, INSTANCE_PORTS[0], []))
     else:
-        targets = [(DIRECT, f"http://{HOST}:{INSTANCE_PORTS[0]}", [])]
-        targets += [(one.name, f"http://{HOST}:{one.port}", one.pids) for one in gateways]
-    for _, url, pids in targets:
-        # Warm up the connections to all instances.
-        load.run_paths(url, KEY, services, CONNECTIONS, WARM_SECONDS, pids, page)
-    for number in range(options.rounds):
-        for name, url, pids in targets if number % 2 == 0 else targets[::-1]:
-            run = load.run_paths(url, KEY, services, CONNECTIONS, options.seconds, pids, page)
-            results[name].append(run)
-            cpu = run.cpu_us / run.requests
-            progress = f"{name}: {run.rate:,.0f}/s, {cpu:.0f} µs"
-            say(f"gateway: {services} services, round {number + 1}: {progress}")
+        targets = [(one.name, one.port + 1, one.pids) for one in gateways]
+    with contextlib.ExitStack() as stack:
+        loads = [
+            (name, stack.enter_context(connected(port, workload, pids)))
+            for name, port, pids in targets
+        ]
+        for number in range(options.rounds):
+            for name, load in loads if number % 2 == 0 else loads[::-1]:
+                run = load(options.seconds)
+                results[name].append(run)
+                progress = f"{name}: {run.rate:,.0f}/s, {_cpu(run):.0f} µs"
+                say(f"gateway: {workload.protocol}, round {number + 1}: {progress}")
     return results
 
 
 def tables(workloads: Mapping[str, Results]) -> list[Table]:
-    """Tabulate rates and latencies, with one row per workload and one column per gateway."""
+    """Tabulate the results, with one row per workload and one column per gateway."""
     names = dict.fromkeys(name for results in workloads.values() for name in results)
     return [
         Table(
@@ -163,6 +194,7 @@ def tables(workloads: Mapping[str, Results]) -> list[Table]:
         )
         for caption, cell in (
             ("Requests per second, and the ratio to nginx.", _rate_cell),
+            ("The gateway's CPU time per request, in µs.", _cpu_cell),
             ("99th percentile of latency, in ms.", _p99_cell),
         )
     ]
@@ -174,6 +206,14 @@ def _rate_cell(results: Results, name: str) -> str:
         cell += f" ({_ratio(results, name, 'nginx', _rate):.2f})"
     errors = sum(run.errors for run in results[name])
     return f"{cell}, {plural(errors, 'error')}" if errors else cell
+
+
+def _cpu_cell(results: Results, name: str) -> str:
+    return "" if name == DIRECT else f"{median(map(_cpu, results[name])):,.0f}"
+
+
+def _cpu(run: Run) -> float:
+    return run.cpu_us / run.succeeded
 
 
 def _p99_cell(results: Results, name: str) -> str:
@@ -216,6 +256,22 @@ def goals_of(results: Results, what: str) -> list[Goal]:
             )
         )
     return goals
+
+
+def cpu_goals(results: Results, what: str) -> list[Goal]:
+    """Return the goal for CPU time per request, if Traefik was measured."""
+    if "Traefik" not in results:
+        return []
+    times = _ratio(results, "kvstore", "Traefik", _cpu)
+    to_nginx = _ratio(results, "kvstore", "nginx", _cpu)
+    return [
+        _goal(
+            f"gateway CPU per request, {what}",
+            f"at most {CPU_TO_TRAEFIK_MAX} times Traefik",
+            f"{to_nginx:.2f} times nginx's, {times:.2f} times Traefik's",
+            met=times <= CPU_TO_TRAEFIK_MAX,
+        )
+    ]
 
 
 def _goal(what: str, wanted: str, result: str, *, met: bool) -> Goal:
