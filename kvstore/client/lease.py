@@ -215,7 +215,8 @@ class BaseLease:
                 if error == ErrorKind.LEASE_NOT_FOUND.error():
                     # The block may have exited and revoked the lease during this renewal.
                     return await rest(0)
-                self._renew_at = clock() + self._transport.jitter(min(PAUSE_SECONDS, self.ttl / 10))
+                pause = self._transport.jitter(min(PAUSE_SECONDS, self.ttl / 10), self.ttl / 10)
+                self._renew_at = clock() + pause
         return False
 
     def _next_renewal(self) -> float:

@@ -16,7 +16,7 @@ from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
-from kvstore.client.transport.order import EndpointOrder, jittered
+from kvstore.client.transport.order import BACKOFF_MAX, EndpointOrder, jittered
 from kvstore.client.transport.replacements import MemberListCall
 from kvstore.client.transport.retry import error_from_response, is_stale_token, is_unknown_call
 from kvstore.client.transport.sync import Transport
@@ -42,6 +42,7 @@ else:
 
 
 __all__ = [
+    "BACKOFF_MAX",
     "Bearer",
     "ClusterTracker",
     "ConnectionSettings",

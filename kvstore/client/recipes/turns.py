@@ -22,6 +22,8 @@ OUTAGE_SECONDS: Final = 15.0
 OUTAGE_ROUNDS: Final = 4
 POLL_SECONDS_MIN: Final = 0.2
 POLL_SECONDS_MAX: Final = 1.0
+POLL_LATENCIES_MIN: Final = 10
+"""The pause is at least this many response times, so that a waiting fleet backs off."""
 
 
 class Turns:
@@ -54,6 +56,7 @@ class Turns:
         self._must_release = False
         """Whether the cluster may still know the previous turn, which the next must not inherit."""
         self._round = 0
+        self._sent_at = math.inf
         self._fallback_round = random.Random().randint(1, OUTAGE_ROUNDS)
         self._requested_at = self._heard_at = 0.0
 
@@ -106,6 +109,7 @@ class Turns:
 
     def fill(self, report: t.ConfigReportRequest) -> None:
         """Add the fields about turns to a report that is about to be sent."""
+        self._sent_at = self._clock()
         report.reload, report.program = t.RELOAD_RESTART, self._program
         report.hold_seconds, report.max_down = self._hold_seconds, self._max_down
         with self._lock:
@@ -126,5 +130,6 @@ class Turns:
                 return math.inf
             waited = self._heard_at - self._requested_at
         seconds = min(max(waited / 4, POLL_SECONDS_MIN), POLL_SECONDS_MAX)
+        seconds = max(seconds, POLL_LATENCIES_MIN * (self._clock() - self._sent_at))
         # A member grants one turn at a time, so requests must not arrive together.
         return seconds * random.Random().uniform(0.5, 1)

@@ -57,6 +57,8 @@ class Address:
         """How many times an IP address was abandoned after a failure."""
         self.is_retired = False
         """Whether the client no longer lists it, so that its connections are not kept."""
+        self.successes = 0
+        """The requests that it has served. An increase shows that it is not frozen."""
         self.has_responded = False
         self.is_unresolved = False
         """Whether the last attempt to connect failed to resolve the host name."""

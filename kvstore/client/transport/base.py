@@ -39,11 +39,18 @@ from kvstore.client.transport.error_text import (
     is_tls_error,
 )
 from kvstore.client.transport.json_codec import decode, encode, path_of
-from kvstore.client.transport.order import EndpointOrder, jittered, pauses
+from kvstore.client.transport.order import (
+    BACKOFF_MAX,
+    EndpointOrder,
+    jittered,
+    leaves_busy_member,
+    pauses,
+)
 from kvstore.client.transport.replacements import MemberListCall
 from kvstore.client.transport.retry import (
     UnreachableError,
     error_from_response,
+    is_busy,
     is_from_learner,
     is_repeatable,
     is_stale_token,
@@ -214,6 +221,8 @@ class Failover(ABC, Generic[A]):
         """The clock for request timeouts. It keeps real time when tests advance ``clock``."""
         self.order = EndpointOrder(self.endpoints)
         self.tracker: ClusterTracker | None = None
+        self._backoff = 1
+        """The factor for pauses. A refused connection costs a member nothing, and resets it."""
         self._kind = kind
         self._applied: ConnectionSettings | None = None
         """The tracker's settings that ``endpoints``, ``tls`` and ``login`` reflect."""
@@ -308,9 +317,17 @@ class Failover(ABC, Generic[A]):
             with self._applying:
                 self._apply(tracker.settings())
 
-    def jitter(self, seconds: float) -> float:
-        """Return the length of a pause before a retry."""
-        return seconds if self.tracker is None else jittered(seconds)
+    def jitter(self, seconds: float, backoff_seconds_max: float = math.inf) -> float:
+        """Return the length of a pause before a retry, which grows while the members are busy."""
+        if self.tracker is None:
+            return seconds
+        return jittered(max(seconds, min(seconds * self._backoff, backoff_seconds_max)))
+
+    def _stays_on(self, endpoint: A, error: KvError, successes: int) -> bool:
+        """Return whether to keep preferring an endpoint that had ``successes`` before it failed."""
+        is_alive = endpoint.successes > successes or ErrorKind.TOO_MANY_REQUESTS.matches(error)
+        is_slow = self.tracker is not None and is_alive and is_busy(error)
+        return is_slow and endpoint is self.order.current[0] and not leaves_busy_member()
 
     def _choose_endpoint(self) -> None:
         if self._applied is not None and self._applied.is_random:
@@ -513,42 +530,46 @@ class Failover(ABC, Generic[A]):
         reasons: dict[int, str] = {}
         while True:
             last_error: KvError | None = None
-            was_lost = False
+            was_lost = was_busy = stays = False
             for tried, endpoint in enumerate(order):
                 remaining = deadline - self.call_clock()
                 if remaining <= 0:
                     reasons.setdefault(tried, f"{endpoint.url}: not tried before the timeout")
                     continue
+                successes = endpoint.successes
                 try:
                     seconds = remaining / (len(order) - tried) if safe else remaining
                     response = await self._attempt(
                         endpoint, path, body, token, seconds, shares_max, safe=is_read
                     )
-                    self.order.prefer(endpoint)
-                    self._prefetch_names()
-                    if path != LOG_IN:
-                        self._start_member_check(token)
-                    return response
-                except UnreachableError as error:
-                    reasons[tried] = error.message
-                    # Connecting has a short limit for the sake of failover. Lost packets or a pause
-                    # of this process must not end a call that still has time.
-                    is_slow = only is None and isinstance(error.__cause__, TimeoutError)
-                    was_lost = was_lost or error.retryable or is_slow
-                except UnknownOutcomeError as error:
-                    # The member may be frozen. Trying it first again would make every later write
-                    # wait for its whole timeout.
-                    self.order.prefer(self.order.after(endpoint))
-                    if not safe:
-                        raise
-                    last_error = unknown = error
                 except KvError as error:
-                    if error.retryable:
+                    was_busy = was_busy or is_busy(error)
+                    stays = stays or self._stays_on(endpoint, error, successes)
+                    if isinstance(error, UnreachableError):
+                        reasons[tried] = error.message
+                        # Connecting has a short limit for the sake of failover. Lost packets or a
+                        # pause of this process must not end a call that still has time.
+                        is_slow = only is None and isinstance(error.__cause__, TimeoutError)
+                        was_lost = was_lost or error.retryable or is_slow
+                    elif isinstance(error, UnknownOutcomeError):
+                        # The member may be frozen. Trying it first again would make every later
+                        # write wait for its whole timeout.
+                        if not stays:
+                            self.order.prefer(self.order.after(endpoint))
+                        if not safe:
+                            raise
+                        last_error = unknown = error
+                    elif error.retryable:
                         last_error = error
                     elif is_from_learner(error) and len(order) > 1:
                         reasons[tried] = f"{endpoint.url}: {error.message}"
                     else:
                         raise
+                else:
+                    self._on_success(endpoint, path, token, prefers=not stays)
+                    return response
+            if only is None:
+                self._backoff = min(2 * self._backoff, BACKOFF_MAX) if was_busy else 1
             self.refresh(after_failure=True)
             if self._applied is not applied:
                 order, applied, reasons = self.ordered_endpoints(only), self._applied, {}
@@ -558,10 +579,19 @@ class Failover(ABC, Generic[A]):
             if is_read and not was_lost and last_error and is_unconfirmed_rejection(last_error):
                 # No member could serve it. The caller may have a narrower read to fall back on.
                 raise last_error
-            pause = self.jitter(next(pauses_seconds))
+            pause = self.jitter(next(pauses_seconds), (deadline - self.call_clock()) / 4)
             if self.call_clock() + pause >= deadline:
                 raise unknown or last_error or self._unreachable([*reasons.values()])
             await self.pause(pause)
+
+    def _on_success(self, endpoint: A, path: str, token: str, *, prefers: bool) -> None:
+        endpoint.successes += 1
+        self._backoff = 1
+        if prefers:
+            self.order.prefer(endpoint)
+        self._prefetch_names()
+        if path != LOG_IN:
+            self._start_member_check(token)
 
     def _prefetch_names(self) -> None:
         """Keep every endpoint resolved, so that failover works during a DNS outage."""

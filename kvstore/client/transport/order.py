@@ -9,6 +9,10 @@ from typing import Final, Generic, TypeVar
 
 PAUSES_SECONDS: Final = (0.05, 0.1, 0.2, 0.4)
 PAUSE_SECONDS_MAX: Final = 0.5
+BACKOFF_MAX: Final = 4
+"""Pauses double while all endpoints are too busy, up to this factor."""
+LEAVING_SHARE: Final = 0.25
+"""The chance that a client moves away from a member that is alive, but was too busy for a call."""
 
 T = TypeVar("T")
 
@@ -57,6 +61,11 @@ def pauses() -> Iterator[float]:
 def jittered(seconds: float) -> float:
     """Return 50% to 150% of a pause, so that clients that failed together do not retry together."""
     return seconds * (0.5 + _random())
+
+
+def leaves_busy_member() -> bool:
+    """Decide at random, because all of a member's clients together would overload the next one."""
+    return _random() < LEAVING_SHARE
 
 
 def _rotated(order: list[T], first: T) -> list[T]:

@@ -141,6 +141,11 @@ def is_transient(error: KvError) -> bool:
     return error.retryable or error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
+def is_busy(error: KvError) -> bool:
+    """Return whether a member was too slow, or rejected a request because it has too many."""
+    return isinstance(error.__cause__, TimeoutError) or ErrorKind.TOO_MANY_REQUESTS.matches(error)
+
+
 def is_from_learner(error: KvError) -> bool:
     """Return whether a learner rejected the request, which a voting member may accept."""
     return error.message == ErrorKind.NOT_SUPPORTED_FOR_LEARNER.message

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from kvstore.client import is_transient
-from kvstore.client.lowlevel import jittered
+from kvstore.client.lowlevel import BACKOFF_MAX, jittered
 from kvstore.errors import KvError, UnknownOutcomeError
 
 T = TypeVar("T")
@@ -39,9 +39,10 @@ def with_retries(
     Raises:
         KvError: The error is permanent, or the time is up.
     """
-    reported = False
+    reported, backoff = False, 1
     deadline = time.monotonic() + seconds
     while True:
+        began = time.monotonic()
         try:
             return call()
         except KvError as error:
@@ -50,7 +51,10 @@ def with_retries(
             if not reported:
                 on_wait(f"waiting: {error.message}")
                 reported = True
-        pause(jittered(RETRY_SECONDS))
+        # A member that is down fails a call immediately, but one that is overloaded fails it late.
+        is_slow = time.monotonic() - began > RETRY_SECONDS
+        backoff = min(2 * backoff, BACKOFF_MAX) if is_slow else 1
+        pause(jittered(backoff * RETRY_SECONDS))
 
 
 def may_repeat(error: KvError) -> bool:
