@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.documents import explanation, merging
 from kvstore.documents.building import DocumentShape, assemble
-from kvstore.documents.layers import Layer
+from kvstore.documents.layers import Layer, ParsedLayers
 from kvstore.documents.merging import values_by_path
 from kvstore.documents.output import FORMATS, encode_document
 from kvstore.documents.parsing.reader import read_file
@@ -212,3 +212,9 @@ def test_shared_override_follows_the_type_in_an_earlier_layer(storage):
         layers = [*layers_of((storage, {"a": earlier})), Layer(b"own/", {b"a": b"5"}, {})]
         result = assemble(layers, DocumentShape.of(), "json", lambda: None, shared=shared)
         assert result == {"a": expected}
+
+
+@given(FILES)
+def test_objects_that_are_merged_whole_equal_their_merged_leaves(files):
+    parsed = ParsedLayers(readable_layers(files), DocumentShape.of())
+    assert repr(parsed.document()) == repr(merging.document_of(parsed.settings("json")))

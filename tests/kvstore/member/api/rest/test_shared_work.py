@@ -22,7 +22,7 @@ from kvstore.member.rpc.rollouts import documents
 from kvstore.member.rpc.rollouts.snapshot import Snapshot
 from kvstore.member.rpc.rollouts.stored_layers import StoredLayer, StoredLayers
 from kvstore.member.rpc.rollouts.views import ConfigViews, SharedView
-from kvstore.shared.policy import checker
+from kvstore.shared.policy import checker, layer_cache
 from kvstore.shared.policy.validator import PolicyValidator
 from kvstore.shared.runtime.result_cache import ResultCache
 from tests.kvstore.member.api import rest_client
@@ -242,3 +242,27 @@ async def test_outdated_snapshot_is_freed_without_a_collection(cluster: Cluster)
         assert [each() for each in snapshots] == [None]
     finally:
         gc.enable()
+
+
+@scenario(size=1)
+async def test_layers_of_3000_services_fit_and_outlive_a_shared_change(cluster: Cluster) -> None:
+    client = Client(host := await rollouts.upgraded(cluster))
+    cache = host.service.handlers.rollouts.access.layers.cache
+    section = {f"option{number}": f"host-{number}.example.internal" for number in range(10)}
+    layer = json.dumps({f"section{number}": section for number in range(5)}).encode()
+    sizes = []
+    for prefix in ("base/", "cart/", "shop/"):
+        await client("PATCH", f"/v1/config?prefix={prefix}", layer)
+        await client("GET", f"/v1/config?prefix=base/&prefix={prefix}&format=json")
+        sizes.append(cache.size_bytes)
+    assert 3000 * (sizes[2] - sizes[1]) < layer_cache.BYTES_MAX
+    revision = (await client("GET", LAYERS)).revision
+    poll = asyncio.create_task(client("GET", f"{LAYERS}&wait=300s&revision={revision}"))
+    await asyncio.sleep(200)
+    with spy(layers, "_parse_layer") as parse, spy(Snapshot, "_view") as view:
+        await host.put(b"base/section0/option0", b"new")
+        assert (await poll).status == 200
+    assert {call.args[0].prefix for call in parse.mock_calls} == {b"base/"}
+    assert {call.args[1].prefix for call in view.mock_calls} == {b"base/"}
+    await asyncio.sleep(200)
+    assert cache.size_bytes == 0

@@ -8,7 +8,7 @@ import pytest
 from kvstore.member.node.replication.applier import CHECK_EVERY, Applier
 from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.store.apply import CommandOutcome
-from kvstore.util.time_slicing import CountedBudget
+from kvstore.util.time_slicing import CountedBudget, Sliced
 from raft.types import Entry, EntryKind, Index, Term
 
 COMMAND_SECONDS = 2**-10
@@ -19,7 +19,7 @@ class _Member:
 
     def __init__(self) -> None:
         self.now = 1.0
-        loop: Any = SimpleNamespace(time=lambda: self.now)
+        loop: Any = SimpleNamespace(time=lambda: self.now, call_soon=lambda _: None)
         machine: Any = SimpleNamespace(apply=self._apply, effects_hash=0)
         self.applier = Applier(
             loop,
@@ -62,3 +62,19 @@ def test_idle_time_earns_no_share():
     member.now += 5
     member.commit(1000)
     assert member.run() == CHECK_EVERY
+
+
+def test_backlog_of_sliced_entries_gets_its_share_too():
+    member = _Member()
+    machine: Any = member.applier.machine
+    apply = machine.apply
+
+    def apply_sliced(entry: Entry, now: float) -> Sliced[CommandOutcome]:
+        yield
+        return apply(entry, now)
+
+    member.commit(1000)
+    member.run()
+    machine.apply = apply_sliced
+    member.now += 64 * COMMAND_SECONDS
+    assert member.run() == 64

@@ -1,0 +1,216 @@
+"""A fleet's reports share transactions, and its background requests share quorum rounds."""
+
+import asyncio
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.errors import KvError
+from kvstore.member.node.sliced_task import DeliveryQueue
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.readers.check import ReaderCheck
+from kvstore.member.rpc.renewal_batches import RenewalBatches
+from kvstore.member.rpc.rollouts import report_writer
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from tests.kvstore.member.api import rest_client
+from tests.kvstore.member.rpc.rollouts.support import (
+    ID,
+    SHOP,
+    report,
+    status,
+    upgraded,
+    values_of,
+    view,
+)
+from tests.support.cluster import Cluster
+from tests.support.host import Host
+from tests.support.scenario import scenario
+
+Client = rest_client.RestClient
+FLEET = [t.Reporter([b"shop/"], f"i{number:02}", "first") for number in range(40)]
+DOCUMENT = "/v1/config?prefix=shop/&format=json"
+
+
+def overloaded() -> AbstractContextManager[Any]:
+    return mock.patch.object(SystemAccess, "is_overloaded", True)
+
+
+def batched() -> AbstractContextManager[Any]:
+    return mock.patch.object(RenewalBatches, "add", autospec=True, side_effect=RenewalBatches.add)
+
+
+async def report_all(host: Host, fleet: list[t.Reporter] = FLEET, **fields: Any) -> None:
+    await asyncio.gather(*(report(host, each, ttl=60, **fields) for each in fleet))
+
+
+async def started(cluster: Cluster) -> Host:
+    """Return a follower, through which the fleet has reported revision 1."""
+    await upgraded(cluster)
+    host, _ = await cluster.followers()
+    await report_all(host, revision=1)
+    await cluster.wait_equal()
+    return host
+
+
+async def revisions(host: Host) -> list[int]:
+    return [each.revision for each in (await status(host)).instances]
+
+
+@scenario()
+async def test_changed_reports_share_transactions(cluster: Cluster) -> None:
+    host = await started(cluster)
+    for revision, error in ((2, ""), (3, "bad port")):
+        before = host.machine.store.revision
+        await report_all(host, revision=revision, error=error)
+        assert await revisions(host) == [revision] * len(FLEET)
+        assert host.machine.store.revision - before <= 4
+
+
+@scenario()
+async def test_busy_member_defers_only_routine_reports(cluster: Cluster) -> None:
+    host = await started(cluster)
+    with mock.patch.object(DeliveryQueue, "has_backlog", True):
+        await report_all(host, revision=2)
+        await report_all(host, FLEET[:1], revision=3, error="bad port")
+        await report_all(host, FLEET[1:2], revision=3, rollout=ID)
+        await report_all(host, FLEET[2:3], revision=3, unready="no database")
+        assert await revisions(host) == [3] * 3 + [1] * 37
+    await asyncio.sleep(1)
+    assert await revisions(host) == [3] * 3 + [2] * 37
+
+
+@scenario()
+async def test_repeated_reports_are_written_once_even_if_overload_lasts(cluster: Cluster) -> None:
+    host = await started(cluster)
+    before = host.machine.store.revision
+    with overloaded():
+        for member in cluster.hosts * 2:
+            await report_all(member, revision=2)
+        await asyncio.sleep(report_writer.DEFER_SECONDS_MAX + 1)
+        assert await revisions(host) == [2] * len(FLEET)
+    assert host.machine.store.revision == before + 1
+
+
+@scenario()
+async def test_repeated_first_report_grants_one_lease(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await report_all(host, [SHOP] * 5, revision=1)
+    assert len((await host.call("lease_leases", t.LeaseLeasesRequest())).leases) == 1
+
+
+@scenario()
+async def test_deferred_report_never_undoes_a_later_one_elsewhere(cluster: Cluster) -> None:
+    host, leader = await started(cluster), await cluster.wait_leader()
+    with overloaded():
+        await report_all(host, revision=2)
+        await report_all(leader, FLEET[:1], revision=3, error="bad port")
+        await report_all(leader, FLEET[1:2], remove=True)
+    await asyncio.sleep(1)
+    assert await revisions(host) == [3] + [2] * 38
+
+
+@scenario()
+async def test_renewal_stores_a_report_that_was_lost_with_the_leader(cluster: Cluster) -> None:
+    host, leader = await started(cluster), await cluster.wait_leader()
+    with overloaded():
+        await report_all(leader, revision=2)
+        leader.crash()
+    await cluster.wait_leader(other_than=leader)
+    assert await revisions(host) == [1] * len(FLEET)
+    await report_all(host, revision=2)
+    assert await revisions(host) == [2] * len(FLEET)
+
+
+@scenario()
+async def test_report_is_not_acknowledged_without_a_quorum(cluster: Cluster) -> None:
+    host = await started(cluster)
+    for other in cluster.hosts:
+        if other is not host:
+            other.crash()
+    with overloaded(), pytest.raises(KvError):
+        await report_all(host, FLEET[:1], revision=2)
+
+
+@scenario()
+async def test_queue_and_transactions_are_limited_in_size(cluster: Cluster) -> None:
+    host = await started(cluster)
+    before = host.machine.store.revision
+    with mock.patch.multiple(report_writer, QUEUE_BYTES_MAX=1000, BATCH_BYTES=1):
+        with overloaded():
+            await report_all(host, revision=2)
+            assert 1 < (await revisions(host)).count(1) < 10
+        await asyncio.sleep(1)
+    assert await revisions(host) == [2] * len(FLEET)
+    assert host.machine.store.revision == before + len(FLEET)
+
+
+@scenario()
+async def test_only_background_requests_wait_for_a_batch(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    client = Client(host, CallContext(address="10.0.0.1"))
+
+    async def renew_in_turn(address: bytes, revision: int) -> None:
+        await asyncio.sleep(2)
+        for each in FLEET[:5]:
+            await client("PUT", f"/v1/services/web/{each.name}?ttl=60", address)
+            await report(host, each, revision=revision, ttl=60)
+
+    with batched() as add:
+        await renew_in_turn(b"a:1", 1)
+        await renew_in_turn(b"a:2", 2)
+        first = await client("GET", f"{DOCUMENT}&wait=5s", If_None_Match='"other"')
+        assert (first.status, add.call_count) == (200, 0)
+        await renew_in_turn(b"a:2", 2)
+        assert add.call_count == 2, "only the first heartbeat and the first report of a series"
+        assert (await client("GET", f"{DOCUMENT}&wait=5s", If_None_Match="*")).status == 304
+        assert add.call_count == 4, "the poll's start and its end"
+
+
+@scenario()
+async def test_waiting_heartbeat_does_not_undo_a_deregistration(cluster: Cluster) -> None:
+    client = Client(host := await upgraded(cluster))
+    await client("PUT", "/v1/services/web/a?ttl=60", b"a:1")
+    await asyncio.sleep(2)
+    host.run(host.service.renewal_batches.add, lambda _: None)
+    heartbeat = asyncio.create_task(client("PUT", "/v1/services/web/a?ttl=60", b"a:1"))
+    await asyncio.sleep(0.01)
+    assert not heartbeat.done()
+    await client("DELETE", "/v1/services/web/a")
+    await heartbeat
+    assert await host.get(b"services/web/a") is None
+
+
+@scenario()
+async def test_batched_poll_sees_every_earlier_write(cluster: Cluster) -> None:
+    leader = await upgraded(cluster)
+    host, _ = await cluster.followers()
+    known = await view(host)
+    host.pause(0.5)
+    for value in (b"1", b"2"):
+        await leader.put(b"shop/a", value)
+    poll = t.ConfigViewRequest(SHOP, known.revision, known.digest, 5000)
+    assert values_of(await host.call("config_view", poll)) == {b"shop/a": b"2"}
+
+
+@scenario(size=1)
+async def test_change_is_delivered_before_its_writer_gets_the_warnings(cluster: Cluster) -> None:
+    client = Client(await upgraded(cluster))
+    await client("PATCH", "/v1/config?prefix=base/", b'{"a": 1, "b": 1}')
+    await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 5}')
+    target = "/v1/config?prefix=base/&prefix=shop/&format=json"
+    revision = (await client("GET", target)).revision
+    delivered, check = asyncio.Event(), ReaderCheck.warnings
+
+    async def late_check(self: ReaderCheck, readers: Any) -> list[str]:
+        await delivered.wait()
+        return await check(self, readers)
+
+    with mock.patch.object(ReaderCheck, "warnings", late_check):
+        write = asyncio.create_task(client("PATCH", "/v1/config?prefix=base/", b'{"a": 2, "b": 2}'))
+        assert (await client("GET", f"{target}&wait=5s&revision={revision}")).json["b"] == 2
+        delivered.set()
+        (warning,) = (await write).json["warnings"]
+    assert "overridden by shop/a" in warning
