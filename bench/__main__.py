@@ -25,7 +25,7 @@ HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
     "rest": "REST requests beside etcd and Consul, and 10,000 clients that wait for a change",
-    "rest_fleet": "3,000 and 10,000 REST clients through changes and a rolling restart",
+    "rest_fleet": "one shared change for 10,000 clients, beside etcd and Consul",
     "peers": "synced writes and reads beside etcd, ZooKeeper and NATS, with their Go clients",
     "agent": "5,000 blocking queries that wait for a change at one Consul agent",
     "secure": "throughput and a light client's p99 over gRPC with TLS and authentication",
@@ -60,7 +60,7 @@ QUICK_SECONDS: Final = 1
 @click.command(
     epilog="Running all parts takes an hour or more, or a few minutes with --quick. "
     "Requires wrk, h2load, Go and Maven (see .ci/packages.txt). "
-    "The rest part uses the consul in PATH, or installs it with micromamba or conda."
+    "The REST parts use the consul in PATH, or install it with micromamba or conda."
 )
 @click.argument("parts", nargs=-1, metavar="[PART]...")
 @click.option("--quick", is_flag=True, help="Run a short smoke test and save no results.")

@@ -1,68 +1,73 @@
-"""Fleets of REST clients with TLS and tokens, through configuration changes and a rolling restart.
+"""One shared configuration change for a fleet with TLS and tokens, in kvstore, etcd and Consul.
 
-The clients are in ``bench/rest_fleet``.
+The clients are in ``bench/kubernetes/restfleet``.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
+import os
 import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from bench import go, load, rolling_restart
+from bench.consul import Consul
 from bench.figures import BenchError, Goal, Section, Table
 from bench.fleet_load import seconds_until
-from bench.growth import raise_file_limit, running, section
-from bench.http_api import HttpApi
+from bench.fleet_stores import BASE, LAYER, ConsulData, EtcdData, FleetData, KvstoreData
+from bench.growth import raise_file_limit, running
+from bench.machine import machine, measured_on
 from bench.parts import Options, say
 from bench.parts.secure import write_certificates
-from bench.rest_load import V3Cluster, prefix_range
-from bench.systems import System, free_first_port, ours
+from bench.processes import memory
+from bench.systems import System, etcd, free_first_port, ours
 
-SOURCES: Final = Path(__file__).parents[1] / "rest_fleet"
 PROGRAM: Final = go.PROGRAMS / "rest-fleet"
 CLIENTS_QUICK: Final = 60
 CLIENTS_PER_SERVICE: Final = 30
-CLIENTS_PER_PROCESS: Final = 2_500
+CLIENTS_PER_PROCESS: Final = 5_000
 """Each client may connect to every member, and a process has a limit on open files."""
-START_RATE: Final = 65
-"""Clients per second. Two slow cores cannot do 100 TLS handshakes beside 1,000 renewals."""
-CHANGES: Final = 4
-CHANGE_PAUSE_SECONDS: Final = 3.0
+CHANGES: Final = 3
+CHANGE_PAUSE_SECONDS: Final = 6.0
+CHANGE_SECONDS_GOAL: Final = 10.0
 WAIT_SECONDS_MAX: Final = 100.0
-LAYER: Final = {
-    f"section{part}": {f"option{number}": f"value {part}-{number}" for number in range(10)}
-    for part in range(5)
-}
 
 TEXT: Final = f"""\
-Each client has its own HTTP/2 connections with TLS, reads a shared layer and its service's layer of
-50 keys each, and keeps a registration. A service has {CLIENTS_PER_SERVICE} clients and one token.
-The shared layer changes {CHANGES} times, and then each member restarts.
+Each client has its own TLS connections, follows a shared layer and its service's layer of 50 keys
+each, and renews a registration with a TTL of 30 s. A service has {CLIENTS_PER_SERVICE} clients and
+one token. One shared value changes {CHANGES} times. Three servers share the cores with the clients.
 
-- `example` is the loop of `examples/go`: polls of 30 s, and independent renewals of the
-  registration and the report, with a TTL of 30 s.
-- `serial` polls for 3 s, and only then renews both, with a TTL of 10 s.
-- `poll` is `example` without reports."""
+- `poll` gets the merged document with long polls of 30 s.
+- `report` also reports each revision. After a timeout of 5 s, it retries on another member.
+- `run` sends the requests of `kvstore run --service`, with TTLs of 10 s and a restart turn for each
+  change. It omits the idle watch on its registration.
+- `consul` has two blocking queries and a session, and gets the changed layer.
+- `clientv3` has two watches and a lease, and gets only the changed key."""
 
 
 class Workload(NamedTuple):
-    """A fleet whose clients all run the same loop."""
+    """A fleet whose clients all run the same loop, and whether the members restart under it."""
 
+    system: str
     loop: str
     clients: int
-    ttl_seconds: int
+    ttl_seconds: int = 30
+    restarts: bool = False
 
 
 WORKLOADS: Final = (
-    Workload("example", 3_000, 30),
-    Workload("serial", 3_000, 10),
-    Workload("poll", 10_000, 30),
+    Workload("kvstore", "poll", 10_000),
+    Workload("kvstore", "report", 10_000),
+    Workload("Consul", "consul", 10_000),
+    Workload("etcd", "clientv3", 10_000),
+    Workload("kvstore", "run", 1_000, 10),
+    Workload("kvstore", "report", 3_000, restarts=True),
 )
 
 
@@ -70,11 +75,13 @@ class Run(NamedTuple):
     """One fleet's results. A registration has expired if it is missing or was created again."""
 
     workload: Workload
-    requests_per_second: float
+    version: str
     cores: float
+    client_bytes: float
     slowest_change_seconds: float
-    expired_in_changes: int
-    expired_in_restart: int
+    slowest_turns_seconds: float
+    failures: int
+    expired: int
     longest_stop_seconds: float
 
 
@@ -85,167 +92,207 @@ class Fleet:
         self._processes = processes
         self._clients = clients
 
-    def count(self, event: str) -> int:
-        """Return how often an event has occurred in all clients."""
+    def count(self, event: str, command: str = "") -> int:
+        """Send a command, and return how often an event has occurred in all clients."""
         totals = Counter[str]()
         for process in self._processes:
             assert process.stdout is not None, "it is a pipe"
             with contextlib.suppress(BrokenPipeError):
-                print(file=process.stdin, flush=True)
+                print(command, file=process.stdin, flush=True)
             line = process.stdout.readline()
             if not line:
                 raise BenchError(f"the fleet generator exited with code {process.wait()}")
             totals.update(json.loads(line))
         return totals[event]
 
-    def wait_for(self, event: str, seconds: float) -> bool:
+    def wait_for(self, event: str, times: int = 1) -> bool:
         """Wait until an event has occurred in every client, and return whether it has."""
-        return seconds_until(lambda: self.count(event) >= self._clients, seconds) is not None
+        total = times * self._clients
+        return seconds_until(lambda: self.count(event) >= total, WAIT_SECONDS_MAX) is not None
+
+    def start(self) -> None:
+        """Start the loops once all clients have loaded. Raises ``BenchError`` if some fail."""
+        self.wait_for("loaded")
+        self.count("loaded", "start")
+        if not self.wait_for("registered"):
+            raise BenchError(f"only {self.count('registered'):,} clients registered in time")
 
 
 def measure(options: Options, base_dir: Path) -> Section:
     """Run each fleet against a new cluster.
 
     Raises:
-        BenchError: The cluster or a fleet did not start.
+        BenchError: A cluster or a fleet did not start.
     """
-    go.build(SOURCES, ".", PROGRAM)
-    ca_file, flags = write_certificates(base_dir)
-    system = ours(free_first_port(), extra=flags, ca_file=ca_file)
-    workloads = [Workload("example", CLIENTS_QUICK, 10)] if options.quick else WORKLOADS
-    runs = [run(system, base_dir, workload) for workload in workloads]
-    return section("rest_fleet", "A REST fleet", TEXT, [system], [table(runs)], [], goals(runs))
+    go.build(go.ETCD_MODULE, "./restfleet", PROGRAM)
+    quick = Workload("kvstore", "report", CLIENTS_QUICK, 10, restarts=True)
+    return section_of([run(base_dir, each) for each in ([quick] if options.quick else WORKLOADS)])
 
 
-def run(system: System, base_dir: Path, workload: Workload) -> Run:
+def section_of(runs: Sequence[Run]) -> Section:
+    """Present the results."""
+    return Section(
+        part="rest_fleet",
+        title="A REST fleet",
+        text=TEXT,
+        measured_on=measured_on(dict.fromkeys(each.version for each in runs)),
+        machine=machine(),
+        tables=[table(runs)],
+        figures=[],
+        goals=goals(runs),
+    )
+
+
+def run(base_dir: Path, workload: Workload) -> Run:
     """Take a new cluster and its fleet through all steps."""
-    say(f"REST fleet: {workload.loop}: {workload.clients:,} clients")
-    raise_file_limit(max(workload.clients, 3 * CLIENTS_PER_PROCESS) + 2_000)
-    with running(system, base_dir):
-        api = _set_up(system, workload.clients // CLIENTS_PER_SERVICE, base_dir / "tokens")
-        with _started(system, workload, base_dir / "tokens") as fleet:
-            if not fleet.wait_for("registered", workload.clients / START_RATE + WAIT_SECONDS_MAX):
-                raise BenchError(f"only {fleet.count('registered'):,} clients registered in time")
-            rate, cores = _steady_load(system, fleet, workload.ttl_seconds)
-            at_start = _registrations(api)
-            slowest = max(_change(api, fleet, number + 1) for number in range(CHANGES))
+    say(f"REST fleet: {workload.system}: {workload.loop}: {workload.clients:,} clients")
+    raise_file_limit(3 * min(workload.clients, CLIENTS_PER_PROCESS) + 4_000)
+    with _cluster(workload.system, base_dir) as (system, data):
+        names = [f"s{number}" for number in range(workload.clients // CLIENTS_PER_SERVICE)]
+        data.write(BASE, {"version": 0, "base": LAYER})
+        for name in names:
+            data.write(f"config/{name}/", LAYER)
+        (base_dir / "tokens").write_text("\n".join(map(data.add_service, names)))
+        empty_bytes = _resident_bytes(system.pids)
+        with _started(system.urls, workload, base_dir) as fleet:
+            fleet.start()
+            at_start = data.registrations()
+            cores = _cores(system.pids, workload.ttl_seconds / 3)
+            changes = [_change(data, fleet, workload, each + 1) for each in range(CHANGES)]
+            client_bytes = (_resident_bytes(system.pids) - empty_bytes) / workload.clients
+            failures, stops = fleet.count("failures"), [0.0]
+            if workload.restarts and isinstance(system, System):
+                stops = [rolling_restart.restart_node(system, n) for n in range(len(system.urls))]
             # A missed renewal shows only when the TTL ends.
-            time.sleep(workload.ttl_seconds)
-            after_changes = _registrations(api)
-            in_changes = workload.clients - len(at_start & after_changes)
-            say(f"slowest change: {slowest:.1f} s; {in_changes:,} registrations expired")
-            stops = [rolling_restart.restart_node(system, each) for each in range(len(system.urls))]
-            # A new leader gives every lease a full TTL.
             time.sleep(workload.ttl_seconds + 2)
-            in_restart = workload.clients - len(after_changes & _registrations(api))
-    return Run(workload, rate, cores, slowest, in_changes, in_restart, max(stops))
-
-
-def _set_up(system: System, services: int, tokens_file: Path) -> HttpApi:
-    """Write the layers and each service's token, and return the API as an administrator."""
-    cluster = V3Cluster(system)
-    cluster.enable_authentication()
-    api = cluster.root()
-    # A login's token could expire during the run.
-    api = api._replace(token=api.call("POST", "/v1/tokens", name="admin", roles=["root"])["token"])
-    api.call("PUT", "/v1/config?prefix=config/base/&format=json", version=0, base=LAYER)
-    tokens = []
-    for name in (f"s{number}" for number in range(services)):
-        api.call("PUT", f"/v1/config?prefix=config/{name}/&format=json", own=LAYER)
-        api.call("POST", "/v3/auth/role/add", name=name)
-        for kind, prefix in (("READ", "config/"), ("READWRITE", f"services/{name}/")):
-            permission = {"permType": kind, **prefix_range(prefix)}
-            api.call("POST", "/v3/auth/role/grant", name=name, perm=permission)
-        tokens.append(api.call("POST", "/v1/tokens", name=name, roles=[name])["token"])
-    tokens_file.write_text("\n".join(tokens))
-    return api
+            expired = workload.clients - len(at_start & data.registrations())
+    slowest, turns = map(max, zip(*changes, strict=True))
+    return Run(
+        workload, system.version, cores, client_bytes, slowest, turns, failures, expired, max(stops)
+    )
 
 
 @contextlib.contextmanager
-def _started(system: System, workload: Workload, tokens_file: Path) -> Iterator[Fleet]:
+def _cluster(name: str, base_dir: Path) -> Iterator[tuple[System | Consul, FleetData]]:
+    ca_file, flags = write_certificates(base_dir)
+    if name == "kvstore":
+        with running(ours(free_first_port(), extra=flags, ca_file=ca_file), base_dir) as system:
+            yield system, KvstoreData(system)
+    elif name == "etcd":
+        flags += ["--bcrypt-cost=4", "--auth-token-ttl=3600"]
+        with running(etcd(free_first_port(), extra=flags, ca_file=ca_file), base_dir) as system:
+            yield system, EtcdData(system)
+    else:
+        consul = Consul(ca_file)
+        try:
+            consul.start(base_dir)
+            yield consul, ConsulData(consul)
+        finally:
+            consul.stop()
+
+
+@contextlib.contextmanager
+def _started(urls: Sequence[str], workload: Workload, base_dir: Path) -> Iterator[Fleet]:
     command = [
         *(str(PROGRAM), f"-loop={workload.loop}", f"-ttl={workload.ttl_seconds}s"),
-        *(f"-urls={','.join(system.urls)}", f"-ca={system.ca_file}", f"-tokens={tokens_file}"),
-        f"-ramp={workload.clients / START_RATE}s",
+        *(f"-urls={','.join(urls)}", f"-ca={base_dir}/ca.pem", f"-tokens={base_dir}/tokens"),
+        # A multiple of the renewal interval spreads the renewals evenly.
+        f"-ramp={workload.ttl_seconds}s",
     ]
+    # Leave the servers as much CPU time as possible.
+    environment = os.environ | {"GOGC": "200", "GOMAXPROCS": "1"}
     with contextlib.ExitStack() as stack:
         processes = []
         for first in range(0, workload.clients, CLIENTS_PER_PROCESS):
             share = [f"-first={first}", f"-n={min(CLIENTS_PER_PROCESS, workload.clients - first)}"]
             process = subprocess.Popen(
-                [*command, *share], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+                [*command, *share],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                env=environment,
             )
             processes.append(stack.enter_context(process))
             stack.callback(process.kill)
         yield Fleet(processes, workload.clients)
 
 
-def _steady_load(system: System, fleet: Fleet, seconds: int) -> tuple[float, float]:
-    """Return the requests per second, and the cores that the members use for them."""
-    requests, cpu_seconds = fleet.count("requests"), load.cpu_seconds(system.pids)
+def _resident_bytes(pids: Sequence[int]) -> int:
+    return sum(each.resident - each.mapped for each in map(memory, pids))
+
+
+def _cores(pids: Sequence[int], seconds: float) -> float:
+    cpu_seconds = load.cpu_seconds(pids)
     time.sleep(seconds)
-    cores = (load.cpu_seconds(system.pids) - cpu_seconds) / seconds
-    return (fleet.count("requests") - requests) / seconds, cores
+    return (load.cpu_seconds(pids) - cpu_seconds) / seconds
 
 
-def _change(api: HttpApi, fleet: Fleet, version: int) -> float:
-    """Change the shared layer, and return the time until every client has it, or the wait ends."""
+def _change(data: FleetData, fleet: Fleet, workload: Workload, version: int) -> tuple[float, float]:
+    """Change the shared layer, and return the times until all have it, and have had their turn."""
     began = time.monotonic()
-    _call(api, "PATCH", "/v1/config?prefix=config/base/", version=version)
-    fleet.wait_for(f"version {version}", WAIT_SECONDS_MAX)
-    seconds = time.monotonic() - began
+    with ThreadPoolExecutor(1) as writer:
+        written = writer.submit(data.write, BASE, {"version": version})
+        fleet.wait_for(f"version {version}")
+        delivered, restarted = time.monotonic() - began, 0.0
+        if workload.loop == "run":
+            fleet.wait_for("restarted", version)
+            restarted = time.monotonic() - began
+        written.result()
+    say(f"change {version}: {delivered:.1f} s")
     time.sleep(CHANGE_PAUSE_SECONDS)
-    return seconds
+    return delivered, restarted
 
 
-def _registrations(api: HttpApi) -> set[tuple[str, str]]:
-    listing = _call(api, "POST", "/v3/kv/range", keys_only=True, **prefix_range("services/"))
-    return {(each["key"], each["create_revision"]) for each in listing.get("kvs", [])}
-
-
-def _call(api: HttpApi, method: str, target: str, **fields: object) -> Any:
-    """Make an idempotent call, retrying while the member is overloaded."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        with contextlib.suppress(BenchError):
-            return api.call(method, target, **fields)
-        time.sleep(0.5)
-    return api.call(method, target, **fields)
+def _seconds(seconds: float) -> str:
+    return f"{seconds:.1f}" if seconds < WAIT_SECONDS_MAX else f"over {WAIT_SECONDS_MAX:.0f}"
 
 
 def table(runs: Sequence[Run]) -> Table:
     """Tabulate the results with one row per fleet."""
+    caption = (
+        "A change lasts from the start of the write until every client has it. Cores and memory "
+        "are the totals of all servers. Failed requests are counted before any restart."
+    )
+    if turns := max(each.slowest_turns_seconds for each in runs):
+        caption += f" Giving every `run` client its turn took up to {_seconds(turns)} s."
     return Table(
         header=[
-            *("Loop", "Clients", "Requests/s", "Cores", "Slowest change, s"),
-            *("Expired in changes", "Expired in the restart", "Longest stop, s"),
+            *("System", "Loop", "Clients", "Slowest change, s", "Idle cores", "KiB per client"),
+            *("Failed requests", "Expired registrations"),
         ],
         rows=[
             [
+                each.workload.system
+                + (", with a rolling restart" if each.workload.restarts else ""),
                 f"`{each.workload.loop}`",
                 f"{each.workload.clients:,}",
-                f"{each.requests_per_second:,.0f}",
+                _seconds(each.slowest_change_seconds),
                 f"{each.cores:.2f}",
-                f"{each.slowest_change_seconds:.1f}"
-                if each.slowest_change_seconds < WAIT_SECONDS_MAX
-                else f"over {WAIT_SECONDS_MAX:.0f}",
-                f"{each.expired_in_changes:,}",
-                f"{each.expired_in_restart:,}",
-                f"{each.longest_stop_seconds:.1f}",
+                f"{each.client_bytes / 1024:.0f}",
+                f"{each.failures:,}",
+                f"{each.expired:,}",
             ]
             for each in runs
         ],
-        caption="Requests and cores are the totals of all members, before the first change.",
+        caption=caption,
     )
 
 
 def goals(runs: Sequence[Run]) -> list[Goal]:
-    """Return the goals for the example's registrations, and for the longest stop."""
-    example, stop_seconds = runs[0], max(each.longest_stop_seconds for each in runs)
-    expired = example.expired_in_changes + example.expired_in_restart
+    """Return the goals for kvstore's changes, registrations and stops."""
+    own = [each for each in runs if each.workload.system == "kvstore"]
+    slowest = max(each.slowest_change_seconds for each in own)
+    expired = sum(each.expired for each in own)
+    stop_seconds = max(each.longest_stop_seconds for each in own)
     return [
         Goal(
-            what=f"expired registrations of {example.workload.clients:,} copies of the Go example",
+            what="a shared change in a REST fleet",
+            wanted=f"at most {CHANGE_SECONDS_GOAL:.0f} s",
+            result=f"{_seconds(slowest)} s",
+            met=slowest <= CHANGE_SECONDS_GOAL,
+        ),
+        Goal(
+            what="expired registrations in a REST fleet",
             wanted="none",
             result=f"{expired:,}",
             met=not expired,

@@ -1,5 +1,6 @@
-// A fleet of REST clients, each with its own TLS connections and loopback address.
-// Each line of input gets one line of JSON with the counters.
+// A fleet of clients that follow their configuration and keep a registration,
+// each with its own TLS connections and loopback address.
+// Each line of input gets one line of JSON with the counters. The line "start" starts the loops.
 package main
 
 import (
@@ -31,7 +32,7 @@ const (
 var (
 	count  = flag.Int("n", 300, "clients")
 	first  = flag.Int("first", 0, "the number of the first client")
-	loop   = flag.String("loop", "example", "example, serial or poll")
+	loop   = flag.String("loop", "poll", "poll, report, run, consul or clientv3")
 	urls   = flag.String("urls", "", "the members, separated by commas")
 	ca     = flag.String("ca", "", "the CA file")
 	tokens = flag.String("tokens", "", "a file with one token for each service")
@@ -41,6 +42,7 @@ var (
 	versionField = regexp.MustCompile(`"version":(\d+)`)
 	mutex        sync.Mutex // Guards the counters, and each client's member.
 	starting     = make(chan bool, 32)
+	started      = make(chan bool)
 	counters     = map[string]int{}
 )
 
@@ -69,7 +71,7 @@ func (c *client) call(method, path, body string, timeout time.Duration, read fun
 	mutex.Unlock()
 	request, _ := http.NewRequestWithContext(ctx, method, c.members[member]+path, strings.NewReader(body))
 	request.Header.Set("Authorization", "Bearer "+c.token)
-	if strings.Contains(path, "&wait=") {
+	if strings.Contains(path, "&wait=") && c.etag != "" {
 		request.Header.Set("If-None-Match", c.etag)
 	}
 	if response, err := c.http.Do(request); err == nil {
@@ -81,16 +83,25 @@ func (c *client) call(method, path, body string, timeout time.Duration, read fun
 	}
 	mutex.Lock()
 	defer mutex.Unlock()
+	counters["failures"]++
 	if c.member == member {
 		c.member = (member + 1 + rand.Intn(len(c.members)-1)) % len(c.members)
 	}
 	return false
 }
 
-func (c *client) apply(document []byte) {
-	if match := versionField.FindSubmatch(document); match != nil && string(match[1]) != c.version {
-		c.version = string(match[1])
-		add("version " + c.version)
+func into(result any) func(*http.Response) error {
+	return func(response *http.Response) error { return json.NewDecoder(response.Body).Decode(result) }
+}
+
+func (c *client) prefixes() []string { return []string{"config/base/", "config/" + c.service + "/"} }
+func (c *client) key() string        { return "services/" + c.service + "/" + c.name }
+func (c *client) address() string    { return `{"address":"` + c.name + `.invalid:8080"}` }
+
+func (c *client) see(version string) {
+	if version != c.version {
+		c.version = version
+		add("version " + version)
 	}
 }
 
@@ -99,7 +110,9 @@ func (c *client) poll(query string, timeout time.Duration) (revision string, ok 
 		body, err := io.ReadAll(response.Body)
 		if err == nil {
 			c.etag, revision = response.Header.Get("ETag"), response.Header.Get("X-Kvstore-Revision")
-			c.apply(body)
+			if match := versionField.FindSubmatch(body); match != nil {
+				c.see(string(match[1]))
+			}
 		}
 		return err
 	})
@@ -108,7 +121,7 @@ func (c *client) poll(query string, timeout time.Duration) (revision string, ok 
 
 func (c *client) register() bool {
 	path := fmt.Sprintf("/v1/services/%s/%s?ttl=%s", c.service, c.name, *ttl)
-	return c.call("PUT", path, `{"address":"`+c.name+`.invalid:8080"}`, requestTimeout, func(*http.Response) error {
+	return c.call("PUT", path, c.address(), requestTimeout, func(*http.Response) error {
 		if !c.isRegistered {
 			c.isRegistered = true
 			add("registered")
@@ -127,7 +140,7 @@ func repeat(interval time.Duration, wakeups <-chan bool, step func() bool) {
 	for {
 		due := time.After(interval)
 		if !step() {
-			due = time.After(time.Duration(500+rand.Intn(1000)) * time.Millisecond)
+			due = time.After(retryPause())
 		}
 		select {
 		case <-due:
@@ -136,63 +149,57 @@ func repeat(interval time.Duration, wakeups <-chan bool, step func() bool) {
 	}
 }
 
-func (c *client) instanceQuery(wait time.Duration, revision string) string {
-	return fmt.Sprintf("&wait=%s&instance=%s&session=%s&revision=%s", wait, c.name, c.name, revision)
+func retryPause() time.Duration { return time.Duration(500+rand.Intn(1000)) * time.Millisecond }
+
+func retry(step func() bool) {
+	for !step() {
+		time.Sleep(retryPause())
+	}
 }
 
-// serial renews only after a successful poll.
-func (c *client) serial() {
-	revision := "0"
-	repeat(0, nil, func() bool {
-		next, ok := c.poll(c.instanceQuery(3*time.Second, revision), requestTimeout)
-		if !ok {
-			return false
-		}
-		revision = next
-		c.register()
-		return c.report(revision)
-	})
+// load runs the first reads, and waits for the client's time to start its loops.
+// Few clients connect together, so that a slow machine only prolongs the start.
+func load(steps ...func() bool) {
+	starting <- true
+	for _, step := range steps {
+		retry(step)
+	}
+	<-starting
+	add("loaded")
+	<-started
+	time.Sleep(time.Duration(rand.Int63n(int64(*ramp))))
 }
 
-// example sends the requests of examples/go/main.go.
-func (c *client) example() {
+// reporter polls under its name, and reports each revision immediately.
+func (c *client) reporter() {
 	var revision atomic.Value
 	revision.Store("0")
 	changes := make(chan bool, 1)
-	go func() {
-		<-changes
-		go repeat(*ttl/3, nil, c.register)
-		repeat(*ttl/3, changes, func() bool { return c.report(revision.Load().(string)) })
-	}()
-	repeat(0, nil, func() bool {
-		next, ok := c.poll(c.instanceQuery(pollWait, revision.Load().(string)), pollWait+requestTimeout)
+	poll := func() bool {
+		query := fmt.Sprintf("&wait=%s&instance=%s&session=%s&revision=%s", pollWait, c.name, c.name, revision.Load())
+		next, ok := c.poll(query, pollWait+requestTimeout)
 		if ok && revision.Swap(next) != next && len(changes) == 0 {
 			changes <- true
 		}
 		return ok
-	})
+	}
+	c.etag = `""`
+	load(poll)
+	<-changes
+	go repeat(*ttl/3, nil, c.register)
+	go repeat(*ttl/3, changes, func() bool { return c.report(revision.Load().(string)) })
+	repeat(0, nil, poll)
 }
 
-func (c *client) run() {
-	// Few clients connect together, so that a slow machine only prolongs the start.
-	starting <- true
-	c.poll("", requestTimeout)
-	<-starting
-	if *loop != "poll" || c.etag == "" {
-		c.etag = `""` // An instance reads the document again, under its name.
+func (c *client) poller() {
+	poll := func() bool {
+		_, ok := c.poll(fmt.Sprint("&wait=", pollWait), pollWait+requestTimeout)
+		return ok
 	}
-	switch *loop {
-	case "example":
-		c.example()
-	case "serial":
-		c.serial()
-	default:
-		go repeat(*ttl/3, nil, c.register)
-		repeat(0, nil, func() bool {
-			_, ok := c.poll(fmt.Sprint("&wait=", pollWait), pollWait+requestTimeout)
-			return ok
-		})
-	}
+	c.etag = `""`
+	load(poll)
+	go repeat(*ttl/3, nil, c.register)
+	repeat(0, nil, poll)
 }
 
 func contents(path string) []byte {
@@ -214,10 +221,26 @@ func main() {
 			token: secrets[i%len(secrets)], layers: "prefix=config/base/&prefix=config/" + service + "/"}
 		dialer := net.Dialer{Timeout: 30 * time.Second, LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 77, byte(i/250), byte(1+i%250))}}
 		c.http.Transport = &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: roots},
-			ForceAttemptHTTP2: true, TLSHandshakeTimeout: 2 * requestTimeout, IdleConnTimeout: 90 * time.Second}
-		time.AfterFunc(time.Duration(rand.Int63n(int64(*ramp))), c.run)
+			MaxIdleConnsPerHost: 4, ForceAttemptHTTP2: *loop != "run", TLSHandshakeTimeout: 2 * requestTimeout, IdleConnTimeout: 90 * time.Second}
+		switch *loop {
+		case "poll":
+			go c.poller()
+		case "report":
+			go c.reporter()
+		case "run":
+			go c.supervisor()
+		case "consul":
+			go c.consul()
+		case "clientv3":
+			go c.clientv3(&dialer, &tls.Config{RootCAs: roots})
+		default:
+			log.Fatalf("unknown loop %q", *loop)
+		}
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		if lines.Text() == "start" {
+			close(started)
+		}
 		mutex.Lock()
 		json.NewEncoder(os.Stdout).Encode(counters)
 		mutex.Unlock()

@@ -1,3 +1,0 @@
-module restfleet
-
-go 1.19
