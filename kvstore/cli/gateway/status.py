@@ -13,7 +13,7 @@ import msgspec
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.services.health import read_health, report_health, write_service_table
+from kvstore.cli.services.health import Verdict, read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.models import item_of, range_of
@@ -36,7 +36,7 @@ from kvstore.gateway.discovery.instances import (
     read_instance,
 )
 from kvstore.tools.common.retry import print_status
-from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue, ServiceHealth
+from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
 from kvstore.util.quoting import escape_text
 
@@ -64,7 +64,7 @@ class Status(msgspec.Struct, frozen=True):
     wrong_documents: list[dict[str, str]]
     stale: str = ""
     warnings: list[str] = []
-    health: list[ServiceHealth] | None = None
+    health: list[Verdict] | None = None
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))

@@ -6,15 +6,25 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
+import msgspec
+
 from kvstore.cli.common.escaping import escape_text, write_lines
 from kvstore.cli.common.output import write_table
 from kvstore.client import Client, KvError
 from kvstore.client.lowlevel import is_unknown_call
-from kvstore.types import ServiceHealth, ServiceHealthRequest, calls
+from kvstore.types import ServiceHealthRequest, calls
 from kvstore.types.service_health import HEALTHY
 
 
-def read_health(client: Client, prefix: bytes) -> list[ServiceHealth] | None:
+class Verdict(msgspec.Struct, frozen=True):
+    """A service's health in JSON output, where the RPC's own record would be an array."""
+
+    service: str
+    health: str
+    reason: str
+
+
+def read_health(client: Client, prefix: bytes) -> list[Verdict] | None:
     """Return the verdicts under a prefix, or None if unknown, as with etcd and older members."""
     try:
         response = client.call(calls.SERVICE_HEALTH, ServiceHealthRequest(prefix))
@@ -24,11 +34,11 @@ def read_health(client: Client, prefix: bytes) -> list[ServiceHealth] | None:
         return None
     if response.more:
         _report("warning: there are too many instances or routes to check them all")
-    return response.services
+    return [Verdict(each.service, each.health, each.reason) for each in response.services]
 
 
 def write_service_table(
-    columns: Sequence[str], rows: Sequence[dict[str, Any]], verdicts: Sequence[ServiceHealth] | None
+    columns: Sequence[str], rows: Sequence[dict[str, Any]], verdicts: Sequence[Verdict] | None
 ) -> None:
     """Print one row per service. Scripts parse the columns, so only a terminal gets more."""
     by_name = {row["service"]: row for row in rows}
@@ -43,7 +53,7 @@ def write_service_table(
         report_health(verdicts)
 
 
-def report_health(verdicts: Sequence[ServiceHealth] | None) -> None:
+def report_health(verdicts: Sequence[Verdict] | None) -> None:
     """Name the services that are not healthy on standard error."""
     for each in verdicts or ():
         if each.health != HEALTHY:

@@ -14,10 +14,9 @@ import msgspec
 
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import cell, write_line, write_table
-from kvstore.cli.services.health import report_health, write_service_table
+from kvstore.cli.services.health import Verdict, report_health, write_service_table
 from kvstore.client import Instance, Item, KvError
 from kvstore.client.recipes.registry import SERVICES
-from kvstore.types import ServiceHealth
 from kvstore.types.service_health import (
     DRAINING,
     KEPT,
@@ -36,7 +35,7 @@ def write_list(
     items: Sequence[Item],
     statuses: Mapping[bytes, str],
     revision: int,
-    health: list[ServiceHealth] | None,
+    health: list[Verdict] | None,
 ) -> None:
     """Print the instances of one service."""
     rows = [described(item, statuses[item.key_bytes]) for item in items]
@@ -54,9 +53,7 @@ def write_list(
     report_health(health)
 
 
-def write_services(
-    items: Sequence[Item], revision: int, health: list[ServiceHealth] | None
-) -> None:
+def write_services(items: Sequence[Item], revision: int, health: list[Verdict] | None) -> None:
     """Print the number of instances of each service, and its health."""
     counts = Counter(described(item, PASSING)["service"] for item in items)
     rows = [{"service": name, "instances": count} for name, count in counts.items()]
