@@ -1,6 +1,7 @@
 """``deploy/systemd/install.sh``, with a real clone and stand-ins for pip and systemctl."""
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -9,7 +10,8 @@ import pytest
 
 SCRIPT = Path(__file__).resolve().parents[1] / "deploy/systemd/install.sh"
 PROGRAMS = {
-    "python3": 'mkdir -p "$4/bin" && cp "$(dirname "$0")/pip" "$4/bin/"',
+    "python3": "false",
+    "python3.14": '[ "$1" = -m ] || exit 0; mkdir -p "$4/bin" && cp "${0%/*}/pip" "$4/bin/"',
     "pip": '[ "$2" = -r ] || install "${5%[[]*}/program" "$(dirname "$0")/kvstore"',
     "systemctl": "true",
 }
@@ -61,7 +63,7 @@ def test_rollback_needs_no_installation(root: Path) -> None:
     outputs = [shell(root, f"deploy/systemd/install.sh {each}") for each in ("v2 backup", "v3")]
     assert installed(root) == ["3", "unit 3", "unit 3"]
     assert (root / "opt/kvstore/bin/kvstore").resolve().parents[1].name.endswith("-backup")
-    (root / "python3").write_text("#!/bin/sh\nfalse\n")
+    (root / "python3.14").write_text("#!/bin/sh\nfalse\n")
     for version in ("2", "1"):
         shell(root, outputs.pop().partition("To roll back: ")[2])
         assert installed(root) == [version, f"unit {version}", f"unit {version}"]
@@ -85,3 +87,15 @@ def test_release_can_be_named_by_its_path(root: Path) -> None:
     shell(root, "deploy/systemd/install.sh v2")
     original = root / "opt/kvstore/releases/original"
     assert f"Switched to {original}." in shell(root, f"deploy/systemd/install.sh {original}/")
+
+
+def test_chosen_python_is_checked_and_used(root: Path) -> None:
+    assert "requires Python 3.11" in shell(root, "! PYTHON=python3 deploy/systemd/install.sh v2")
+    (root / "python3.14").rename(root / "own-python")
+    shell(root, "PYTHON=own-python deploy/systemd/install.sh v2")
+    assert installed(root)[0] == "2"
+
+
+def test_script_tries_the_same_pythons_as_the_makefile() -> None:
+    [versions] = re.findall("for version in [^;]+;", SCRIPT.read_text())
+    assert versions in (SCRIPT.parents[2] / "Makefile").read_text()

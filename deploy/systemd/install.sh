@@ -5,7 +5,8 @@
 #   install.sh RELEASE           a folder in /opt/kvstore/releases, to roll back
 #
 # /opt/kvstore/bin/kvstore links to a script that names its own release's Python, so running
-# programs keep their files until they restart. DESTDIR moves all paths.
+# programs keep their files until they restart. DESTDIR moves all paths, and PYTHON chooses the
+# interpreter.
 set -eu
 umask 022
 
@@ -24,11 +25,34 @@ adopt_original() {
   switch_to original
 }
 
+# Prints the interpreter, by the Makefile's rule: the newest one, preferring an optimized build.
+find_python() {
+  if [ -n "${PYTHON:-}" ]; then
+    "$PYTHON" release/judge_python.py any && command -v "$PYTHON"
+    return
+  fi
+  for wanted in profiled any; do
+    for version in 3.14 3.13 3.12 3.11 3 ""; do
+      for python in "python$version" "/usr/bin/python$version"; do
+        if "$python" release/judge_python.py "$wanted" >/dev/null 2>&1; then
+          command -v "$python"
+          return
+        fi
+      done
+    done
+  done
+  return 1
+}
+
 build() {
+  python=$(find_python) || {
+    echo "error: kvstore requires Python 3.11 or newer, with venv; install it, or set PYTHON to its path" >&2
+    exit 1
+  }
   source=$(mktemp -d)
   trap 'rm -rf "$source"' EXIT
   git archive "$commit" | tar -xC "$source"
-  python3 -m venv --clear "$release"
+  "$python" -m venv --clear "$release"
   "$release/bin/pip" install -r "$source/requirements.lock"
   "$release/bin/pip" install --no-build-isolation -c "$source/requirements.lock" "$source${extras:+[$extras]}"
   "$release/bin/kvstore" --version
