@@ -6,6 +6,7 @@ import secrets
 from pathlib import Path
 
 import pytest
+import yaml
 
 from kvstore import connect
 from tests.e2e.commands import kvstore
@@ -37,6 +38,25 @@ def rotate_under_load(site: Site) -> None:
             file.write_bytes(base64.b64encode(key))
             site.members[name].wait_output("all log segments and snapshots are encrypted")
     wait_for("doctor", lambda: site.run("doctor").count("(key ") == 3, READY_SECONDS)
+
+
+def replace_and_copy_the_key_late(site: Site) -> None:
+    """n3's successor joins with the old key, and then gets the new folder's key file."""
+    file = site.directory / "n3/encryption.key"
+    old = file.read_bytes()
+    site.members["n3"].stop()
+    address = f"n3=127.0.0.1:{site.ports['n3']}:{peer_port(site, 'n3')}"
+    replace = "init", "member", str(site.directory), address, "--replace=n3", "--wait=0s"
+    wait_for("a learner", lambda: b"stays valid" in kvstore(*replace).stderr, READY_SECONDS)
+    for keys in (old, file.read_bytes()):
+        file.write_bytes(keys)
+        site.start("n3")
+        site.members["n3"].stop()
+
+
+def peer_port(site: Site, name: str) -> str:
+    settings = yaml.safe_load((site.directory / name / "kvstore.yaml").read_text())
+    return settings["listen-peer-urls"].rpartition(":")[2]
 
 
 def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) -> None:
@@ -75,3 +95,4 @@ def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) ->
             assert not has_marker(moved.directory / name / "data")
         moved.start(*NAMES)
         assert moved.run("get", "later") == f"later\n{MARKER}\n"
+        replace_and_copy_the_key_late(moved)

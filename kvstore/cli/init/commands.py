@@ -183,7 +183,8 @@ def cluster(
         folder = _member_folder(directory, member.name)
         if folder.exists():
             raise ConfigError(f"{folder} already exists; nothing was changed")
-        contents |= files.member_files(folder, member, authority, options, settings)
+        keys = member_folders.former_keys(source, member.url(member.peer_port)) if source else []
+        contents |= files.member_files(folder, member, authority, options, settings, keys)
     with files.creating(contents):
         pass
     folders = [directory / member.name for member in members]
@@ -205,6 +206,11 @@ def cluster(
     for member in members:
         print(f"  kvstore serve {_config_option(directory / member.name)}")
     print(f"Then check the cluster:\n  {_admin_command(directory, 'doctor')}")
+    if source is None:
+        command = _admin_command(directory, "policy set config/ --keep-history 90d")
+        print(
+            f"History is compacted after 24 hours. Keep your configuration's longer:\n  {command}"
+        )
     print(f"The certificates expire on {_expiry(folders[0] / files.PEER_FILE)}.")
 
 

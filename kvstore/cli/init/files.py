@@ -62,8 +62,12 @@ def member_files(
     authority: Authority,
     options: MemberOptions,
     cluster: Mapping[str, str],
+    former_keys: Sequence[bytes] = (),
 ) -> dict[Path, bytes]:
-    """Return the contents of a member's folder. ``cluster`` has the ``initial-…`` settings."""
+    """Return the contents of a member's folder.
+
+    ``cluster`` has the ``initial-…`` settings. The ``former_keys`` only decrypt.
+    """
     settings = {
         RELATIVE_PATHS: True,
         "name": member.name,
@@ -91,7 +95,8 @@ def member_files(
         settings |= CLIENT_CERT_SETTINGS
     if options.encrypt:
         settings["encryption-key-file"] = KEY_FILE
-        key[folder / KEY_FILE] = base64.b64encode(secrets.token_bytes(KEY_BYTES)) + b"\n"
+        keys = (secrets.token_bytes(KEY_BYTES), *former_keys)
+        key[folder / KEY_FILE] = b"".join(base64.b64encode(each) + b"\n" for each in keys)
     server_hosts = [member.host, *LOOPBACK_NAMES, *options.names]
     return key | {
         folder / MEMBER_FILE: _yaml(f"kvstore serve --config-file {MEMBER_FILE}", settings),

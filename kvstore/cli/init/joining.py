@@ -160,8 +160,9 @@ class JoiningMember:
             "initial-cluster": ",".join([*others, f"{new.name}={new.peer_url}"]),
             "initial-cluster-state": "existing",
         }
+        keys = member_folders.former_keys(self._folder.parent, new.peer_url)
         return files.member_files(
-            self._folder, self._address, self._authority, self._options, settings
+            self._folder, self._address, self._authority, self._options, settings, keys
         )
 
     def _add(self, new: NewMachine) -> Member:

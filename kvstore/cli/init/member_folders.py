@@ -61,6 +61,24 @@ def obsolete_config(folder: Path, members: Iterable[Member]) -> ServerConfig:
     return config
 
 
+def former_keys(directory: Path, peer_url: str) -> list[bytes]:
+    """Return the encryption keys of all current and former folders for an address.
+
+    A new folder is copied over the old one, whose keys the machine's archives still need. So does
+    the new member, if it has already joined with the old folder.
+    """
+    # Imported lazily, with the node's modules.
+    from kvstore.member.node.storage.key_file import read_keys
+
+    keys = []
+    for pattern in ("*", f"{REPLACED}/*/*"):
+        for path in sorted(directory.glob(f"{pattern}/{files.KEY_FILE}")):
+            config = config_of(path.parent)
+            if config is not None and have_common_url([peer_url], config.own_peer_urls):
+                keys += read_keys(str(path), lambda name: Path(name).read_bytes(), "the key file")
+    return list(dict.fromkeys(filter(None, keys)))
+
+
 def archive_of(folder: Path) -> Path:
     """Return the directory for a member's former folders."""
     return folder.parent / REPLACED / folder.name

@@ -179,3 +179,29 @@ def test_clients_that_list_the_old_member_are_updated(run, cluster, tmp_path):
     assert balanced.read_text() == "endpoints: lb:2379\n"
     assert (b"clients/web" in output, b"balanced" in output) == (True, False)
     assert "clients/invalid/client.yaml" in error
+
+
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize("way", ["replace", "resume", "move"])
+@pytest.mark.parametrize(("name", "host"), [("n3", "10.0.0.3"), ("n4", "10.0.0.3"), ("n3", "new")])
+def test_new_folder_keeps_the_encryption_keys_of_its_machine(run, tmp_path, name, host, way):
+    prod = target = tmp_path / "encrypted"
+    assert run("init", str(prod), "n1=10.0.0.1", "n2=10.0.0.2", "n3=10.0.0.3", "--encrypt")[0] == 0
+    [old] = (prod / "n3/encryption.key").read_text().split()
+    if way == "resume":
+        member_folders.move_aside(prod / "n3")
+    if way == "move":
+        target = tmp_path / "moved"
+        run("init", str(target), f"--from={prod}", f"{name}={host}")
+    else:
+        run("init", "member", str(prod), f"{name}={host}", "--replace=n3", "--wait=0s")
+    current, *former = (target / name / "encryption.key").read_text().split()
+    assert current != old
+    assert former == ([] if host == "new" else [old])
+
+
+@pytest.mark.usefixtures("cluster")
+def test_only_a_new_cluster_is_told_to_keep_history(run, tmp_path):
+    step = b"kvstore policy set config/ --keep-history 90d\n"
+    assert step in run("init", str(tmp_path / "new"), "n1=a")[1]
+    assert step not in run("init", str(tmp_path / "moved"), f"--from={tmp_path}", "n1=a")[1]
