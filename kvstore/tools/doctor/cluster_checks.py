@@ -19,6 +19,7 @@ from kvstore.tools.doctor.connection_problems import is_rejected, loss_advice, r
 from kvstore.tools.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.tools.doctor.member_checks import check_member
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem, warning
+from kvstore.tools.doctor.restore_checks import with_missing_joins
 from kvstore.tools.doctor.split_checks import deferred, find_split
 from kvstore.tools.doctor.token_checks import check_tokens
 
@@ -67,7 +68,7 @@ _UNREACHABLE: Final = (
 
 
 def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[Problem, ...]:
-    """Return all problems, most severe first. A second cluster comes before all others.
+    """Return all problems, most severe first. An unfinished restore or a second cluster leads.
 
     Args:
         cluster: The health report. It has no members if none responded.
@@ -86,6 +87,7 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
     result = _with_risk_merged(cluster, result)
     if split := find_split(cluster, client):
         result = [split, *map(deferred, result)]
+    result = with_missing_joins(result, cluster, client)
     return tuple(sorted(result, key=lambda problem: SEVERITIES.index(problem.severity)))
 
 
@@ -195,7 +197,7 @@ def _unfinished_recovery(cluster: ClusterHealth, client: ClientView | None) -> I
         advice="Add any lost members again, one at a time. In a cluster that 'kvstore init' did "
         "not create, use 'kvstore member add NAME --peer-urls=URL --promote'.",
         command="kvstore init member DIR NAME=HOST --replace NAME",
-        runbook="docs/operations/recovery.md#recovering-from-a-surviving-member",
+        runbook="docs/operations/recovery.md#if-machines-are-missing",
     )
 
 

@@ -118,6 +118,10 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
         version=KVSTORE_VERSION,
         endpoints=endpoints,
         clusters=clusters,
+        other_clusters=tuple(
+            merge_reports([it.health for it in results if it.health and it.seen.url in urls])
+            for urls in clusters[1:]
+        ),
         certificate_seconds_left=file_seconds_left(cert_file),
         revocation_lists=revocation_lists_beside(ca_file),
     )

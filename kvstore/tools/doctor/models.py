@@ -347,6 +347,7 @@ class ClientView(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         version: The client's kvstore version.
         clusters: The URLs of the endpoints that responded, grouped by cluster.
+        other_clusters: The merged reports of each cluster but the first.
         certificate_seconds_left: Time until the client's own certificate expires, if it has one.
         revocation_lists: The lists beside its CA file, where ``kvstore init`` keeps them.
     """
@@ -354,5 +355,6 @@ class ClientView(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
     endpoints: tuple[EndpointStatus, ...] = ()
     clusters: tuple[tuple[str, ...], ...] = ()
+    other_clusters: tuple[ClusterHealth, ...] = ()
     revocation_lists: tuple[RevocationList, ...] = ()
     certificate_seconds_left: float | None = None

@@ -11,11 +11,13 @@ from kvstore.tools.doctor.models import ClientView, ClusterHealth, Problem
 
 _RUNBOOK: Final = "docs/runbooks/members.md#two-clusters"
 _STEPS: Final = (
+    "If a restored member is waiting for the others, run 'kvstore recover --join=ITS_PEER_URL "
+    "--data-dir=DIR' on each of them, and start them. Otherwise, continue as follows. "
     "Each cluster may hold writes that the other lacks. Point all clients at the one to keep, save "
     "a snapshot of each, and stop the other's members with 'systemctl disable --now kvstore'. "
     "Until then, do not remove, add or replace a member, or delete a data directory."
 )
-_ADVISE_MEMBERSHIP_CHANGE: Final = (
+ADVISE_MEMBERSHIP_CHANGE: Final = (
     "even-voters",
     "member-down",
     "member-not-started",
@@ -46,7 +48,7 @@ def find_split(cluster: ClusterHealth, client: ClientView | None) -> Problem | N
 
 def deferred(problem: Problem) -> Problem:
     """Withhold advice to change the members: the one that seems lost may have the newest data."""
-    if problem.id not in _ADVISE_MEMBERSHIP_CHANGE:
+    if problem.id not in ADVISE_MEMBERSHIP_CHANGE:
         return problem
     return replace(
         problem,

@@ -4,7 +4,13 @@ import pytest
 
 from kvstore.member.node.startup.join import REPLACE
 from kvstore.tools.doctor.cluster_checks import problems
-from kvstore.tools.doctor.models import Certificate, ClientView, ClusterHealth, EndpointStatus
+from kvstore.tools.doctor.models import (
+    Certificate,
+    ClientView,
+    ClusterHealth,
+    EndpointStatus,
+    MemberHealth,
+)
 from tests.kvstore.tools.doctor.support import (
     BAD_CERTIFICATE,
     a_cluster,
@@ -63,3 +69,33 @@ def test_recovery_is_unfinished_until_the_third_member_votes():
     assert all(each.id != "two-voters" for each in without_quorum)
     learner = a_member(3, role="learner", learner_seconds=31.0)
     assert problems(a_cluster(recovered, learner), view)[0].command == "kvstore member promote 3"
+
+
+SEED = a_member(1, is_restored=True, peer_urls=("https://n1:2380",))
+
+
+def test_forgotten_joins_are_named_and_no_advice_stops_the_old_cluster():
+    restored = a_cluster(SEED, down(2), down(3), leader="")
+    view = ClientView(
+        endpoints=(EndpointStatus(url="n1"), EndpointStatus(url="n2")),
+        clusters=(("n2",), ("n1",)),
+        other_clusters=(restored,),
+    )
+    for first, *others in (problems(restored), problems(a_cluster(down(1)), view)):
+        assert first.title == "The restore is unfinished: n2 and n3 must still join n1"
+        assert first.command == "kvstore recover --join=https://n1:2380 --data-dir=DIR"
+        assert not any("systemctl" in each.advice + each.command for each in others)
+    assert ": n3 must still join" in problems(a_cluster(SEED, down(3)))[0].title
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        [SEED, down(3, client_urls=("https://n3:2379",))],
+        [SEED, MemberHealth(id="4")],
+        [SEED, a_member(2, is_restored=True, peer_urls=("https://n2:2380",)), down(3)],
+    ],
+    ids=["stopped after joining", "added later", "snapshot restore"],
+)
+def test_other_absent_members_are_not_told_to_join(members):
+    assert not any("--join" in each.command for each in problems(a_cluster(*members)))
