@@ -28,7 +28,8 @@ def test_doctor_reports_the_split_first_with_any_credential(tmp_path: Path) -> N
         site.start(*NAMES)
         for member in site.members.values():
             member.end(signal.SIGKILL)
-        site.run("recover", str(site.directory / "n3/data"), "--yes")
+        done = kvstore("recover", str(site.directory / "n3/data"), "--yes")
+        assert (done.returncode, b"'systemctl start kvstore'" in done.stderr) == (0, True)
         site.start("n3")
         with connect(config=site.admin, timeout=READY_SECONDS) as admin:
             admin.put("after", "the recovery")

@@ -57,6 +57,11 @@ class BackupReader:
         self._has_target = bool(log_of or revision or moment)
         self._read = PointInTimeReader(log_of, until, identities)
 
+    @property
+    def replays_log(self) -> bool:
+        """Whether the restored state may be newer than the backup."""
+        return bool(self._log_of)
+
     def __call__(self, disk: Disk, path: str, *, check_hash: bool, keys: Keyring) -> Backup:
         """Return the state, while no member can start on the log."""
         from wal.lock import lock_to_read

@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from kvstore.cli.backup.keys import decryption_option, identity_option, reading_keys, writing_keys
+from kvstore.cli.backup.plan import plan_members, read_local, token_notes
 from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import (
     cluster_options,
@@ -29,7 +30,6 @@ from kvstore.cli.backup.seed import (
     create_seed,
     join_seed,
     print_next_steps,
-    print_voters,
     restore_backup,
 )
 from kvstore.cli.common.dry_run import dry_run_option
@@ -39,6 +39,7 @@ from kvstore.errors import KvError, KvstoreError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.sources import load
 from kvstore.member.node.backup.file import Backup
+from kvstore.member.node.backup.outline import Outline
 from kvstore.member.node.backup.quorum_recovery import (
     Survivor,
     examine,
@@ -48,7 +49,7 @@ from kvstore.member.node.backup.quorum_recovery import (
     recover_state,
 )
 from kvstore.member.node.backup.restore import check_unused, restore_state
-from kvstore.member.node.backup.seed import BUMP_REVISION, clock_revision, with_former_voters
+from kvstore.member.node.backup.seed import BUMP_REVISION, clock_revision
 from kvstore.member.node.storage.archive import is_of_former_cluster
 from kvstore.member.node.storage.bootstrap import layout
 from kvstore.shared.http.addresses import is_https
@@ -97,11 +98,12 @@ def recover(
 ) -> None:
     """Recover a lost cluster from a backup or a survivor.
 
-    To restore a backup, use --from-backup on one member and --join on the others, and start them
-    all. Both options stop the member and archive its data.
+    Run it with --join on all members but one. On the last, give the source: --from-backup FILE, or
+    DIR --keep-members. Then start them all. Each command stops its member and archives its data, so
+    check the source with --dry-run first.
 
-    Each DIR is the --data-dir of a stopped member of the cluster. The member with the newest log
-    becomes a new single-member cluster, with the same name and URLs, and its old data is archived.
+    Each DIR is the --data-dir of a stopped member of the cluster. The newest log is used. Without
+    --keep-members, its member becomes a single-member cluster, and its old data is archived.
     With --data-dir and --initial-cluster, its directory is left untouched and a new one is created,
     as with 'kvstore snapshot restore'.
 
@@ -174,9 +176,15 @@ def _recover_survivor(
         check_unused(disk, config.data_dir)
     _explain(survivors, survivor, backup.machine, is_bumped=bump_revision != 0)
     if keep_members:
-        if not member["initial_cluster"]:
-            config = with_former_voters(config, backup.machine.roster.listed())
-        print_voters(config)
+        source = Outline.of_state(backup.machine)
+        local = (
+            source if config.data_dir == survivor.data_dir else read_local(config.data_dir, keys)
+        )
+        config = plan_members(
+            config, source, local, is_explicit=bool(member["initial_cluster"]), keeps_members=True
+        )
+        for note in token_notes(source, local):
+            print(note, file=sys.stderr)
     archiving = ", and archive its current data" if is_archiving else ""
     action = f"create the new member {config.name} in {config.data_dir}{archiving}"
     if not confirmation.ask(action, config.data_dir):
@@ -334,7 +342,15 @@ def _explain(
     ]
     voters = {member.ID for member in machine.roster.listed() if not member.isLearner}
     intact = {each.recovered.metadata.member_id for each in survivors if each.recovered.complete}
-    if 2 * len(voters & intact) > len(voters):
+    is_majority = 2 * len(voters & intact) > len(voters)
+    if is_of_former_cluster(os.path.abspath(survivor.where.member)):
+        lines.append("This data is from before a restore, and lacks all writes since.")
+        if not is_majority:
+            lines.append(
+                "Another member's archive may have later writes. Run this with --dry-run on each, "
+                "and continue where the log ends with the highest term, and then index."
+            )
+    elif is_majority:
         lines.append(
             "These members form a majority, so no write is lost. You do not need a new cluster "
             "unless their addresses change: restart them."

@@ -15,6 +15,7 @@ import click
 import msgspec
 
 from kvstore.cli.backup.keys import reading_keys, writing_keys
+from kvstore.cli.backup.plan import plan_members, read_local, token_notes
 from kvstore.cli.backup.point_in_time import BackupReader
 from kvstore.cli.backup.restore import (
     disk_errors,
@@ -31,6 +32,7 @@ from kvstore.member.config.urls import checked_url
 from kvstore.member.node.backup import seed
 from kvstore.member.node.backup.destinations import read_path_or_url, summarize_path_or_url
 from kvstore.member.node.backup.file import Backup
+from kvstore.member.node.backup.outline import Outline
 from kvstore.member.node.backup.quorum_recovery import member_directory
 from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.startup.known_cluster import forbid_founding
@@ -91,14 +93,16 @@ def restore_backup(
     with disk_errors(file):
         summary = summarize_path_or_url(disk, file, read.identities, keys)
         read.check(disk, file, summary)
-    if not options["initial_cluster"]:
-        config = seed.with_former_voters(config, summary.members)
     changed = f", last changed at {timestamp(summary.time)}" if summary.time else ""
     print(
         f"Verified {file}: revision {summary.revision}, {summary.key_count} keys{changed}.",
         file=sys.stderr,
     )
-    print_voters(config)
+    source, local = Outline.of_backup(summary), read_local(config.data_dir, keys)
+    config = plan_members(config, source, local, is_explicit=bool(options["initial_cluster"]))
+    notes = token_notes(source, local)
+    for note in notes:
+        print(f"Before --log is replayed: {note}" if read.replays_log else note, file=sys.stderr)
     _note_unused_directory(config.data_dir)
     action = f"archive any data in {config.data_dir}, and restore {config.name} from the backup"
     if not confirmation.ask(action, config.data_dir):
@@ -113,6 +117,11 @@ def restore_backup(
     except (click.ClickException, KvstoreError):
         print(f"{config.name} is stopped, and its data is unchanged.", file=sys.stderr)
         raise
+    if (
+        read.replays_log
+        and (final := token_notes(Outline.of_state(backup.machine), local)) != notes
+    ):
+        print("After the replay:", *(final or ["No token is affected."]), file=sys.stderr)
     create_seed(file, backup, config, bump_revision)
     read.print_notes()
     warn_of_other_directory(config, options)
@@ -195,19 +204,13 @@ def _next_revision(known_revision: int) -> int:
     return revision
 
 
-def print_voters(config: ServerConfig) -> None:
-    """Print the members of the new cluster."""
-    voters = sorted(config.initial_cluster.items())
-    listing = ",".join(f"{name}={url}" for name, urls in voters for url in urls)
-    print(f"The new cluster is {listing}; --initial-cluster changes that.", file=sys.stderr)
-
-
 def print_next_steps(config: ServerConfig) -> None:
     """Print how to complete a seed's cluster."""
     if others := sorted(config.initial_cluster.keys() - {config.name}):
         url = shlex.quote(config.initial_cluster[config.name][0])
         print(
-            f"on {', '.join(others)}, run: kvstore recover --join={url} --data-dir=DIR",
+            f"on {', '.join(others)}, run: kvstore recover --join={url} --data-dir=DIR "
+            "(unless you already have)",
             file=sys.stderr,
         )
     print("then start every member with its usual settings", file=sys.stderr)

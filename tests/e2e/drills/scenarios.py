@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import shutil
@@ -15,8 +16,8 @@ from pathlib import Path
 from typing import Final, cast
 
 from kvstore import connect
-from kvstore.client import Client
-from kvstore.errors import KvError
+from kvstore.client import Client, Store
+from kvstore.errors import KvError, KvstoreError
 from kvstore.tools.authority import (
     PEER_NAME,
     SERVER_NAME,
@@ -29,12 +30,15 @@ from tests.e2e.drills import killed
 from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.drills.operator import blocks
 from tests.e2e.drills.site import KNOWN_KEY, PREFIX, Site
+from tests.e2e.init_site import repeating
 from tests.e2e.processes import READY_SECONDS, wait_for
 
 MEMBERSHIP: Final = "operations/membership.md"
 REPLACING: Final = "Replacing a member that lost its disk or machine"
 RECOVERY: Final = "operations/recovery.md"
-SURVIVOR: Final = "Recovering from a surviving member"
+BACKUP_SOURCE: Final = "--from-backup=/var/tmp/backup.db"
+SURVIVOR_SOURCE: Final = "/var/lib/kvstore --keep-members"
+ONLY_N1: Final = "--initial-cluster=n1=https://10.0.0.1:2380"
 STEPS_MAX: Final = 30
 TLS: Final = "operations/tls.md"
 UPGRADES: Final = "operations/upgrades.md"
@@ -140,9 +144,23 @@ def dead_machine(site: Site) -> None:
         assert "is a voting member" in site.operator.run(commands[:1])
 
 
+def _restoring_from(source: str) -> list[str]:
+    """Return the procedure's commands after the first, for a data directory."""
+    [[_, *commands]] = blocks(RECOVERY, "Restoring")
+    return [line.replace(BACKUP_SOURCE, source) for line in commands]
+
+
 def _recover(site: Site) -> None:
-    stop, recover, replace = blocks(RECOVERY, SURVIVOR)
-    assert "'systemctl start kvstore'" in site.operator.run(stop + recover)
+    site.operator.run(["systemctl stop kvstore # on n1", *_restoring_from(SURVIVOR_SOURCE)])
+
+
+def _recover_alone(site: Site) -> None:
+    """Restore n1 while the other machines are off, and replace them later."""
+    for machine in site.founders:
+        machine.cut_power()
+    check, _, seed, start, _ = _restoring_from(f"{SURVIVOR_SOURCE} {ONLY_N1}")
+    site.operator.run([check, seed, start.replace(", n2 and n3", "")])
+    replace = [line for block in blocks(MEMBERSHIP, REPLACING) for line in block]
     assert "init member DIR NAME=HOST --replace NAME" in site.first_advice("single-voter")
     site.operator.run(replace)
     assert "init member DIR NAME=HOST --replace NAME" in site.first_advice("two-voters")
@@ -182,7 +200,7 @@ def lost_majority_with_the_survivor_down(site: Site) -> None:
         n3.boot()
         for machine in (n2, n3):
             wait_output(machine, "none of the other members")
-        _recover(site)
+        _recover_alone(site)
 
 
 def restore(site: Site) -> None:
@@ -192,7 +210,7 @@ def restore(site: Site) -> None:
         for machine in site.founders:
             machine.lose_disk()
         assert "'kvstore recover --from-backup'" in site.first_advice("no-endpoint")
-        [[copy, command, *_]] = blocks(RECOVERY, "Restoring")
+        [[copy, _, _, command, *_]] = blocks(RECOVERY, "Restoring")
         site.operator.run([copy, re.sub(r"--data-dir=\S+", "", command)])
         site.founders[0].boot()
         wait_failure(site.founders[0], "would create an empty cluster")
@@ -227,7 +245,7 @@ def interrupted_restore(site: Site) -> None:
     """One backup is restored twice over a running cluster, the second time with kills."""
     with site.in_production():
         n1, n2, _ = site.founders
-        [[copy, seed, join, *finish]] = blocks(RECOVERY, "Restoring")
+        [[copy, _, join, seed, *finish]] = blocks(RECOVERY, "Restoring")
         site.operator.run(["kvstore snapshot save backup.db", copy])
         site.put(f"{PREFIX}after-the-backup")
         site.operator.run(["truncate -s-1 /var/tmp/backup.db # on n1", f"! {seed}"])
@@ -266,11 +284,89 @@ def credentials_and_recoveries(site: Site) -> None:
         for machine in site.founders[1:]:
             machine.lose_disk()
         assert "copy its data directory" in site.operator.run(["! kvstore snapshot save late.db"])
-        stop, (stop_survivor, recover, _), _ = blocks(RECOVERY, SURVIVOR)
-        recover = recover.replace(" recover ", " recover --keep-members ")
-        site.operator.run([*stop, stop_survivor, recover])
-        for machine in site.founders:
-            machine.boot()
+        _recover(site)
+
+
+def _undo(site: Site) -> str:
+    """Restore the newest archive, and return the name of its member."""
+    [[compare]] = blocks(RECOVERY, "Undoing a restore")
+    output = site.operator.run([compare.replace("restore-N", "restore-1")])
+    ends = re.findall(r"\(n(\d)\), its log ends at term (\d+), index (\d+)", output)
+    assert len(ends) == 3
+    newest = max(ends, key=lambda end: (int(end[1]), int(end[2])))[0]
+    swapped = {"1": newest, newest: "1"}
+    number = re.compile(r"(?:(?<= n)|(?<=10\.0\.0\.))\d")
+    site.operator.run(
+        number.sub(lambda match: swapped.get(match[0], match[0]), line)
+        for line in _restoring_from("/var/lib/kvstore/before-restore-1 --keep-members")
+    )
+    site.wait_healthy()
+    return f"n{newest}"
+
+
+class _Writer:
+    """A service that writes new keys, and records those that were acknowledged."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._numbers = itertools.count()
+        self.acknowledged: list[str] = []
+
+    def write(self) -> None:
+        key = f"orders/{next(self._numbers)}"
+        with suppress(KvstoreError):
+            self._store.put(key, "paid")
+            self.acknowledged.append(key)
+
+    def wait_for_writes(self) -> None:
+        count = len(self.acknowledged) + 2
+        wait_for("more writes", lambda: len(self.acknowledged) >= count, READY_SECONDS)
+
+
+def _restore_and_undo(site: Site, *, forgets_joins: bool) -> None:
+    """Only the writes to the restored cluster may be missing after the undo."""
+    with site.in_production(), connect(config=site.admin_file, timeout=5) as store:
+        [[copy, check, join, seed, *finish]] = blocks(RECOVERY, "Restoring")
+        site.operator.run(["kvstore snapshot save backup.db", copy])
+        site.operator.run(["kvstore init client ./prod late --role shop"])
+        writer = _Writer(store)
+        with repeating(writer.write, 0.05):
+            assert "will stop working: late." in site.operator.run([check])
+            if forgets_joins:
+                site.operator.run([seed, finish[0]])
+                advice = site.first_advice("restore-unfinished")
+                assert advice.startswith("On n2 and n3,")
+                assert "$ kvstore recover --join=https://10.0.0.1:2380 " in advice
+                remaining = [join]
+            else:
+                site.operator.run([join.replace("n2 and n3", "n2")])
+                remaining = [join.replace("n2 and n3", "n3"), seed]
+            writer.wait_for_writes()
+            site.operator.run(remaining)
+            expected = set(writer.acknowledged)
+            site.operator.run(finish)
+            site.wait_healthy()
+            writer.wait_for_writes()
+            assert not expected & _orders(site)
+            newest = _undo(site)
+            assert not (forgets_joins and newest == "n1")
+            writer.wait_for_writes()
+        assert expected | {writer.acknowledged[-1]} <= _orders(site)
+
+
+def _orders(site: Site) -> set[str]:
+    with connect(config=site.admin_file, timeout=READY_SECONDS) as admin:
+        return {item.key for item in admin.items("orders/")}
+
+
+def undone_restore(site: Site) -> None:
+    """A running cluster is restored, and that is undone, while a service keeps writing."""
+    _restore_and_undo(site, forgets_joins=False)
+
+
+def undone_restore_with_forgotten_joins(site: Site) -> None:
+    """n1 is restored first, so the other members' archives are newer."""
+    _restore_and_undo(site, forgets_joins=True)
 
 
 def restore_at_new_addresses(site: Site) -> None:
@@ -364,6 +460,8 @@ DRILLS: Final = {
         lost_majority_with_the_survivor_down,
         restore,
         interrupted_restore,
+        undone_restore,
+        undone_restore_with_forgotten_joins,
         credentials_and_recoveries,
         restore_at_new_addresses,
         expired_certificates,

@@ -63,3 +63,9 @@ def test_three_machines_need_few_commands() -> None:
     assert sum(len(re.findall(r" n\d", line)) or 1 for line in restore) <= 10
     once, per_member = blocks(scenarios.UPGRADES, "Rolling upgrade")
     assert len(once) + 3 * len(per_member) <= 12
+
+
+def test_drills_use_the_documented_sources() -> None:
+    page = (ROOT / "docs" / scenarios.RECOVERY).read_text("utf-8")
+    for arguments in (scenarios.BACKUP_SOURCE, scenarios.SURVIVOR_SOURCE, scenarios.ONLY_N1):
+        assert f"`{arguments}`" in page

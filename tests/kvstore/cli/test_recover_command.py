@@ -7,9 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.cli.backup.plan import plan_members
+from kvstore.cli.backup.restore import member_config
 from kvstore.client import UnreachableError
 from kvstore.errors import Code, ErrorKind
-from kvstore.types import StatusResponse
+from kvstore.member.node.backup.outline import Outline
+from kvstore.types import Member, StatusResponse
 from tests.support.backups import SAVED
 from wal.lock import OsLock
 
@@ -243,3 +246,42 @@ def test_recovering_an_archive_does_not_lower_the_revision(
     assert restored_revision(run(*undo, f"--data-dir={tmp_path}/alone")[1]) > restored
     err = run(*undo, f"--data-dir={tmp_path}/one-of-three", f"--initial-cluster={MEMBERS}")[2]
     assert "the revision may go back" in err
+
+
+def test_undo_from_one_archive_points_to_the_others(run, survivor_dir: SurvivorFactory):
+    directory = survivor_dir("n1")
+    run(*from_backup(directory), "--yes")
+    undo = (f"{directory}/before-restore-1", "--keep-members", f"--data-dir={directory}")
+    assert "archive may have later writes" in run("recover", *undo, "--dry-run")[2]
+
+
+def test_unreadable_local_data_does_not_prevent_a_restore(run, survivor_dir: SurvivorFactory):
+    directory = survivor_dir("n1")
+    for path in directory.glob("member/snap/*"):
+        path.write_bytes(b"corrupt")
+    code, _, err = run(*from_backup(directory), "--yes")
+    assert code == 0
+    assert "cannot read the current members and tokens" in err
+    assert "no newer data to compare with" in err
+
+
+@pytest.mark.parametrize(
+    ("index", "revision", "is_explicit", "expected"),
+    [
+        (60, 1, False, "local"),
+        (9, 10**9, False, "local"),
+        (9, 1, False, "saved"),
+        (60, 1, True, "n2"),
+    ],
+    ids=["replaced since", "restored since", "stale or empty directory", "--initial-cluster"],
+)
+def test_members_come_from_the_newer_state(capsys, index, revision, is_explicit, expected):
+    def members(name: str) -> tuple[Member, ...]:
+        return Member(1, "n1", ("http://a:2380",)), Member(2, name, (f"http://{name}:2380",))
+
+    config = member_config({"name": "n1", "initial_cluster": "n1=http://a:2380,n2=http://b:2380"})
+    source = Outline(members("saved"), (), applied_index=50, revision=40)
+    local = Outline(members("local"), (), index, revision)
+    planned = plan_members(config, source, local, is_explicit=is_explicit)
+    assert set(planned.initial_cluster) == {"n1", expected}
+    assert ("The members have changed" in capsys.readouterr().err) != is_explicit

@@ -30,6 +30,7 @@ from kvstore.member.node.storage.state_factory import StateFactory
 from kvstore.store.apply import SnapshotLoader, StateMachine
 from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.store.auth.tokens import NoTokens
+from kvstore.store.commands import ServiceToken
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
 from wal.encryption import NO_KEYS, Keyring
@@ -54,6 +55,8 @@ class Summary(msgspec.Struct, frozen=True):
     members: tuple[Member, ...] = ()
     time: int = 0
     """The time of the last change in Unix milliseconds, or 0 if it is unknown."""
+    applied_index: int = 0
+    tokens: tuple[ServiceToken, ...] = ()
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -172,11 +175,13 @@ def summarize(
         machine.cluster_version,
         tuple(machine.roster.listed()),
         machine.store.time,
+        machine.applied_index,
+        tuple(machine.auth.services.tokens.values()),
     )
 
 
-def read_excerpt(read: Read, path: str, excerpt: Excerpt, keys: Keyring) -> StateMachine:
-    """Verify a stream while filling an excerpt, and return its state without keys and leases."""
+def read_excerpt(read: Read, path: str, excerpt: Excerpt | None, keys: Keyring) -> StateMachine:
+    """Verify a stream while filling any excerpt, and return its state without keys and leases."""
     loader = new_loader()
     loader.count_only(excerpt)
     machine, _, _ = _parse(read, path, loader, lambda _: None, keys, check_hash=True)

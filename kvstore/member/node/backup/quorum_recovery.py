@@ -7,14 +7,25 @@ from collections.abc import Sequence
 import msgspec
 
 from kvstore.errors import ConfigError, LostStateError
-from kvstore.member.node.backup.file import Backup, new_machine, read_backup
-from kvstore.member.node.backup.replay import ReplayBound, replay, state_digest
+from kvstore.member.node.backup.file import (
+    Backup,
+    new_machine,
+    open_backup,
+    read_backup,
+    read_excerpt,
+)
+from kvstore.member.node.backup.replay import (
+    ReplayBound,
+    replay,
+    replay_administration,
+    state_digest,
+)
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.storage import quarantine
 from kvstore.member.node.storage.archive import member_directories
 from kvstore.member.node.storage.bootstrap import Layout, layout_of
 from kvstore.member.node.storage.data_dir import check_not_foreign
-from kvstore.member.node.storage.rebuild import choose_start
+from kvstore.member.node.storage.rebuild import Start, choose_start
 from kvstore.store.apply import StateMachine
 from kvstore.types import Member, MemberId
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
@@ -129,22 +140,41 @@ def recover_state(disk: Disk, survivor: Survivor, keys: Keyring = NO_KEYS) -> Ba
         StateError: A required snapshot is corrupt.
         CommandError: A newer version wrote an entry.
     """
-    founders = survivor.bootstrap_info.founders
-    voters = tuple(NodeId(member.ID) for member in founders)
-    origin = SnapshotMeta(Index(0), Term(0), Configuration(voters))
-    start = choose_start(disk, survivor.where.snapshots, origin, survivor.recovered, keys)
-    machine: StateMachine
+    start = _start_of(disk, survivor, keys)
     if start.file is None:
-        if start.required_index:
-            raise LostStateError(
-                f"{survivor.data_dir}: the log is corrupt and there is no valid snapshot; "
-                "restore a backup"
-            )
-        machine = new_machine(founders, survivor.bootstrap_info.root_hash)
+        machine = _initial_state(survivor)
     else:
         machine = read_backup(disk, start.file.path, keys=keys).machine
     replay(machine, start.entries, ReplayBound())
     return Backup(machine, 0, 0, state_digest(machine))
+
+
+def recover_administration(disk: Disk, survivor: Survivor, keys: Keyring) -> StateMachine:
+    """Like ``recover_state``, but only for members and credentials. No keys are loaded."""
+    start = _start_of(disk, survivor, keys)
+    if start.file is None:
+        machine = _initial_state(survivor)
+    else:
+        with open_backup(disk, start.file.path) as read:
+            machine = read_excerpt(read, start.file.path, None, keys)
+    replay_administration(machine, start.entries)
+    return machine
+
+
+def _start_of(disk: Disk, survivor: Survivor, keys: Keyring) -> Start:
+    voters = tuple(NodeId(member.ID) for member in survivor.bootstrap_info.founders)
+    origin = SnapshotMeta(Index(0), Term(0), Configuration(voters))
+    start = choose_start(disk, survivor.where.snapshots, origin, survivor.recovered, keys)
+    if start.file is None and start.required_index:
+        raise LostStateError(
+            f"{survivor.data_dir}: the log is corrupt and there is no valid snapshot; "
+            "restore a backup"
+        )
+    return start
+
+
+def _initial_state(survivor: Survivor) -> StateMachine:
+    return new_machine(survivor.bootstrap_info.founders, survivor.bootstrap_info.root_hash)
 
 
 def own_member(survivor: Survivor, machine: StateMachine) -> Member:

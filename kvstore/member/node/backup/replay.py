@@ -30,6 +30,9 @@ from raft.codec import encode_entry
 from raft.types import Entry, EntryKind
 
 _BUDGET: Final = CountedBudget(1_000)
+_ADMINISTRATION: Final = frozenset(
+    (Kind.PUBLISH_MEMBER, Kind.CLUSTER_VERSION, Kind.MEMBERSHIP, Kind.DOWNGRADE)
+) | {kind for kind in Kind if kind >= Kind.AUTH_ENABLE}
 _decode_bodies = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
@@ -74,6 +77,17 @@ def replay(machine: StateMachine, entries: Iterable[Entry], until: ReplayBound) 
                 continue
         _apply(machine, entry)
     return bool(until.revision) and machine.store.revision >= until.revision
+
+
+def replay_administration(machine: StateMachine, entries: Iterable[Entry]) -> None:
+    """Apply only the commands about members and credentials, which depend on no key or lease."""
+    for entry in entries:
+        if entry.index <= machine.applied_index:
+            continue
+        if entry.kind == EntryKind.COMMAND and decode(entry.data).kind in _ADMINISTRATION:
+            _apply(machine, entry)
+        else:
+            machine.applied_index = entry.index
 
 
 def state_digest(machine: StateMachine) -> bytes:

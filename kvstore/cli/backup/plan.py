@@ -1,0 +1,82 @@
+"""The plan of a restore: the new cluster's members, and the tokens that it affects."""
+
+from __future__ import annotations
+
+import os
+from datetime import UTC, datetime
+
+from kvstore.cli.backup.restore import no_loop
+from kvstore.cli.common.escaping import escape_text
+from kvstore.member.config.server import ServerConfig
+from kvstore.member.node.backup.outline import READ_ERRORS, Outline, read_outline
+from kvstore.member.node.backup.quorum_recovery import member_directory
+from kvstore.member.node.backup.seed import with_former_voters
+from kvstore.tools.common.retry import print_status
+from wal.disk import OsDisk
+from wal.encryption import Keyring
+
+
+def read_local(data_dir: str, keys: Keyring) -> Outline | None:
+    """Read the data that a restore replaces, if possible. Its loss may be why there is one."""
+    disk = OsDisk(no_loop)
+    try:
+        if os.path.isdir(member_directory(disk, data_dir)):
+            return read_outline(disk, data_dir, keys)
+    except READ_ERRORS as error:
+        print_status(f"warning: cannot read the current members and tokens: {error}")
+    return None
+
+
+def plan_members(
+    config: ServerConfig,
+    source: Outline,
+    local: Outline | None,
+    *,
+    is_explicit: bool,
+    keeps_members: bool = False,
+) -> ServerConfig:
+    """Choose and print the voters: those of ``--initial-cluster``, or else of the newer state.
+
+    ``keeps_members`` prefers the source's, so that an undo also undoes a wrong list of members.
+    """
+    if not is_explicit:
+        config = of_source = with_former_voters(config, source.members)
+        if local is not None:
+            of_local = with_former_voters(config, local.members)
+            if _voters(of_local) != _voters(of_source):
+                print_status(
+                    f"The members have changed: {config.data_dir} lists {_voters(of_local)} "
+                    f"instead of {_voters(of_source)}."
+                )
+            if not keeps_members and not local.is_older_than(source):
+                config = of_local
+    print_status(f"The new cluster is {_voters(config)}; --initial-cluster changes that.")
+    return config
+
+
+def token_notes(source: Outline, local: Outline | None) -> list[str]:
+    """Name the tokens that a restore locks out or lets back in, or say that they are unknown."""
+    notes = []
+    if local is not None:
+        now = datetime.now(UTC).timestamp()
+        if lost := local.tokens_rejected_by(source, now):
+            notes.append(
+                f"These tokens will stop working: {escape_text(', '.join(lost))}. Create or "
+                "rotate them again afterward, and give their services the new secrets."
+            )
+        if revived := source.tokens_rejected_by(local, now):
+            notes.append(
+                f"Earlier secrets of these tokens will work again: "
+                f"{escape_text(', '.join(revived))}. Revoke or rotate them again afterward."
+            )
+    if local is None or local.is_older_than(source):
+        notes.append(
+            "This machine has no newer data to compare with. Any token that was created or rotated "
+            "later will stop working, and any that was revoked later will work again."
+        )
+    return notes
+
+
+def _voters(config: ServerConfig) -> str:
+    voters = sorted(config.initial_cluster.items())
+    return ",".join(f"{name}={url}" for name, urls in voters for url in urls)
