@@ -36,7 +36,7 @@ class _Period:
     deregistered: threading.Event = field(default_factory=threading.Event)
     is_registered: bool = False
     error: KvError | None = None
-    drain_seconds: float = 0.0
+    drain_seconds: float | None = None
 
 
 class Registrar:
@@ -166,9 +166,9 @@ class Registrar:
 
     def deregister(self) -> None:
         """Deregister the instance without draining it, because its program has exited."""
-        self._end(0.0)
+        self._end(None)
 
-    def _end(self, drain_seconds: float) -> None:
+    def _end(self, drain_seconds: float | None) -> None:
         period, self._period = self._period, None
         if period is None:
             return
@@ -177,7 +177,7 @@ class Registrar:
         self._mark(is_ready=False)
         # Process supervisors kill programs that are slow to stop, so bound the wait.
         if period.error is None:
-            period.deregistered.wait(drain_seconds + DEREGISTER_SECONDS)
+            period.deregistered.wait((drain_seconds or 0) + DEREGISTER_SECONDS)
 
     def _hold(self, period: _Period) -> None:
         while not period.ended.is_set():
@@ -211,10 +211,12 @@ class Registrar:
             return error.message
         return f"{error.message}; grant readwrite on the prefix services/{self._service}/"
 
-    def _leave(self, registration: Registration, seconds: float) -> None:
-        if seconds and not registration.lost:
+    def _leave(self, registration: Registration, seconds: float | None) -> None:
+        # Even a drain that does not wait tells a rollout that the stop is planned.
+        if seconds is not None and not registration.lost:
             try:
-                report_busy(registration.leave(seconds, min_drain=self._min_drain_seconds))
+                pending = registration.leave(seconds, min_drain=self._min_drain_seconds)
+                report_busy(pending if seconds else [])
             except KvError as error:
                 self._log(f"the instance may still have requests in flight: {error.message}")
 

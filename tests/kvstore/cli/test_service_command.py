@@ -15,6 +15,7 @@ from kvstore.cli.services import service
 from kvstore.cli.services.output import ChangePrinter, write_list
 from kvstore.client import Item, Registration, UnreachableError
 from kvstore.errors import Code, KvError
+from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.tools.common import retry
 from kvstore.tools.processes import child_process
 from kvstore.tools.programs import registrar
@@ -438,3 +439,11 @@ def test_dry_run_predicts_the_drain_of_an_expired_instance(command, run, db, kvs
     drain = ("service", command, "web", "1")
     for code in (0, 1):  # The first drain removes the instance.
         assert (run(*drain, "--dry-run")[0], run(*drain)[0]) == (code, code)
+
+
+@pytest.mark.usefixtures("ran")
+def test_stop_is_marked_as_planned_even_without_a_wait(run, db, kvstore_server):
+    db.put("gateway/members/x", '{"address": "b:80"}')
+    assert run(*REGISTER, "--address=a:2", "--drain-timeout=0s", "serve") == (7, b"", "")
+    machine = kvstore_server.service.machine
+    assert Departures(machine, machine.store.revision).manner(b"services/web/a:2") == "drained"
