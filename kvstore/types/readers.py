@@ -35,9 +35,15 @@ class ConfigReader(Record):
 
 
 class ConfigReadersRequest(Record):
-    """List the readers of any key under a prefix."""
+    """List the readers of any key under a prefix.
+
+    Attributes:
+        with_instances: Also list the reporting instances that writes are checked for. Members
+            before version 0.9.0 neither list nor check them.
+    """
 
     prefix: bytes = b""
+    with_instances: bool = False
 
 
 class ConfigReadersResponse(Record):

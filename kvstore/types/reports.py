@@ -74,6 +74,7 @@ class Reporter(Record):
         main_name: For a worker, the name of its program's main process, if that reports too.
         main_session: For a worker, the session that identifies its program. A worker's own name
             ends in a hyphen and its process ID.
+        format: The format of the document that it builds from the layers, if any.
     """
 
     prefixes: list[bytes] = []
@@ -81,6 +82,7 @@ class Reporter(Record):
     session: str = ""
     main_name: str = ""
     main_session: str = ""
+    format: str = ""
 
     def problem(self) -> str:
         """Return why this is not a valid reporter, or an empty string."""
@@ -275,6 +277,7 @@ class InstanceReport(StoredRecord):
         health: In listings, set while that key exists.
         departure: In listings, how that key ended: ``drained`` first, or ``removed`` without a
             drain. Empty if it exists or has expired, or if the member does not know.
+        format: As in ``Reporter``. Writes are checked against it.
     """
 
     id: str = ""
@@ -297,6 +300,7 @@ class InstanceReport(StoredRecord):
     unready: str = ""
     health: InstanceHealth | None = None
     departure: str = ""
+    format: str = ""
 
     @property
     def service(self) -> str:

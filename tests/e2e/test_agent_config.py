@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import sys
 from base64 import b64encode
@@ -16,8 +17,10 @@ from kvstore.agent.config_url import endpoints, keeper, members
 from kvstore.client import Client
 from kvstore.tools.doctor.diagnose import diagnose
 from kvstore.tools.doctor.models import Problem
+from kvstore.types import Policy
 from tests.e2e.agent import SECONDS, Agent, ConsulApi, Reply, agent_thread, finish, token_for
 from tests.e2e.cluster import Cluster
+from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import Member, Program, read_url, wait_for
 
@@ -334,6 +337,24 @@ def test_default_token_keeps_its_copy_through_rotations_and_an_empty_cluster(
             assert stale_body(api.get(path)) == body
         wait_for("a warning", lambda: "or has lost data since" in caplog.text, SECONDS)
         assert "the previous token stays in use" in caplog.text
+
+
+def test_warning_gives_the_command_that_empties_a_required_layer(
+    api: ConsulApi, db: Client, shared_cluster: Cluster
+):
+    path = "config?prefix=last/base/&prefix=last/my%20prod/&required&format=json"
+    db.put("last/base/host", "shared")
+    db.put("last/my prod/host", "own")
+    schema = {"type": "object", "properties": {"host": {}}, "additionalProperties": False}
+    db.policy_set(Policy(b"last/my prod/", schema=json.dumps(schema)))
+    fresh(api, path)
+    option = f"--endpoints={shared_cluster.urls[0]}"
+    warning = kvstore(option, "del", "last/my prod/host").stderr.decode()
+    assert "agents keep serving their old copy" in warning
+    assert json.loads(stale_body(api.get(path))) == {"host": "own"}
+    result = kvstore(option, *shlex.split(warning.rpartition(": kvstore ")[2]))
+    assert (result.returncode, result.stderr) == (0, b"")
+    assert fresh(api, path).json() == {"host": "shared"}
 
 
 def test_setting_turns_copies_off_and_deletes_them(

@@ -170,7 +170,7 @@ def render(
             wait_seconds,
             service=service,
             is_optional=may_retry,
-            with_rules=template is None,
+            format_name=format_name or "",
         ) as feed,
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
         ChildProcess(owns_descendants=False) as process,

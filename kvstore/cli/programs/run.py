@@ -205,7 +205,9 @@ def run(
     turns = _turns(options, max_down, readiness, registrar)
     name = instance_name(instance, no_report=no_report)
     with (
-        open_feed(client, prefixes, name, cache=cache, turns=turns, with_rules=bool(file)) as feed,
+        open_feed(
+            client, prefixes, name, cache=cache, turns=turns, format_name=format_name or ""
+        ) as feed,
         ChildProcess(
             stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
         ) as child,

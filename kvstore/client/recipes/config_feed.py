@@ -50,7 +50,8 @@ class BaseConfigFeed:
         turns: The turns of an instance that restarts for a change.
         service: The instance's registration, by which rollouts judge its health and traffic:
             ``SERVICE/INSTANCE``, or ``SERVICE`` if it is registered under the name ``instance``.
-        with_rules: Whether views and the cache include the ``rules`` for building a document.
+        format_name: The format of the document that the caller builds, if any. Reports name it,
+            and views and the cache then include the ``rules``.
 
     Raises:
         ValueError: A prefix, the name or the TTL is invalid.
@@ -67,7 +68,7 @@ class BaseConfigFeed:
         cache: str | os.PathLike[str] | None = None,
         turns: Turns | None = None,
         service: str = "",
-        with_rules: bool = False,
+        format_name: str = "",
     ) -> None:
         self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
         if problem := self._reporter.problem():
@@ -82,7 +83,7 @@ class BaseConfigFeed:
             raise ValueError(problem)
         self._transport = transport
         self._service = service
-        self._with_rules = with_rules
+        self._reporter.format = format_name
         self._ttl = ttl
         self._turns = turns
         subject = f"the configuration in {', '.join(map(quote_key, self._reporter.prefixes))}"
@@ -252,7 +253,7 @@ class BaseConfigFeed:
     def _new_reader(self) -> ViewReader:
         self._reporter.session = os.urandom(8).hex()
         return ViewReader(
-            self._transport, self._reporter, self._status, with_rules=self._with_rules
+            self._transport, self._reporter, self._status, with_rules=bool(self._reporter.format)
         )
 
     async def _read_briefly(self, reader: ViewReader) -> ConfigView | KvError:

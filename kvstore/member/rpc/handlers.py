@@ -27,10 +27,12 @@ from kvstore.member.rpc.lock_waiters import LockWaiters
 from kvstore.member.rpc.maintenance import MaintenanceHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
 from kvstore.member.rpc.readers.handlers import ReaderHandlers
+from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.handlers import RolloutHandlers
+from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.search import SearchHandlers
 from kvstore.member.rpc.service_accounts import CredentialHandlers
 from kvstore.member.rpc.sessions import Sessions
@@ -102,7 +104,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
     documents = Documents(access, checker, tasks)
     registry = ReaderRegistry(access, node.view, node.peers, node.credential_time)
-    readers = ReaderHandlers(access, registry, documents, tasks)
+    reports = ReportIndex(access, node.hub)
+    readers = ReaderHandlers(access, registry, InstanceReaders(access, reports), documents, tasks)
     policies = PolicyHandlers(backend, checker, tasks, readers)
     kv = KvHandlers(
         backend,
@@ -116,7 +119,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(waiters.stop)
     statuses = Statuses(backend)
     rollouts = RolloutHandlers(
-        access, node.hub, watch, kv, policies, statuses.states, tasks.deliveries
+        access, node.hub, reports, watch, kv, policies, statuses.states, tasks.deliveries
     )
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)

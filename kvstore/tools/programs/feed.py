@@ -68,7 +68,7 @@ def open_feed(
     turns: Turns | None = None,
     service: str = "",
     is_optional: bool = False,
-    with_rules: bool = False,
+    format_name: str = "",
 ) -> Iterator[Feed]:
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
 
@@ -85,7 +85,7 @@ def open_feed(
             cache=cache,
             turns=turns,
             service=service,
-            with_rules=with_rules,
+            format_name=format_name,
         )
     except ValueError as error:
         raise ArgumentError(str(error)) from error

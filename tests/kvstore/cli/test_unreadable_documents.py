@@ -2,6 +2,7 @@
 
 import json
 import re
+from dataclasses import dataclass
 
 import pytest
 
@@ -11,6 +12,8 @@ from kvstore.errors import ErrorKind
 from kvstore.tools.doctor import document_checks
 from kvstore.tools.doctor.document_checks import check_documents
 from kvstore.tools.programs.environment import flat_keys
+from kvstore.tools.programs.feed import open_feed
+from tests.e2e.processes import wait_for
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -65,6 +68,31 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
     add_reader("json", "prod/")
     assert "with this change, prod/ has no keys" in run("del", "--dry-run", "--prefix", "prod/")[2]
     assert apply("home: /")[2].count(warning) == 1
+
+
+def test_put_warns_about_an_override_in_typed_settings(db, run):
+    @dataclass
+    class Shop:
+        host: str
+        port: int
+
+    for key, value in {"base/host": "a", "base/port": "1", "prod/host": "b"}.items():
+        db.put(key, value)
+    with db.settings(Shop, "base/", "prod/", instance="one"):
+        wait_for("the report", lambda: b"one" in run("readers")[1], 60)
+        assert run("put", "base/port", "2")[2] == ""
+        assert "overridden by prod/host" in run("put", "base/host", "c")[2]
+        assert "prod/ has no keys" in run("del", "prod/host")[2]
+
+
+@pytest.mark.parametrize("format_name", ["", "json", "env"])
+def test_put_is_checked_in_the_format_of_run_and_render(db, run, format_name):
+    db.put("base/host", "a")
+    db.put("prod/host", "b")
+    with open_feed(Client.of(db.transport), [b"base/", b"prod/"], "one", format_name=format_name):
+        wait_for("the report", lambda: b"one" in run("readers")[1], 60)
+        assert "overridden by prod/host" in run("put", "base/host", "c")[2]
+        assert ("reading it fails" in run("put", "prod/path", "/")[2]) == (format_name == "env")
 
 
 def test_apply_updates_other_spellings_and_rejects_repeats(apply, db):

@@ -3,6 +3,7 @@
 The check builds each reader's response before and after the change, with the code that serves it.
 """
 
+import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias
@@ -174,10 +175,10 @@ class ReaderCheck:
             if each not in _empty_layers(before) and self._visibility.may_read([each])
         ]
         if problem and was_served:
-            if may_read:
+            if reader.required and emptied:
+                reason = _describe_emptied(emptied)
+            elif may_read:
                 reason = problem.removeprefix("kvstore: ")
-            elif reader.required and emptied:
-                reason = describe_empty_layers(emptied)
             else:
                 reason = HIDDEN
             return f"with this change, reading it fails: {reason}"
@@ -255,6 +256,16 @@ class ReaderCheck:
         )
         document: Document = await self._access.outcome(building.then)
         return "" if document.problem is None else document.problem.message
+
+
+def _describe_emptied(prefixes: list[str]) -> str:
+    """Say what follows when required layers lose their keys, and how to empty them on purpose."""
+    commands = " && ".join(f"kvstore put {shlex.quote(each)} ''" for each in prefixes)
+    return (
+        f"there are no keys under {', '.join(prefixes)}, and the URL has 'required', so agents "
+        "keep serving their old copy, with the deleted values; to empty the layer on purpose, "
+        f"run this after the deletion: {commands}"
+    )
 
 
 def _describe_merge(warnings: Sequence[str], *, may_read: bool) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
+from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
@@ -19,7 +20,7 @@ _STEP: Final = 64
 
 
 class ReaderHandlers:
-    """Lists the readers of ``/v1/config``, and checks writes for them.
+    """Lists the readers of ``/v1/config``, and checks writes for them and for instances.
 
     Attributes:
         table: This member's readers.
@@ -27,10 +28,16 @@ class ReaderHandlers:
     """
 
     def __init__(
-        self, access: SystemAccess, registry: ReaderRegistry, documents: Documents, tasks: Tasks
+        self,
+        access: SystemAccess,
+        registry: ReaderRegistry,
+        instances: InstanceReaders,
+        documents: Documents,
+        tasks: Tasks,
     ) -> None:
         self._access = access
         self._registry = registry
+        self._instances = instances
         self._documents = documents
         self._tasks = tasks
         self.table = registry.table
@@ -46,8 +53,9 @@ class ReaderHandlers:
         self._tasks.start(self._list(request, caller), reply)
 
     async def under(self, prefix: bytes) -> list[t.ConfigReader]:
-        """List the readers of any key under a prefix. It does not authorize."""
-        return (await self._registry.under(prefix)).readers
+        """List the readers of any key under a prefix, with instances. It does not authorize."""
+        readers = (await self._registry.under(prefix)).readers
+        return readers + await self._instances.under(prefix, readers)
 
     async def warnings(
         self,
@@ -68,6 +76,8 @@ class ReaderHandlers:
         access = self._access
         await access.admit(request, caller)
         response = await self._registry.under(request.prefix)
+        if request.with_instances:
+            response.readers += await self._instances.under(request.prefix, response.readers)
         # Permissions may have been revoked in the meantime.
         identity = await access.admit(request, caller)
         visibility = Visibility(read_coverage(access.backend.machine.auth, identity))

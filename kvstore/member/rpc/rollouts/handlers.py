@@ -29,6 +29,7 @@ class RolloutHandlers:
         self,
         access: SystemAccess,
         hub: WatchHub,
+        index: ReportIndex,
         watch: WatchHandlers,
         kv: KvHandlers,
         policies: PolicyHandlers,
@@ -42,7 +43,7 @@ class RolloutHandlers:
         )
         self.local_view = self._views.local_view
         self._reports = Reports(access, self._views)
-        self._index = ReportIndex(access, hub)
+        self._index = index
         self._services = RolloutServices(access)
         self.control = RolloutControl(access, kv, policies, self._index, states)
 

@@ -11,6 +11,7 @@ from kvstore.member.rpc.rollout_records import instance_id, report_key
 
 EXITS: Final = t.SYSTEM_PREFIX + b"exits/"
 """The last report of each process that removed it, until that report's lease expires."""
+FORMAT_LENGTH_MAX: Final = 16
 _revision: Final = attrgetter("revision")
 
 
@@ -24,6 +25,7 @@ def id_of(user: str, reporter: t.Reporter) -> str:
 def new_report(user: str, reporter: t.Reporter, key: bytes) -> t.InstanceReport:
     """Return a report that only identifies a process and its instance."""
     report = t.InstanceReport(id_of(user, reporter), reporter.name, user, reporter.prefixes)
+    report.format = reporter.format[:FORMAT_LENGTH_MAX]
     if reporter.main_session:
         report.name = reporter.main_name or reporter.name.rpartition("-")[0] or reporter.name
         report.workers = [instance_id(key, reporter.session)]

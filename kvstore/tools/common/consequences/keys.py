@@ -104,7 +104,7 @@ def _broken_readers(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         readers_only=True,
     )
     # Most prefixes have no readers, and then the values need not be sent.
-    listing = t.ConfigReadersRequest(request.common_prefix)
+    listing = t.ConfigReadersRequest(request.common_prefix, with_instances=True)
     if not reader.read_extension(listing, t.ConfigReadersResponse).readers:
         return
     request.puts = [t.PutRequest(put.key, put.resolve(reader)) for put in changes.puts]

@@ -207,11 +207,14 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         assert await read(host, f"{LAYERS}&required&format=env", root) == 200
         deletion = t.DeleteRangeRequest(b"base/", b"base0")
         probe = t.PolicyValidateRequest(deletes=[deletion], readers_only=True)
-        optional, required = sorted(
+        *optional, required = sorted(
             (await host.call("policy_validate", probe, dev)).warnings,
             key=lambda warning: "in env format (required):" in warning,
         )
-        assert optional.endswith("base/ has no keys")
+        assert len(optional) == 3, "one reader of the URL, and two instances"
+        for warning in optional:
+            assert warning.endswith("base/ has no keys")
+            assert " reads base/ + (hidden)" in warning
         assert required.startswith(
             "root at 10.0.0.7 reads base/ + (hidden) in env format (required)"
         )
@@ -268,3 +271,24 @@ async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: C
     for change in ({"db.host": "c"}, {"n": 3}):
         (warning,) = await patch(dev, "base/", change)
         assert warning.startswith("overrides not checked for 1 reader")
+
+
+@scenario(1)
+async def test_instance_counts_once_on_every_member_until_it_exits(cluster: Cluster) -> None:
+    client = RestClient(leader := await ready(cluster))
+    follower, _ = await cluster.followers()
+    reporter = t.Reporter([b"base/", b"prod/", b"services/db/"], "a", "1", format="x" * 100)
+    await report(follower, reporter)
+    await leader.put(b"services/db/a", b"a:1")
+    (warning,) = await patch(client, "base/", {"db": {"host": "a"}})
+    assert "reads base/ + prod/: a changed value has no effect there" in warning
+    deletes = [t.DeleteRangeRequest(b"services/db/a")]
+    probe = t.PolicyValidateRequest(deletes=deletes, readers_only=True)
+    assert (await leader.call("policy_validate", probe)).warnings == []
+
+    await report(follower, t.Reporter([b"other/"], "b", "1"))
+    await report(follower, reporter, remove=True)
+    assert await patch(client, "base/", {"db": {"host": "b"}}) == []
+    await report(follower, reporter)
+    await client("GET", f"{LAYERS}&format=json")
+    assert len(await patch(client, "base/", {"db": {"host": "c"}})) == 1

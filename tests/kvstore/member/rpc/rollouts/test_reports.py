@@ -36,8 +36,10 @@ def test_records_keep_their_format() -> None:
     assert key == b"__kvstore/reports/a%2Fb/%C3%A9%201/d09a8ff5da6058a5"
     stored = t.InstanceReport("i", "n", "u", [b"p/"], 3, 2, "r", "e")
     assert records.encode(stored) == (
-        b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null]'
+        b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null,"",""]'
     )
+    from_0_8 = b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null]'
+    assert msgspec.json.decode(from_0_8, type=t.InstanceReport) == stored
     rollout = t.Rollout(
         b"p/",
         "r",
@@ -54,8 +56,8 @@ def test_records_keep_their_format() -> None:
     )
     assert records.encode(rollout) == (
         b'["cC8=","r",[["cC9r",4,false,"",false,"",false,"",false,""]],["1"],5,6,true,"u","m","c",'
-        b'1,[["i","n",false,"",null,null,""]],0,"",null,0,0,[],false,0,false,null,false,"",false,'
-        b'"",0,false,"",false,"",0,[],false,"","",[]]'
+        b'1,[["i","n",false,"",null,null,"",false]],0,"",null,0,0,[],false,0,false,null,false,"",'
+        b'false,"",0,false,"",false,"",0,[],false,"","",[]]'
     )
     from_0_4 = (
         b'["cC8=","r",[["cC9r",4,false,"",false,"",false]],["1"],5,6,true,"u","m","c",1,'
