@@ -15,6 +15,7 @@ from kvstore.member.rpc import lock_waiters, maintenance, renewal_batches
 from kvstore.member.rpc.credentials import failed_logins
 from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.fairness.fair_queue import JOBS_MAX
+from kvstore.member.rpc.rollouts import report_writer
 from kvstore.member.server import inflight, routes
 from kvstore.member.server.grpc import framing
 from kvstore.shared.http import head_parser, intake
@@ -22,6 +23,7 @@ from kvstore.shared.http.h2 import frames, send_queue
 from kvstore.shared.http.h2 import limits as h2
 from kvstore.shared.http.h2.stream_slots import StreamSlots
 from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX
+from kvstore.shared.policy import layer_cache
 from kvstore.shared.runtime.throttled_log import INTERVAL_SECONDS
 from kvstore.store.auth.service_accounts import RETIRED_MAX
 from kvstore.store.watch.limits import WatchLimits
@@ -110,7 +112,10 @@ DEFAULTS: dict[str, int | str] = {
     "Waiting input per connection during [overload](../reference/members.md#overload)": size(
         intake.WAITING_BYTES_MAX
     ),
-    "Wait of a periodic gRPC keep-alive for others": seconds(renewal_batches.BATCH_SECONDS),
+    "Wait of a background request for others": seconds(renewal_batches.BATCH_SECONDS),
+    "Changed reports per transaction": size(report_writer.BATCH_BYTES),
+    "Queue of routine reports, and of other changed ones": size(report_writer.QUEUE_BYTES_MAX),
+    "Parsed layers, by a generous estimate": size(layer_cache.BYTES_MAX),
     "Chunk of a backup": size(maintenance.SNAPSHOT_CHUNK_BYTES),
     "HTTP/2 frame": size(frames.FRAME_BYTES_MAX),
     "HTTP/2 receive window": size(h2.WINDOW_IN_BYTES),

@@ -176,7 +176,7 @@ class Applier:
             self.state_hashes.note(result.index, self.machine.effects_hash)
         return count
 
-    def _start_huge(self, work: "Sliced[Applied]", until: float) -> None:
+    def _start_huge(self, work: "Sliced[Applied]", until: float = 0.0) -> None:
         began = self._loop.time()
 
         def done(result: "Applied | BaseException") -> None:

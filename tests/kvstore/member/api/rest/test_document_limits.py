@@ -75,7 +75,7 @@ def test_attempts(conflicts: int, status: int, port: int) -> None:
     ("reads", "start"), [(CHECK_READS_MAX, "checked"), (CHECK_READS_MAX + 1, "cannot check all")]
 )
 def test_reads_for_consequences(reads: int, start: str) -> None:
-    def check(send, _) -> list[str]:
+    def check(send, _, **__) -> list[str]:
         for number in range(reads):
             send(calls.RANGE, t.RangeRequest(b"%d" % number))
         return ["checked"]
