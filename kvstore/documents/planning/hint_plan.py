@@ -168,7 +168,9 @@ class HintPlanner:
             may_move: Whether other keys may get a new rank, if the source has moved them.
         """
         order, ranks = self._hints.order, self._ranks
-        is_forced = may_move and self._options.first_hints is FirstHints.ALWAYS
+        # The hint lines of an export name their keys' positions.
+        is_explicit = self._options.first_hints is FirstHints.ALWAYS or not self._hints.is_file
+        is_forced = may_move and is_explicit
         inserted = self._ranked(with_new_keys(order, ranks))
         candidates = [inserted]
         plain = {key for key in order if ranks.get(key) == ""}
