@@ -273,3 +273,9 @@ def test_pipe_is_rejected_with_advice(run):
     with os.fdopen(reader, "rb"), os.fdopen(writer, "wb"):
         err = run("export", "app/", "out", f"--from-backup=/dev/fd/{reader}")[2]
     assert "is a pipe; save it to a file first" in err
+
+
+def test_prefix_without_a_slash_names_its_neighbors(run, db):
+    back_up_values({b"app/a": b"1"})
+    db.put("apple/a", "1")
+    assert "also covers 'apple/'" in run("revert", "--prefix=app", SOURCE, "--dry-run")[2]

@@ -1,0 +1,129 @@
+"""Commands say what a prefix also covers, and which rules a renamed key loses."""
+
+import io
+import re
+import shlex
+import shutil
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvstore.client import Client
+from kvstore.tools.common.policies import Policies
+from kvstore.types import POLICY_RULES, Policy
+from tests.kvstore.cli.support import set_policy
+from tests.rules.callers import COVER_NEIGHBORS, RENAME_KEYS
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+GRANTS = [
+    "token create shop --read {}",
+    "init client prod shop --write {}",
+    "init client prod shop --cert --read {}",
+    "role grant-permission team read --prefix {}",
+]
+LINES = [
+    *GRANTS,
+    "del --prefix {}",
+    "txn",
+    "revert --prefix {} --to 3",
+    "apply -y --prune --prefix {} files",
+    "rollout start --steps=none --prune --prefix {} files",
+]
+
+
+@pytest.fixture
+def command(run, db, tmp_path, monkeypatch):
+    """Return a function that runs a line with a prefix, and returns its code and its errors."""
+    monkeypatch.chdir(tmp_path)
+    admin = nullcontext(Client.of(db.transport))
+    monkeypatch.setattr("kvstore.cli.init.commands._admin_client", lambda _: admin)
+    for key in ("node1", "config/shop/a", "config/shop/b", "config/shopping/a", "node2"):
+        db.put(key, "x")
+    run("role", "add", "team")
+    Path("files").mkdir()
+    Path("files/a").write_text("x")
+
+    def command(line, prefix):
+        if line.startswith("init") and not Path("prod").exists():
+            run("init", "prod", "n1=127.0.0.1")
+        transaction = io.BytesIO(f"\ndel --prefix {prefix}\n\n\n".encode())
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(transaction))
+        return run(*line.format(prefix).split())[::2]
+
+    return command
+
+
+def test_every_caller_has_a_line():
+    assert all(any(line.startswith(name) for line in LINES) for name in COVER_NEIGHBORS.commands)
+
+
+@pytest.mark.parametrize("line", LINES)
+def test_neighbor_is_named(command, line):
+    code, errors = command(line, "config/shop")
+    assert re.search(r"no trailing slash.*config/shopping/.*use the prefix 'config/shop/'", errors)
+    assert bool(code) == ("--prune" in line)
+
+
+@pytest.mark.parametrize("prefix", ["config/shop/", "config", "node"])
+@pytest.mark.parametrize("line", [GRANTS[0], *LINES[3:-2]])
+def test_prefix_without_a_neighboring_folder_is_quiet(command, line, prefix):
+    code, errors = command(line, prefix)
+    assert (code, "slash" in errors) == (0, False)
+
+
+@pytest.mark.parametrize("prefix", ["config/shop", "config/shop/*"])
+@pytest.mark.parametrize("line", GRANTS[:3])
+def test_advice_corrects_a_credential(command, run, db, line, prefix):
+    errors = command(line, prefix)[1]
+    assert ("not a wildcard" in errors) == ("*" in prefix)
+    shutil.rmtree("prod/clients/shop", ignore_errors=True)
+    assert "is in use by" in command(line, "config/shop/")[1]
+    assert run(*shlex.split(re.findall(r"`kvstore (.*?)`", errors)[0]))[0] == 0
+    assert command(line, "config/shop/")[0] == 0
+    assert [each.key for each in Client.of(db.transport).role_get("shop").perm] == [b"config/shop/"]
+
+
+def test_advice_corrects_a_role(command, run, db):
+    command(GRANTS[3], "config/shop")
+    run(*shlex.split(re.findall(r"`kvstore (.*?)`", command(GRANTS[3], "config/shop/")[1])[0]))
+    assert [each.key for each in Client.of(db.transport).role_get("team").perm] == [b"config/shop/"]
+    assert "not a wildcard" in command("role grant-permission team read {}", "config/*")[1]
+
+
+LOSSES = {
+    "schema": ('{"type": "object"}', "the schema"),
+    "secret": (True, "the secret masking"),
+    "require_message": (True, "the message requirement"),
+    "keep_versions": (5, "the history limit"),
+    "keep_seconds": (3600, "the history limit"),
+    "quota_bytes": (10**6, "the quota"),
+    "require_rollout": (True, "the rollout requirement"),
+    "require_approval": (True, "the approval requirement"),
+    "min_bake_seconds": (60, "the minimum bake time"),
+    "check_formats": (True, "the format checks"),
+    "format": ("gateway", "the gateway validation"),
+}
+
+
+@pytest.mark.parametrize("rule", POLICY_RULES)
+def test_each_rule_is_lost_only_if_the_target_lacks_it(rule):
+    value, name = LOSSES[rule]
+    shared: dict[str, Any] = {"schema": "{}"} if rule == "check_formats" else {}
+    equal = [Policy(prefix, **(shared | {rule: value})) for prefix in (b"gateway/", b"equal/")]
+    policies = Policies([*equal, Policy(b"new/", **shared)])
+    targets = (b"gateway/b", b"equal/a", b"new/a")
+    (warning,) = policies.rename_warnings((b"gateway/a", target) for target in targets)
+    assert warning.startswith(f"new/a loses {name}")
+
+
+@pytest.mark.parametrize("name", RENAME_KEYS.commands)
+def test_rename_names_the_rules_of_nested_and_enclosing_policies(run, db, name):
+    db.put("team/shop/a", "x")
+    set_policy(db, prefix=b"team/shop/", schema='{"type": "object"}')
+    set_policy(db, prefix=b"team/", require_rollout=True, quota_bytes=10**6)
+    code, _, errors = run(name, "--prefix", "team/shop", "new", "--emergency", "-m", "why")
+    losses = re.findall(r"new/a loses the (\w+)", errors)
+    assert (code, losses) == (0, ["schema", "rollout", "quota"])
