@@ -36,11 +36,11 @@ def forwarded_request_headers(
     The result is the same for every request with this head. ``CDN-Loop`` (RFC 8586) detects
     forwarding loops.
     """
-    fields = reserved.strip(head.headers)
+    first = dict(reversed(head.headers))
+    fields = reserved.strip(head.headers) if any(map(reserved.__getitem__, first)) else head.headers
     if isinstance(fields, GatewayError):
         return fields
     policy = decision.policy
-    first = dict(reversed(head.headers))
     client_host = first.get(b"host") or decision.service.encode()
     removed = policy.without
     if b"connection" in first:
@@ -56,24 +56,21 @@ def forwarded_request_headers(
             f"The request passed through {GATEWAYS_MAX} gateways. Check whether an instance of "
             f"{decision.service!r} is registered with a gateway's address.",
         )
-    kept = [
-        b"%b: %b\r\n" % field
-        for field in fields
-        if field[0] not in _NOT_FORWARDED and field[0] not in removed
-    ]
+    removed = _NOT_FORWARDED | removed if removed else _NOT_FORWARDED
+    kept = [b"Host: " + (policy.host or client_host)]
+    kept += [b": ".join(field) for field in fields if field[0] not in removed]
     if b"content-length" in first and not int(first[b"content-length"]):
         # The client connection adds every other length. Some servers respond 411 without this one.
-        kept.append(b"Content-Length: 0\r\n")
+        kept.append(b"Content-Length: 0")
     if b"te" in first and b"trailers" in first[b"te"].lower():
-        kept.append(b"TE: trailers\r\n")
-    kept.append(b"CDN-Loop: %b%b\r\n" % (loop + b", " if loop else b"", _OWN_NAME))
+        kept.append(b"TE: trailers")
+    kept.append(b"CDN-Loop: %b%b" % (loop + b", " if loop else b"", _OWN_NAME))
     # Send the client's host even if the route rewrites it, because links are built from it.
-    kept.append(b"X-Forwarded-Host: %b\r\n" % client_host)
+    kept.append(b"X-Forwarded-Host: " + client_host)
     if decision.prefix and not decision.base:
-        kept.append(b"X-Forwarded-Prefix: %b\r\n" % decision.prefix)
-    if consumer is not None:
-        kept.append(consumer.lines)
-    return b"Host: %b\r\n%b%b" % (policy.host or client_host, b"".join(kept), policy.headers)
+        kept.append(b"X-Forwarded-Prefix: " + decision.prefix)
+    kept.append(policy.headers if consumer is None else consumer.lines + policy.headers)
+    return b"\r\n".join(kept)
 
 
 def forwarded_trailers(lines: bytes, policy: Policy) -> bytes:

@@ -56,7 +56,7 @@ class Request(msgspec.Struct, gc=False):
         is_grpc: Whether it is a gRPC call, which needs HTTP/2 end to end.
         decision: The gateway's cached decision. Identical bytes yield the same ``Request``.
         has_trailers: Whether an HTTP/2 request announces trailers, which may follow any body.
-        template: An identity shared by requests that differ only in their target and IDs, or None.
+        template: A key shared by requests that differ only in their target and IDs, or None.
     """
 
     head: RequestHead

@@ -1,4 +1,4 @@
-"""Reuse of parsed HTTP/1 request heads that differ only in their target and IDs.
+"""Reuse of parsed HTTP/1 request heads that differ only in their target, IDs and user.
 
 A client sends the same headers with most requests, but a new path and a new trace each time::
 
@@ -6,9 +6,12 @@ A client sends the same headers with most requests, but a new path and a new tra
     Host: shop                      ->      Host: shop
     traceparent: 00-4bf92f35...             traceparent: ...
 
+Users of one application also differ in their cookies and tokens. Those are substituted too, so that
+any number of users share a template, but they remain part of ``Request.template``.
+
 ``read_request`` parses the first such head, which becomes the template of the later ones. Only
-visible ASCII is substituted, which is always valid in these places. Every other byte must equal the
-template's, so the result is always that of ``read_request``.
+printable ASCII is substituted, which is always valid in these places. Every other byte must equal
+the template's, so the result is always that of ``read_request``.
 """
 
 import re
@@ -24,23 +27,24 @@ ID_HEADERS: Final = HEADER_NAMES | {b"x-request-id"}
 """The headers whose values may differ from the template's. They must not affect framing,
 authentication or the gateway's ``forwarded_request_headers``.
 """
+USER_HEADERS: Final = frozenset({b"authorization", b"cookie"})
 TEMPLATES_MAX: Final = 1024
-TEMPLATE_BYTES_MAX: Final = 2048
+TEMPLATE_BYTES_MAX: Final = 4096
 
 _match_line: Final = re.compile(
     rb"(GET|POST|PUT|PATCH|DELETE|HEAD|OPTIONS) (/[!-~]*+)( HTTP/1\.[01]\r\n.*)", re.DOTALL
 ).match
-_split_at_ids: Final = re.compile(
-    rb"\r\n((?i:%b)): ([!-~]++)(?=\r\n)" % b"|".join(sorted(ID_HEADERS))
+_split_at_values: Final = re.compile(
+    rb"\r\n((?i:%b)): ([!-~][ -~]*+)(?<! )(?=\r\n)" % b"|".join(sorted(ID_HEADERS | USER_HEADERS))
 ).split
-"""Returns the text before each ID header, its name and its value, and then the remaining text."""
+"""Returns the text before each ID or user header, its name and value, and then the rest."""
 
 
 class _Template(msgspec.Struct, frozen=True, gc=False):
     """A parsed head, with the index and name of each header whose value is substituted."""
 
     request: Request
-    ids: tuple[tuple[int, bytes], ...]
+    substituted: tuple[tuple[int, bytes], ...]
 
 
 class HeadTemplates:
@@ -65,33 +69,37 @@ class HeadTemplates:
         if line is None:
             return self._identical.keep(raw, read_request(raw))
         method, target, rest = line.groups()
-        parts = _split_at_ids(rest)
+        parts = _split_at_values(rest)
         values = parts[2::3]
         del parts[2::3]
         key = (method, *parts)
         template = self._templates.get(key)
         if template is None:
-            request = read_request(raw)
-            request.template = object()
+            template = _Template(read_request(raw), _positions(parts))
+            template.request.template = object()
             if len(self._templates) >= TEMPLATES_MAX:
                 self._templates.clear()
-            self._templates[key] = _Template(request, _id_positions(parts))
-        else:
-            first = template.request
-            headers = first.head.headers
-            if values:
-                fields = list(headers)
-                for index, name in template.ids:
-                    fields[index] = (name, values.pop(0))
-                headers = tuple(fields)
-            head = RequestHead(method, target, headers, first.head.minor)
-            request = msgspec.structs.replace(first, head=head, decision=None)
+            self._templates[key] = template
+        first = template.request
+        headers, identity, has_id = first.head.headers, first.template, False
+        if values:
+            fields = list(headers)
+            for index, name in template.substituted:
+                value = values.pop(0)
+                fields[index] = (name, value)
+                if name in USER_HEADERS:
+                    identity = (identity, value)
+                else:
+                    has_id = True
+            headers = tuple(fields)
+        head = RequestHead(method, target, headers, first.head.minor)
+        request = msgspec.structs.replace(first, head=head, template=identity)
         # A head with an ID is not sent again.
-        return request if len(parts) > 1 else self._identical.keep(raw, request)
+        return request if has_id else self._identical.keep(raw, request)
 
 
-def _id_positions(parts: list[bytes]) -> tuple[tuple[int, bytes], ...]:
-    """Locate the ID headers in a split head without values. Each header has exactly one line."""
+def _positions(parts: list[bytes]) -> tuple[tuple[int, bytes], ...]:
+    """Locate the substituted headers in a split head without values. Each has exactly one line."""
     positions = []
     index = -1
     for at in range(1, len(parts), 2):

@@ -21,16 +21,15 @@ MEMO_BLOCK_BYTES_MAX: Final = 1024
 T = TypeVar("T")
 
 _NAME: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9a-z]+")
-_VALUE: Final = re.compile(rb"[^\0\r\n]*")
-"""Like Go's servers, this accepts surrounding whitespace, although RFC 9113 §8.2.1 forbids it: a
-client without a token sends "Bearer ".
-"""
+_NUL, _CR, _LF = b"\0\r\n"
 _DIGITS: Final = re.compile(rb"[0-9]+")
 _REQUEST_PSEUDO: Final = frozenset({b":method", b":scheme", b":path", b":authority"})
 _REQUIRED: Final = frozenset({b":method", b":scheme", b":path"})
 _HTTP1_ONLY: Final = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
 )
+_RESTRICTED: Final = _HTTP1_ONLY | {b"te", b"content-length"}
+"""The names that have their own rule in ``is_valid_field``."""
 
 
 class MalformedHeaders(enum.Enum):
@@ -50,26 +49,35 @@ def is_valid_field(field: Field) -> bool:
             return False
         if name == b"content-length" and _DIGITS.fullmatch(value) is None:
             return False
-    return _VALUE.fullmatch(value) is not None
+    return _is_valid_value(value)
+
+
+def _is_valid_value(value: bytes) -> bool:
+    # Like Go's servers, this accepts surrounding whitespace, although RFC 9113 §8.2.1 forbids it: a
+    # client without a token sends "Bearer ".
+    return not (_NUL in value or _CR in value or _LF in value)
 
 
 def validate_request_head(fields: list[Field]) -> MalformedHeaders | None:
     """Validate a header list (RFC 9113 §8.2, §8.3). Return None for a valid request head."""
-    pseudo: set[bytes] = set()
-    has_regular = False
-    for field in fields:
-        name = field[0]
-        if name[:1] == b":":
-            if has_regular or name in pseudo or name not in _REQUEST_PSEUDO:
-                return MalformedHeaders.MALFORMED
-            pseudo.add(name)
-        else:
-            has_regular = True
-        if not is_valid_field(field):
-            return MalformedHeaders.MALFORMED
+    if not fields:
+        return MalformedHeaders.TRAILERS
+    # Checking all names and all values at once is several times faster than checking each field.
+    names, values = zip(*fields, strict=True)
+    pseudo = _REQUEST_PSEUDO.intersection(names)
+    # An unknown, repeated or late pseudo-header leaves a colon among these names.
+    regular = names[len(pseudo) :]
+    if regular and not (all(regular) and _NAME.fullmatch(b"".join(regular))):
+        return MalformedHeaders.MALFORMED
+    if not _is_valid_value(b"".join(values)):
+        return MalformedHeaders.MALFORMED
+    if not _RESTRICTED.isdisjoint(regular) and not all(
+        is_valid_field(field) for field in fields if field[0] in _RESTRICTED
+    ):
+        return MalformedHeaders.MALFORMED
     if not pseudo:
         return MalformedHeaders.TRAILERS
-    if not pseudo >= _REQUIRED or (b":path", b"") in fields:
+    if not pseudo >= _REQUIRED or not values[names.index(b":path")]:
         return MalformedHeaders.MALFORMED
     return None
 

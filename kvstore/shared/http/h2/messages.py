@@ -5,6 +5,8 @@ is rejected.
 """
 
 import re
+from collections.abc import Container
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 from kvstore.shared.http.bodies import CHUNKED
@@ -28,6 +30,10 @@ from kvstore.shared.http.trailers import trailer_lines
 _METHOD: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]{1,32}")
 TARGET: Final = re.compile(rb"/[\x21-\x7e\x80-\xff]*|\*")
 VALUE: Final = re.compile(rb"[\t\x20-\x7e\x80-\xff]*")
+_IS_VALUE_BYTE: Final = bytes(bool(VALUE.fullmatch(bytes([code]))) for code in range(256))
+"""A translation table, which checks long cookies and tokens faster than the pattern does."""
+_REARRANGED: Final = frozenset({b":method", b":scheme", b":path", b":authority", b"cookie"})
+_value_of: Final = itemgetter(1)
 _STATUS: Final = re.compile(rb"[1-5][0-9]{2}")
 _METHODS_WITH_BODY: Final = (b"PATCH", b"POST", b"PUT")
 _LENGTH_DIGITS_MAX: Final = 18
@@ -47,46 +53,39 @@ def read_request_fields(fields: list[Field]) -> Requests | bytes | MalformedHead
         return trailer_lines(fields) if is_valid else MalformedHeaders.MALFORMED
     if problem is not None:
         return problem
-    pseudo: dict[bytes, bytes] = {}
-    headers: list[Field] = []
-    cookies: list[bytes] = []
-    for name, value in fields:
-        if name[:1] == b":":
-            pseudo[name] = value
-        elif name == b"cookie":
-            cookies.append(value)
-        else:
-            headers.append((name, value.strip(b" \t")))
-    if cookies:
+    by_name = dict(fields)
+    headers = [(name, value.strip(b" \t")) for name, value in fields if name not in _REARRANGED]
+    if b"cookie" in by_name:
         # RFC 9113 §8.2.3: HTTP/1 requires a single Cookie line.
+        cookies = [value for name, value in fields if name == b"cookie"]
         headers.append((b"cookie", b"; ".join(cookies)))
-    hosts = {value for name, value in headers if name == b"host"}
-    authority = pseudo.get(b":authority")
-    if authority is not None:
-        # Some Go tools pass a whole URL to gRPC.
-        hosts.add(authority.removeprefix(b"http://"))
-    length = _length(headers)
+    length = _length(headers) if b"content-length" in by_name else CHUNKED
+    method, target = by_name[b":method"], by_name[b":path"]
     if (
-        len(hosts) != 1
-        or len(headers) > HEADERS_MAX
+        len(headers) > HEADERS_MAX
         or length is None
-        or not _METHOD.fullmatch(pseudo[b":method"])
-        or not TARGET.fullmatch(pseudo[b":path"])
-        or not all(VALUE.fullmatch(value) for _, value in headers)
+        or not _METHOD.fullmatch(method)
+        or not TARGET.fullmatch(target)
+        or 0 in b"".join(map(_value_of, headers)).translate(_IS_VALUE_BYTE)
     ):
         return MalformedHeaders.MALFORMED
-    [host] = hosts
-    if not HOST.fullmatch(host):
+    hosts = set()
+    if b"host" in by_name:
+        hosts = {value for name, value in headers if name == b"host"}
+        headers = [field for field in headers if field[0] != b"host"]
+    if b":authority" in by_name:
+        # Some Go tools pass a whole URL to gRPC.
+        hosts.add(by_name[b":authority"].removeprefix(b"http://"))
+    if len(hosts) != 1 or not HOST.fullmatch(host := hosts.pop()):
         return MalformedHeaders.MALFORMED
-    rest = [field for field in headers if field[0] != b"host"]
-    head = RequestHead(pseudo[b":method"], pseudo[b":path"], ((b"host", host), *rest))
-    return _requests(head, host_name(host), length)
+    head = RequestHead(method, target, ((b"host", host), *headers))
+    return _requests(head, by_name, host_name(host), length)
 
 
-def _requests(head: RequestHead, host: bytes, length: int) -> Requests:
-    expects = head.first(b"expect") is not None
-    has_trailers = head.first(b"trailer") is not None
-    call = is_grpc(head)
+def _requests(head: RequestHead, names: Container[bytes], host: bytes, length: int) -> Requests:
+    expects = b"expect" in names
+    has_trailers = b"trailer" in names
+    call = b"content-type" in names and is_grpc(head)
     empty = head
     if length == CHUNKED and head.method in _METHODS_WITH_BODY:
         # HTTP/1 servers may require a length for these methods (RFC 9110 §8.6).

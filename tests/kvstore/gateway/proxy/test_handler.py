@@ -100,3 +100,13 @@ async def test_calls_by_name_obey_their_current_route() -> None:
         assert await status(front, "/web/1") == 401
         set_routes(front, calls="by_name: true\nrate_limit: {requests: 2, per: 1h}")
         assert [await status(front, "/web/1") for _ in range(3)] == [200, 200, 429]
+
+
+async def test_similar_request_has_its_own_cookies_and_credentials() -> None:
+    consumer = {"groups": ["staff"], "keys": [{"sha256": hash_of_key(KEY)}]}
+    async with gateway(await FakeInstance(echo_request).start()) as front:
+        set_routes(front, site=ALLOW)
+        front.registry.apply({b"gateway/consumers/ada": json.dumps(consumer).encode()})
+        for cookie in ("cookie: a=1", "cookie: a=2"):
+            assert cookie.encode() in await get(front, "/1", cookie, f"Authorization: Bearer {KEY}")
+            assert await status(front, "/2", cookie, "Authorization: Bearer other") == 401

@@ -12,6 +12,7 @@ from kvstore.shared.http.head_parser import Request, head_end, read_request
 from kvstore.shared.http.head_templates import TEMPLATE_BYTES_MAX, TEMPLATES_MAX, HeadTemplates
 
 HEAD = b"POST /a?b HTTP/1.1\r\nB3: 1\r\nHost: a\r\nX-Request-Id: 2\r\nContent-Length: 3\r\n\r\n"
+USER_HEAD = b"GET / HTTP/1.1\r\nCookie: a; b\r\nHost: a\r\nAuthorization: c d\r\n\r\n"
 LINES = [
     b"traceparent: $",
     b"Traceparent:$",
@@ -20,6 +21,9 @@ LINES = [
     b"X-Request-ID: $",
     b"b3: $",
     b" b3: $",
+    b"Authorization: Bearer $",
+    b"cookie: a=$; b=$",
+    b"Cookie:  $",
     b"X-Empty:",
     b"X-Other: b3: $",
     b"Host: $",
@@ -53,12 +57,13 @@ def test_similar_heads_equal_parsed_ones(
         assert outcome(heads.read, raw) == outcome(read_request, raw)
 
 
-def test_no_inserted_byte_escapes_validation() -> None:
-    for position in range(len(HEAD)):
+@pytest.mark.parametrize("head", [HEAD, USER_HEAD])
+def test_no_inserted_byte_escapes_validation(head: bytes) -> None:
+    for position in range(len(head)):
         heads = HeadTemplates()
-        heads.read(HEAD)
+        heads.read(head)
         for code in range(256):
-            raw = HEAD[:position] + bytes([code]) + HEAD[position:]
+            raw = head[:position] + bytes([code]) + head[position:]
             assert outcome(heads.read, raw) == outcome(read_request, raw)
 
 
@@ -74,6 +79,15 @@ def test_no_inserted_byte_escapes_validation() -> None:
 def test_only_target_and_ids_may_differ(old: bytes, new: bytes, is_shared: bool) -> None:
     heads = HeadTemplates()
     assert (heads.read(HEAD).template is heads.read(HEAD.replace(old, new)).template) == is_shared
+
+
+@pytest.mark.parametrize("value", [b"a; b", b"c d"])
+def test_users_share_the_parsing_but_not_the_identity(value: bytes) -> None:
+    heads = HeadTemplates()
+    first = heads.read(USER_HEAD).template
+    for number in range(TEMPLATES_MAX + 1):
+        assert heads.read(USER_HEAD.replace(value, b"%d" % number)).template != first
+    assert heads.read(USER_HEAD.replace(b"/ ", b"/other ")).template == first
 
 
 def test_templates_are_bounded() -> None:
