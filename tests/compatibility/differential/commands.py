@@ -157,12 +157,12 @@ service deregister web b
 compaction 3
 auth disable
 auth enable
-~ member add other --peer-urls http://127.0.0.1:1 --learner -w json
+member add other --peer-urls invalid --learner
 """
 """After ``~``, only the output's shape counts. New writes go last, because they shift revisions."""
 
 LINES: Final = [
-    *(f"run --no-report --prefix {' --prefix '.join(each)} -- env -0" for each in LAYERS[:19]),
+    *(f"run --no-report --prefix {' --prefix '.join(each)} -- env -0" for each in LAYERS),
     *_SCRIPT.strip().splitlines(),
 ]
 
@@ -198,9 +198,11 @@ def record(source: Path, url: str, directory: Path) -> dict[str, Any]:
     printed = subprocess.check_output(command, cwd=directory, env=variables)
     results = {}
     for line, result in zip(LINES, json.loads(printed), strict=True):
-        text = result["output"].replace(str(directory), ".").replace(str(source), "SOURCE")
+        text = result["output"].replace(str(directory), ".")
         if line.endswith("env -0"):
-            text = "\n".join(sorted(text.split("\0")))
+            text = "\n".join(
+                sorted(it for it in text.split("\0") if it.split("=")[0] not in variables)
+            )
         result["output"] = shape(parse(text)) if line.startswith("~") else parse(text)
         results[f"kvstore {line.removeprefix('~ ')}"] = result
     return results

@@ -26,7 +26,11 @@ INTENDED: Final = {
         Intended(r"/v1/service-summaries", "The route is new."),
         Intended(
             r"layers/(yaml|json)/.*layers/items/|layers/items/.*layers/(yaml|json)/",
-            "Overriding one item of a list dropped or renumbered the others.",
+            "Overriding one item of a list dropped the others, and a list did not replace items.",
+        ),
+        Intended(
+            r"layers/(dotted|whole)/&prefix=layers/(dotted|whole)/&format=(json|yaml)",
+            "Dotted names were merged into an object of keys, but not into one of a whole file.",
         ),
         Intended(
             r"^kvstore history",

@@ -70,7 +70,8 @@ TARGETS: Final = {
 
 _VALUES: Final = {
     "against": "services/", "bake": "1h", "depth": "1", "digest": "x", "error": "crashed",
-    "format": "json", "from": "app/db", "id": "first", "ids": "7", "ignore": "latency",
+    "format": "json", "from": "app/db", "id": "5c1e7a90b3d2f401", "ids": "7",
+    "ignore": "latency",
     "in": "keys", "instance": "a", "lease": "7", "limit": "1", "profile": "prod", "revision": "2",
     "revisions": "2,3", "search": "db", "separator": "/", "service": "web", "session": "s",
     "since": "1h", "skip": "1", "start": "web", "steps": "1,100%25", "tag": "blue",
@@ -79,17 +80,19 @@ _VALUES: Final = {
 }  # fmt: skip
 """A valid value of each parameter that is not a flag."""
 
-_ROLLOUT: Final = {"id": "first", "changes": [{"key": "config/shop/rps", "value": "5"}]}
+_ROLLOUT: Final = {"id": "5c1e7a90b3d2f401", "changes": [{"key": "config/shop/rps", "value": "5"}]}
 _BODIES: Final = {
     "PUT /v1/instances/{instance}": {"revision": 2},
     "POST /v1/rollouts/{prefix}": _ROLLOUT | {"steps": ["1", "100%"]},
-    "PATCH /v1/rollouts/{prefix}": {"id": "first", "action": "abort"},
     "PUT /v1/issuers/{name}": {"issuer": "https://127.0.0.1:1", "audiences": ["kvstore"]},
     "POST /v1/password": {"current_password": "secret", "new_password": "another"},
 }
 """The bodies that replace the document's examples."""
 
-_MEASURED: Final = ("/v1/cluster", "/v1/top", "/v1/leases", "/v1/tokens", "/v1/issuers")
+_MEASURED: Final = ("/v1/leases", "/v1/tokens", "/v1/issuers")
+"""Like writes, these are compared by their fields and types."""
+_LOAD_DEPENDENT: Final = ("/v1/cluster", "/v1/top")
+"""Their lists and nulls vary, so only their top-level fields are compared."""
 _HEADERS: Final = ("content-type", "etag", "cache-control", "x-kvstore-")
 
 
@@ -208,7 +211,9 @@ def record(session: Session) -> dict[str, Any]:
         for request in requests_of(route):
             response = session.send(request)
             response["body"] = parse(response["body"])
-            if not route.startswith("GET") or request.target.startswith(_MEASURED):
+            if request.target.startswith(_LOAD_DEPENDENT):
+                response["body"] = [dict.fromkeys(each) for each in response["body"]]
+            elif not route.startswith("GET") or request.target.startswith(_MEASURED):
                 response |= {part: shape(response[part]) for part in ("headers", "body")}
             results[str(request)] = response
     return results

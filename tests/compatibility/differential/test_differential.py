@@ -11,7 +11,7 @@ from tests.compatibility.differential.intended import INTENDED
 from tests.compatibility.differential.recording import record
 from tests.e2e.versions import ROOT, source_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")
