@@ -14,7 +14,7 @@ from kvstore.client.settings.layers import layer_prefix
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def feed_options(command: F) -> F:
+def feed_options(command: F, *, requires_prefix: bool = True) -> F:
     """Add ``--prefix``, ``--instance`` and ``--no-report`` to a command."""
     command = click.option(
         "--no-report", is_flag=True, help="Do not report results or take part in rollouts."
@@ -26,7 +26,7 @@ def feed_options(command: F) -> F:
         "--prefix",
         "prefixes",
         multiple=True,
-        required=True,
+        required=requires_prefix,
         metavar="PREFIX",
         callback=lambda _, __, given: [layer_prefix(os.fsencode(each)) for each in given],
         help="Prefix to read. Repeatable: later prefixes override earlier ones.",

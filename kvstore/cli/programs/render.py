@@ -36,7 +36,7 @@ from kvstore.types import INSTANCE_PREFIXES_MAX
 @click.argument(
     "paths", metavar="[TEMPLATE] DEST", nargs=-1, type=click.Path(readable=False, allow_dash=True)
 )
-@feed_options
+@partial(feed_options, requires_prefix=False)
 @click.option(
     "--service",
     default="",
@@ -101,7 +101,8 @@ def render(
 
     The template calls key("db/host"), keys("db/") and service("web"). A missing key or a failed
     command rejects the change: the file keeps the previous keys, and still follows the services. A
-    rejected change is retried. If DEST is -, the result is printed once.
+    rejected change is retried. If DEST is -, the result is printed once. A template without keys
+    needs no --prefix.
     """
     # Imported lazily for `kvstore --help`.
     from kvstore.tools.programs.document import document_of
@@ -113,13 +114,17 @@ def render(
     _check_service(service, instance, no_report=no_report)
     source, dest = None if format_name else Path(paths[0]), paths[-1]
     template = None if source is None else Template(source)
+    if not prefixes and (template is None or template.uses_keys):
+        raise click.UsageError("Missing option '--prefix', which --format, key() and keys() need.")
     follow_cluster(client, *([partial(_check_template, source)] if source else []))
     destination = Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
     if dest != "-" and destination.undo_unchecked():
         log(f"warning: the last --check was interrupted; restored the previous {dest}")
     services = [] if template is None else template.service_prefixes
-    if services and len(prefixes) + len(services) > INSTANCE_PREFIXES_MAX:
+    count = len(prefixes) + len(services)
+    # A feed needs at least one prefix, even for a template that reads nothing.
+    if not count or (services and count > INSTANCE_PREFIXES_MAX):
         services = [SERVICES.encode()]
 
     health = ServiceStatuses(client.transport, services)
@@ -142,7 +147,8 @@ def render(
         )
         if not (keys if template is None else output.strip()) and not allow_empty:
             subject = source or dest
-            raise Rejected(f"{subject}: the output is empty; check --prefix, or pass --allow-empty")
+            cause = "--prefix" if prefixes else "the services"
+            raise Rejected(f"{subject}: the output is empty; check {cause}, or pass --allow-empty")
         content, checksum = with_checksum(output)
         if dest == "-":
             sys.stdout.buffer.write(content)

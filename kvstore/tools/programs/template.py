@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import jinja2
 import msgspec
-from jinja2 import nodes
+from jinja2 import meta, nodes
 from jinja2.runtime import Context
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
@@ -79,6 +79,7 @@ class Template:
 
     Attributes:
         service_prefixes: The prefixes of the services that the template uses.
+        uses_keys: Whether it refers to ``key`` or ``keys``.
         host_names: The lookups for ``service(NAME, resolvable=true)``.
 
     Raises:
@@ -105,6 +106,7 @@ class Template:
         try:
             tree = self._sandbox.parse(source)
             self.service_prefixes = _service_prefixes(tree)
+            self.uses_keys = bool(meta.find_undeclared_variables(tree) & {"key", "keys"})
             if load := next(tree.find_all(_LOADS), None):
                 raise Rejected(f"{path}:{load.lineno}: a template cannot load other files")
             self._template = self._sandbox.from_string(tree)

@@ -82,6 +82,17 @@ def test_render_once_fails_and_keeps_its_file_if_it_cannot_read(
     assert (tmp_path / "out").read_text() == content
 
 
+def test_render_needs_a_prefix_only_for_keys(keys, run, tmp_path):
+    for source in ('{% for key in service("web") %}{{ key.address }}{% endfor %}', "w:1"):
+        (tmp_path / "t.j2").write_text(source)
+        assert run("render", "t.j2", "-")[:2] == (0, b"w:1")
+    for source in ('{{ key("port", "80") }}', "{{ keys() }}"):
+        (tmp_path / "t.j2").write_text(source)
+        assert "Missing option '--prefix'" in run("render", "t.j2", "-")[2]
+    assert "Missing option '--prefix'" in run("render", "--format=json", "-")[2]
+    assert "Missing option '--prefix'" in run("run", "true")[2]
+
+
 def test_render_writes_a_typed_document_without_a_template(keys, run, tmp_path):
     schema = '{"properties": {"port": {"type": "integer"}}}'
     Client.of(keys.transport).policy_set(Policy(b"b/", schema=schema))
