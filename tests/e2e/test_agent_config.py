@@ -105,6 +105,10 @@ def test_responses_equal_a_members(api: ConsulApi, db: Client, shared_cluster: C
     assert (head.status, head.headers["Content-Length"]) == (200, str(len(document.body)))
     assert fresh(api, path, {"If-None-Match": document.headers["ETag"]}).status == 304
     assert api.get(f"{path}-prod").status == member.get(f"{path}-prod").status == 404
+    for method, name in (("GET", "revision"), ("HEAD", "watch")):
+        ours, theirs = (finish(each.start(method, f"{path}&{name}=1")) for each in (api, member))
+        assert ours.headers["X-Kvstore-Warning"] == theirs.headers["X-Kvstore-Warning"]
+        assert f"{name!r} had no effect" in ours.headers["X-Kvstore-Warning"]
     assert api.put(path, b"{}").status == 405
     assert api.get(path, {"Origin": "https://other.example"}).status == 403
     assert api.get(path, bearer("größer")).status == 400

@@ -9,6 +9,7 @@ import msgspec
 
 REVISION: Final = "X-Kvstore-Revision"
 EMPTY_PREFIX: Final = "X-Kvstore-Empty-Prefix"
+WARNING: Final = "X-Kvstore-Warning"
 
 
 class _Layer(msgspec.Struct):

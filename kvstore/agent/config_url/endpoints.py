@@ -15,7 +15,7 @@ from aiohttp import web
 
 from kvstore.agent.cluster import ANONYMOUS
 from kvstore.agent.config_url.copies import Copy
-from kvstore.agent.config_url.document import Document
+from kvstore.agent.config_url.document import WARNING, Document
 from kvstore.agent.config_url.errors import error_body, message_of
 from kvstore.agent.config_url.keeper import ROLLOUT, CopyKeeper
 from kvstore.agent.config_url.members import (
@@ -151,6 +151,8 @@ class ConfigEndpoints:
         try:
             # A member opens a stream even without a quorum, so find one that can serve a read.
             reply = await self._keeper.send(read, _read_before_stream(request, read))
+            if request.method == "HEAD" and reply.status == 200:
+                reply.headers.append((WARNING, "parameter 'watch' had no effect: it requires GET."))
             if request.method == "HEAD" or reply.status not in (200, 409):
                 return _relayed(reply, read)
             async with aclosing(self._members.stream(reply.url, read.upstream)) as chunks:

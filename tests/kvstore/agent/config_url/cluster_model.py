@@ -70,6 +70,8 @@ class ClusterModel:
         body = json.dumps(self.data.layers, sort_keys=True).encode()
         headers = [("ETag", body.hex()), ("X-Kvstore-Revision", str(self.data.revision))]
         headers += [("X-Kvstore-Empty-Prefix", layer) for layer in empty]
+        if "revision" in query:
+            headers.append(("X-Kvstore-Warning", "parameter 'revision' had no effect"))
         if request.headers.get("If-None-Match") == body.hex():
             return Reply("member", 304, headers, b"", has_waited=False)
         return Reply("member", 200, headers, body, has_waited=False)

@@ -247,3 +247,18 @@ async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Pa
     bodies = await read(URL), await read(optional)
     await agent.close()
     assert bodies == (complete, b'{"base/": "second"}')
+
+
+async def test_copy_does_not_keep_the_warning_of_one_request(tmp_path: Path) -> None:
+    cluster = ClusterModel(knows_required=True)
+    cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
+    members, default = cast("Members", cluster), DefaultToken()
+    agent = keeper.CopyKeeper(members, Copies(tmp_path), default)
+    results = []
+    for url in (f"{URL}&revision=1", URL):
+        request = make_mocked_request("GET", url, {"Authorization": "Bearer early"})
+        response = await endpoints.ConfigEndpoints(members, agent, default).handle(request)
+        results.append((response.status, "X-Kvstore-Warning" in response.headers))
+        cluster.health = "down"
+    await agent.close()
+    assert results == [(200, True), (200, False)]
