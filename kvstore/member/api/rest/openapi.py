@@ -190,6 +190,9 @@ class RestDescription:
             for meta in arguments[1:]:
                 schema = schema | _constraints(meta)
             return schema
+        if kind == dict[str, Any] | None:
+            # With anyOf, openapi-generator writes Java that does not compile.
+            return {"type": ["object", "null"], "additionalProperties": True}
         if origin in (Union, UnionType):
             options = [self.schema(each) for each in arguments if each is not msgspec.UnsetType]
             return {"anyOf": options} if len(options) > 1 else options[0]
