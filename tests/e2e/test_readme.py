@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from tests.e2e import how_do_i
 from tests.e2e.namespaces import may_unshare
 from tests.e2e.processes import environment, wait_for
 
@@ -243,14 +244,19 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_how_do_i_commands_run_in_order(network: Network, tmp_path: Path) -> None:
     network.run(CLEAR)
-    setup = f"cd {tmp_path}; export VISUAL='sed -i s/5432/6432/'\n"
-    printed = "".join(network.run(setup + block) for block, _ in shell_blocks("docs/how-do-i.md"))
+    sections = (ROOT / "docs/how-do-i.md").read_text().split("\n### ")[1:]
+    printed = {}
+    for section in sections:
+        ((block, _),) = BLOCK.findall(section)
+        printed[section.partition("\n")[0]] = network.run(f"cd {tmp_path}{how_do_i.SETUP}{block}")
     network.run("kvstore policy delete shop/base/; kvstore policy delete secrets/")
     network.run("kvstore token revoke shop; kvstore role list | xargs -rn1 kvstore role delete")
-    for shown in ("SUCCESS", "migrating", "port: 6432", "-typo", "web-1", "nothing to change"):
-        assert shown in printed, f"{shown!r} is missing from the output:\n{printed}"
+    assert printed.keys() == how_do_i.PRINTED.keys()
+    for task, pattern in how_do_i.PRINTED.items():
+        assert re.search(pattern, printed[task], re.DOTALL), f"{task}:\n{printed[task]}"
 
 
 @pytest.mark.long

@@ -1,0 +1,60 @@
+"""The output of each task in ``docs/how-do-i.md``."""
+
+from typing import Final
+
+SETUP: Final = """
+export VISUAL='sed -i s/5432/6432/'
+# Instead of relying on speed, change a key until the watch has printed that.
+timeout() {
+  "${@:2}" >watched &
+  until grep -qs hello watched; do
+    curl -X PUT -d hello http://127.0.0.1:2379/v1/kv/demo/greeting
+    sleep 0.2
+  done
+  kill $!
+  cat watched
+}
+"""
+
+PRINTED: Final = {
+    "Find the command for another task": r"^Related commands:\n  kvstore endpoint log-level ",
+    "Write and read a key": r"^OK\ndemo/greeting\nhello$",
+    "Get one value in a script, and fail if it is missing": r"^hello$",
+    "Read a key with curl": r"^hello$",
+    "List the keys under a prefix": r"\(1 key, .*└── greeting$",
+    "Find a value": r"demo/greeting  hello\n",
+    "Set a key that expires (TTL)": r"^OK$",
+    "Create a key only if it does not exist": r"^201$",
+    "Compare and set (compare-and-swap)": r"^SUCCESS\n\nOK$",
+    "Watch for changes": r"^PUT\ndemo/greeting\nhello\n",
+    "Rename a prefix or a key": r"demo/owner -> old/owner\n.*2 keys moved",
+    "Delete a prefix": r"^2$",
+    "Run a command under a lock": r"^migrating$",
+    "Import a YAML, JSON or .env file": r"added shop/base/db/port\n\+5432\n2 added",
+    "Override a value for one environment": r'\{"db":\{"host":"db2","port":5432\}\}',
+    "See where a value comes from": r'db.host = "db2".*from shop/prod/.*overrides "db1"',
+    "Copy a prefix": r"shop/prod/db/host -> shop/staging/db/host\n1 key copied",
+    "Compare two environments": r"db\.host(?=.*db2)(?=.*db3)",
+    "Edit or export a configuration as a file": r"1 changed.*db:\n  host: db1\n  port: 6432$",
+    "Pass keys as environment variables": r"^db1$",
+    "Validate values with a schema": r"Policy set$",
+    "Mask secrets": r"Policy set$",
+    "See who changed what": r"changed shop/base/db/port  5432 -> 6432\n.*:\d\d  db2\n",
+    "Undo or roll back a change": r"-typo\n\+db2\n1 changed",
+    "See who reads a prefix": r"shop/base/ \+ shop/prod/ +\| json",
+    "Register a service": r"^201$",
+    "List a service's instances": r"web-1 +\| 127.0.0.1:9000 \| passing",
+    "Write a service's addresses to a file": r"^server 127.0.0.1:9000;$",
+    "Add a gateway route": r"routes/api created",
+    "Deregister an instance": r"will register again.*deregistered services/web/web-1",
+    "Create a read-only token": r"kvs_\w{52}\n",
+    "Check the cluster's health": r"^http://127.0.0.1:2379, .*(leader|follower), term",
+    "Diagnose problems, or see when the certificates expire": (
+        r"node3: (leader|follower).*\nchecked: .*certificates"
+    ),
+    "See what uses the space (disk usage)": r"node3 .*shop/",
+    "Take a backup": r"Snapshot saved at friday.backup",
+    "Restore a prefix from a backup": r"added shop/prod/db/host\n\+db2\n1 added",
+    "Create a production cluster with TLS": r"Created prod.*prod/n3/kvstore.yaml",
+}
+"""A regular expression for each heading, in which a dot also matches a line break."""
