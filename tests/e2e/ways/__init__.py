@@ -1,0 +1,1 @@
+"""Every documented way to connect a service, in every situation that its page lists."""
