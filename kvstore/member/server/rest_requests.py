@@ -37,6 +37,8 @@ class RestEndpoint(NamedTuple):
     reads_keys: bool
     prepared: PreparedCall | None
     """The call that serves the request without a coroutine, if there is one."""
+    parsed: object
+    """The ``Query``, if it is valid. An instance repeats its own, which no shared cache holds."""
 
 
 def route_rest(router: RestRouter, path: str, query: str, sender: Sender) -> Start:
@@ -47,11 +49,14 @@ def route_rest(router: RestRouter, path: str, query: str, sender: Sender) -> Sta
     """
     method, prepared = sender.method, None
     route = router.route(method, path)
+    request = RestRequest(method, route.rest, query, sender.headers, b"")
     if not sender.is_unusual:
-        request = RestRequest(method, route.rest, query, sender.headers, b"")
         prepared = router.prepare(route, request, sender.caller)
+    if prepared is None:
+        with contextlib.suppress(KvError):
+            route.query(request)
     reads_keys = method == "GET" and path.startswith(KEYS_PATH)
-    endpoint = RestEndpoint(router, route, path, query, reads_keys, prepared)
+    endpoint = RestEndpoint(router, route, path, query, reads_keys, prepared, request.parsed)
     return partial(HandledRest if prepared is None else PreparedRest, endpoint)
 
 
@@ -128,9 +133,10 @@ class HandledRest(InflightRest):
     def start(self, body: bytes) -> None:
         """Run the handler."""
         shared, sender, caller = self._shared, self._plan.sender, self.caller
-        router, route, _, query, reads_keys, _ = self._endpoint
+        router, route, _, query, reads_keys, _, parsed = self._endpoint
         self._data = body if sender.method in _WITH_BODY else b""
         request = RestRequest(sender.method, route.rest, query, sender.headers, self._data)
+        request.parsed = parsed
         shared.counters.rest_reads += reads_keys
         if caller.timeout_seconds is not None:
             try:
