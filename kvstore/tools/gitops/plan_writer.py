@@ -112,6 +112,7 @@ class PlanWriter:
             yield self._write_unchanged(batch, skipped)
 
     def _write_unchanged(self, batch: Sequence[PlannedChange], skipped: set[bytes]) -> int:
+        revision = 0
         for _ in range(ATTEMPTS_MAX):
             response = self._send(batch, [change.condition() for change in batch])
             assert response.header is not None, "response has no header"
