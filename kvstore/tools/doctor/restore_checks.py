@@ -56,7 +56,8 @@ def _missing_joins(cluster: ClusterHealth) -> Problem | None:
         severity="critical",
         title=f"The restore is unfinished: {names} must still join {seed.name}",
         advice=f"On {names}, run the command below with the member's data directory, and then "
-        "start the member. The command stops it and archives its data, with any writes that the "
+        "start the member. If you have already run it there, only start the member, and wait. "
+        "The command stops the member and archives its data, with any writes that the "
         f"old cluster has accepted meanwhile. If a machine is lost, {if_lost}. If you used "
         "'snapshot restore' or 'import', repeat that on each member instead.",
         command=f"kvstore recover --join={shlex.quote(seed.peer_urls[0])} --data-dir=DIR",
