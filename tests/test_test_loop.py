@@ -53,19 +53,6 @@ def test_change_selects_the_tests_of_its_folder(
     assert {Path(name).stem.removeprefix("test_") for name in selected} == expected
 
 
-def test_modules_without_tests_of_their_own_are_reported(tmp_path: Path) -> None:
-    untested = ["wal/untested.py", "wal/nested/named.py"]
-    others = ["wal/named.py", "wal/imported.py", "wal/__init__.py", "README.md"]
-    tree = dict.fromkeys([*untested, *others], "")
-    tree["tests/wal/test_named.py"] = ""
-    tree["tests/wal/support.py"] = "from wal.imported import Segment"
-    tree["tests/wal/other/test_not_selected.py"] = "from wal import untested"
-    for name, text in tree.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert changed.without_own_tests(tmp_path, [*tree, "wal/deleted.py"]) == untested
-
-
 def test_changes_include_committed_edited_and_new_files(tmp_path: Path) -> None:
     def git(*arguments: str) -> None:
         identity = ("-c", "user.name=test", "-c", "user.email=test@example.com")

@@ -30,21 +30,6 @@ def select_tests(root: Path, changed: Iterable[str]) -> list[str]:
     return sorted(test.relative_to(root).as_posix() for test in selected if test.exists())
 
 
-def without_own_tests(root: Path, changed: Iterable[str]) -> list[str]:
-    """Return the changed modules that no test in their mirrored folder names or imports."""
-    return [name for name in changed if _lacks_tests(root, PurePath(name))]
-
-
-def _lacks_tests(root: Path, path: PurePath) -> bool:
-    is_module = path.parts[0] in MIRRORED and path.suffix == ".py" and path.stem != "__init__"
-    if not is_module or not (root / path).exists():
-        return False
-    folder = root / "tests" / path.parent
-    if (folder / f"test_{path.name}").exists():
-        return False
-    return not _importers(folder.glob("*.py"), path)
-
-
 def _tests_of(root: Path, path: PurePath) -> Iterable[Path]:
     tests = root / "tests"
     if path.parts[0] in MIRRORED and path.suffix != ".md":
@@ -73,14 +58,11 @@ def _importers(files: Iterable[Path], module: PurePath) -> list[Path]:
 
 
 def main(base: str) -> None:
-    """Print one test file per line, and notes about missing tests on standard error."""
+    """Print one test file per line."""
     try:
         changed = changed_files(ROOT, base)
     except subprocess.CalledProcessError:
         sys.exit(f"Cannot compare with {base}; name a branch or commit with BASE=.")
-    for name in without_own_tests(ROOT, changed):
-        folder = PurePath("tests", name).parent.as_posix()
-        sys.stderr.write(f"{name} has no tests of its own in {folder}; also run 'make test'.\n")
     sys.stdout.writelines(f"{test}\n" for test in select_tests(ROOT, changed))
 
 
