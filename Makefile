@@ -89,7 +89,7 @@ format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
 	@$(BIN)/ruff check --fix .
 
 ##@ More checks
-.PHONY: test-extended test-containers test-kubernetes test-searches test-long lint lint-ci types layers pytest pytest-quick coverage coverage-core durations
+.PHONY: test-extended test-containers test-kubernetes test-searches test-long lint lint-ci lint-js types layers pytest pytest-quick coverage coverage-core durations
 lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
 	@$(BIN)/ruff format --check --quiet . \
@@ -97,6 +97,12 @@ lint: $(DEV_STAMP) ## Check lint rules and formatting
 
 lint-ci: ## Check the GitHub workflow and the shell scripts (needs actionlint and shellcheck)
 	@actionlint .github/workflows/*.yml && shellcheck .ci/run tests/kubelet/*.sh
+
+lint-js: release/lint/node_modules/.package-lock.json ## Lint and type-check new JavaScript and TypeScript files (needs Node.js)
+	@node release/lint/check.js
+
+release/lint/node_modules/.package-lock.json: release/lint/package-lock.json
+	@npm ci --silent --prefix release/lint
 
 types: $(DEV_STAMP) ## Run mypy in strict mode
 	@$(BIN)/mypy --no-error-summary
