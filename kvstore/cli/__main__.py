@@ -1,11 +1,10 @@
 """The process entry point, for the ``kvstore`` script and ``python -m kvstore.cli``."""
 
 import gc
-import os
-import signal
 import sys
 from typing import Final
 
+from kvstore.shared.runtime.first_process import leave_first_process
 from kvstore.shared.runtime.hangup import block_hangup
 
 YOUNG_OBJECTS_MAX: Final = 50_000
@@ -18,9 +17,7 @@ A node sets its own threshold after its modules have loaded.
 def run() -> int:
     """Run the command line, and return the process's exit code."""
     block_hangup()
-    if os.getpid() == 1:
-        # The first process of a container gets only the signals it handles (pid_namespaces(7)).
-        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    leave_first_process()
     gc.set_threshold(YOUNG_OBJECTS_MAX)
     from kvstore.cli.main import main
 

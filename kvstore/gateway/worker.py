@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import random
 import socket
 import time
@@ -60,6 +59,7 @@ from kvstore.shared.http.server import Server
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.server import IncomingTls, wall_clock
 from kvstore.shared.issuers.jwks_fetch import fetch_keys
+from kvstore.shared.runtime.first_process import started_pid
 from kvstore.shared.runtime.gc_tuning import tune_gc
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
@@ -197,7 +197,7 @@ class Worker:
         self.proxy.rate_limits = RateLimits(settings.counters)
         self._dispatcher.queues.counts = RequestCounts(settings.buffers.requests, settings.process)
         self._dispatcher.balancer.trials = settings.buffers.trials
-        name = f"{settings.name or socket.gethostname()}/{os.getpid()}"
+        name = f"{settings.name or socket.gethostname()}/{started_pid()}"
         self._registration = WorkerRegistration(db, name, self._describe, self._on_gateways)
         self._expired = ExpiredInstances(
             db,

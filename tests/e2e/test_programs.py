@@ -195,7 +195,8 @@ def test_run_as_the_first_process_reaps_orphans_and_obeys_sigterm(
     try:
         program.wait_output("started" if has_store else "waiting")
         (pid,) = map(int, children_of(program.pid))
-        wait_for("no orphan remains", lambda: len(children_of(pid)) == has_store, WAIT_SECONDS)
+        (run,) = map(int, children_of(pid))
+        wait_for("no orphan remains", lambda: len(children_of(run)) == has_store, WAIT_SECONDS)
         os.kill(pid, signal.SIGTERM)
         assert program.wait_end() == 128 + signal.SIGTERM
         assert ("stopped" in program.output()) == has_store

@@ -10,6 +10,7 @@ from typing import Final
 import click
 
 from kvstore.member.node.storage.bootstrap import layout
+from kvstore.shared.runtime.first_process import ends_container
 from wal.errors import LockedError
 from wal.lock import LOCK_NAME, lock_to_read
 
@@ -29,9 +30,8 @@ def member_pid(data_dir: str) -> int:
             return 0
     except LockedError as error:
         pid = error.pid
-    # An ID from another container names an unrelated process here, and stopping process 1 would
-    # end this command's own container.
-    if pid not in (1, os.getpid()):
+    # An ID from another container names an unrelated process here.
+    if pid != os.getpid() and not ends_container(pid):
         for descriptor in _descriptors(pid):
             with suppress(OSError):
                 if descriptor.samefile(Path(directory, LOCK_NAME)):

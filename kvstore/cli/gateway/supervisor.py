@@ -53,6 +53,8 @@ class Supervisor:
         while self._workers:
             began = time.monotonic()
             ended, status = os.wait()
+            if ended not in self._workers:
+                continue  # Inherited from a script that started it, and then ran `exec kvstore`.
             number = self._workers.pop(ended)
             if not self._is_stopping:
                 log.error("worker %d exited unexpectedly with status %d", ended, status)

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import click
 
 from kvstore.client.settings.layers import layer_prefix
+from kvstore.shared.runtime.first_process import started_pid
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -37,4 +38,4 @@ def instance_name(instance: str | None, *, no_report: bool) -> str | None:
     """Return the name to report under, or None to send no reports."""
     if no_report:
         return None
-    return f"{socket.gethostname()[:100]}-{os.getpid()}" if instance is None else instance
+    return f"{socket.gethostname()[:100]}-{started_pid()}" if instance is None else instance

@@ -89,7 +89,7 @@ class ChildProcess:
         self._process: subprocess.Popen[bytes] | None = None
         self._name = ""
         self._end_signal = 0
-        self._reaps = os.getpid() == 1
+        self._reaps = False
         self._scan_at = self._kill_at = math.inf
         self.before_stop: Callable[[], None] = lambda: None
         self.is_ending = self.survives_quit = self.enforces_sigterm = False

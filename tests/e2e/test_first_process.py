@@ -1,0 +1,84 @@
+"""As a container's first process, each long-running program reaps orphans and obeys SIGTERM."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import HOST, Cluster, free_ports
+from tests.e2e.commands import KVSTORE
+from tests.e2e.processes import READY_SECONDS, Program, read_url, wait_for
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+UNSHARE = ["unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc"]
+GATEWAY = "gateway --listen={0} --listen-metrics={1} --shutdown-delay=0s --data-dir=data"
+PROGRAM = "-- sh -c 'echo started; exec sleep 600'"
+COMMANDS = {
+    "serve": ("serve --listen-client-urls=http://{0} --listen-peer-urls=http://{1}", "leader", 0),
+    "cluster": ("cluster --client-ports={2} --peer-ports={3}", "curl", 0),
+    "gateway": (f"{GATEWAY} --workers=1", "serving on", 0),
+    "workers": (f"{GATEWAY} --workers=2", "serving on", 0),
+    "agent": ("agent --listen={0} --data-dir=data", "listening", 0),
+    "backup": ("backup --to=backups --every=1h", ".backup", 0),
+    "render": ("render --format=json out.json --prefix=first/ --allow-empty", "out.json", 0),
+    "run": (f"run --prefix=first/ {PROGRAM}", "started", 143),
+    "register": (f"service register --name=first --address={{0}} {PROGRAM}", "started", 143),
+    "lock": (f"lock first-lock {PROGRAM}", "started", 143),
+    "elect": ("elect first-election winner", "winner", 0),
+}
+"""Each program's arguments, what it prints once it runs, and its exit code after SIGTERM."""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _pid_namespaces() -> None:
+    if subprocess.run(["env", *UNSHARE, "true"], capture_output=True).returncode:
+        pytest.skip("cannot create a PID namespace")
+
+
+def children_of(pid: int) -> list[int]:
+    return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_first"), [*((name, True) for name in COMMANDS), ("workers", False)]
+)
+def test_program_outlives_a_child_that_it_did_not_start(
+    shared_cluster: Cluster, tmp_path: Path, name: str, is_first: bool
+) -> None:
+    arguments, running, code = COMMANDS[name]
+    ports = free_ports(2)
+    arguments = arguments.format(*(f"{HOST}:{port}" for port in ports), *ports)
+    entrypoint = f"cd {tmp_path}; sleep 600 & exec {shlex.join(KVSTORE)} {arguments}"
+    command = ["env", f"KVSTORE_ENDPOINTS={shared_cluster.urls[0]}", "sh", "-c", entrypoint]
+    program = Program(name, [*UNSHARE, *command] if is_first else command, tmp_path / "log")
+    program.start()
+    try:
+        program.wait_output(running)
+        if arguments.startswith("gateway"):
+            read_url(f"http://{HOST}:{ports[1]}/livez")
+        pid = children_of(program.pid)[0] if is_first else program.pid
+        inherited = children_of(pid)[0]
+        os.kill(inherited, signal.SIGKILL)
+        wait_for("it is reaped", lambda: not Path(f"/proc/{inherited}").exists(), READY_SECONDS)
+        os.kill(pid, signal.SIGTERM)
+        assert program.wait_end() == code, program.log()
+        assert "Traceback" not in program.output()
+    finally:
+        program.discard()
+
+
+def test_command_keeps_the_identity_of_the_first_process() -> None:
+    script = (
+        "import os, subprocess; from kvstore.shared.runtime.first_process import *;"
+        "leave_first_process(); other = subprocess.Popen(['sleep', '600']);"
+        "print(started_pid(), ends_container(os.getpid()), ends_container(other.pid)); exit(7)"
+    )
+    result = subprocess.run([*UNSHARE, sys.executable, "-c", script], capture_output=True)
+    assert (result.stdout, result.returncode) == (b"1 True False\n", 7)
