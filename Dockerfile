@@ -3,7 +3,7 @@
 # The build stage has pip, a C compiler and the sources; the runtime image has none of them.
 FROM python:3.13-slim AS builder
 
-RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
+RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev patchelf
 
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
 RUN python -m venv /opt/kvstore
@@ -11,18 +11,22 @@ WORKDIR /src
 
 # Dependencies change less often than the code, so they get their own cached layer.
 COPY requirements.lock .
-RUN /opt/kvstore/bin/pip install --only-binary=:all: -r requirements.lock
+RUN /opt/kvstore/bin/pip install --no-compile --only-binary=:all: -r requirements.lock
 
 COPY pyproject.toml LICENSE ./
 COPY raft raft
 COPY wal wal
 COPY kvstore kvstore
 COPY docs docs
+COPY release/image release/image
 # `--build-arg EXTRAS=backup` adds the dependencies for backups to object storage.
 ARG EXTRAS=""
-RUN /opt/kvstore/bin/pip install --no-build-isolation ".${EXTRAS:+[$EXTRAS]}" \
+# The folder gets its own interpreter and libraries, so that any Linux image can copy it. Its
+# bytecode is checked by hash, because a copy may not keep the times of the files.
+RUN /opt/kvstore/bin/pip install --no-compile --no-build-isolation ".${EXTRAS:+[$EXTRAS]}" \
     && /opt/kvstore/bin/pip uninstall --yes setuptools pip \
-    && /opt/kvstore/bin/python -m compileall -q /opt/kvstore/lib
+    && python release/image/self_contained.py /opt/kvstore \
+    && python -m compileall -q -f --invalidation-mode=checked-hash /opt/kvstore
 
 
 FROM python:3.13-slim
@@ -39,7 +43,7 @@ RUN groupadd --gid 10001 kvstore \
 COPY --from=builder /opt/kvstore /opt/kvstore
 
 # The user has no home, so XDG_STATE_HOME puts the agent's data on the volume.
-ENV PATH=/opt/kvstore/bin:$PATH \
+ENV PATH=/opt/kvstore/libexec:/opt/kvstore/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     PYTHONDONTWRITEBYTECODE=1 \
     XDG_STATE_HOME=/var/lib/kvstore \

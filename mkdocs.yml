@@ -44,6 +44,7 @@ nav:
       - docs/guides/connecting.md
       - docs/guides/settings.md
       - docs/guides/programs.md
+      - docs/guides/containers.md
       - docs/guides/gitops.md
       - docs/guides/promotion.md
       - docs/guides/python-client.md

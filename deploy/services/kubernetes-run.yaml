@@ -1,7 +1,7 @@
-# Runs the service `web` under `kvstore run`, which registers it, passes its configuration in
-# environment variables, and restarts it when that changes. The image needs both programs.
+# Runs the service `web` under `kvstore run`, which registers it, writes its configuration file, and
+# restarts it when that changes. Its image needs `COPY --from=kvstore /opt/kvstore /opt/kvstore`.
 # The pod logs in with its service account (docs/operations/issuers.md), and needs a Secret
-# `web-kvstore` with the key `ca.crt`. See docs/operations/deployment.md.
+# `web-kvstore` with the key `ca.crt`. See docs/guides/containers.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -28,9 +28,11 @@ spec:
         - name: web
           image: web
           command:
-            - kvstore
+            - /opt/kvstore/bin/kvstore
             - run
             - --prefix=config/web/
+            - --file=/var/lib/web/config.json
+            - --cache=/var/lib/web/cache
             - --service=web
             - --address=[$(POD_IP)]:8080
             - --health=/
@@ -39,11 +41,12 @@ spec:
             - --ready-file=/dev/shm/registered
             - --
           # Your program.
-          args: [web, --port=8080]
+          args: [web, --port=8080, --config=/var/lib/web/config.json]
           # The pod is ready only once it is registered, so a failed login stops the rollout.
           readinessProbe:
             exec:
-              command: [test, -f, /dev/shm/registered]
+              # Unlike `test -f`, this also works in an image without a shell.
+              command: [/opt/kvstore/bin/python, -ISc, "open('/dev/shm/registered')"]
             periodSeconds: 2
             timeoutSeconds: 5
           env:
@@ -55,12 +58,17 @@ spec:
             - {name: KVSTORE_TOKEN_FILE, value: /etc/kvstore/token}
           securityContext:
             allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
           volumeMounts:
             - {name: kvstore, mountPath: /etc/kvstore, readOnly: true}
+            - {name: state, mountPath: /var/lib/web}
       volumes:
+        # The cache outlasts restarts of the container, but not the pod.
+        - name: state
+          emptyDir: {}
         - name: kvstore
           projected:
             sources:

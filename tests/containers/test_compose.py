@@ -8,8 +8,9 @@ from typing import Final
 
 import pytest
 
-from tests.containers import podman
+from tests.containers import podman, service_images
 from tests.containers.project import WAIT_SECONDS, Project, documented, has_docker
+from tests.support.tools import needs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1500)]
 
@@ -131,3 +132,50 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
     project.run(f"{ADMIN} put config/shop/greeting wrong", *documented("compose.md", "Restore"))
     for port in (12379, 12380, 12381):
         project.wait(read.format(port), "hello")
+
+
+@needs("busybox", "musl-ldd")
+def test_copied_folder_runs_a_service_in_any_image(project: Project) -> None:
+    project.run("docker compose build node1", documented("deployment.md", "Docker Compose")[0])
+    project.wait_healthy(*MEMBERS)
+    project.run(
+        f"{ADMIN} put config/web/greeting hello",
+        f"{ADMIN} init client /certificates/cluster web --read config/web/ --write services/web/",
+        "mkdir prod",
+        "docker compose run --rm -T --entrypoint tar admin -cC /certificates/cluster clients/web"
+        " | tar -xC prod",
+        "chmod -R a+rX prod",
+    )
+    for base in service_images.BASES:
+        service_images.build(project, base)
+    service_images.write_compose_file(project, "web.yaml")
+    project.run("docker compose -f web.yaml up --detach")
+    containers = {base: project.container(base) for base in service_images.BASES}
+
+    def all_serve(greeting: str) -> None:
+        for container in containers.values():
+            read = f"docker exec {container} /busybox wget -qO- http://127.0.0.1:8080/config.json"
+            project.wait(read, f'{{"greeting":"{greeting}"}}')
+
+    all_serve("hello")
+    project.run(f"{ADMIN} put config/web/greeting hi")
+    all_serve("hi")
+
+    for base, container in containers.items():
+        inside = f"docker exec {container}"
+        kvstore = "/opt/kvstore/bin/kvstore"
+        project.wait(f"{inside} {kvstore} get --prefix --keys-only services/web/ | grep -c :", "3")
+        run = f"{kvstore} run --no-report --prefix=config/web/ --file=/dev/shm/config.json --"
+        variables = project.run(f"{inside} {run} /busybox env 2>/dev/null | sort")
+        assert variables == project.run(f"{inside} /busybox env | sort")
+        # This needs a temporary directory.
+        project.run(f"{inside} {kvstore} run --prefix=config/web/ --signal=HUP -- /busybox true")
+        _, output = project.attempt(
+            f"{inside} /busybox env -u KVSTORE_CONFIG KVSTORE_TOKEN_FILE=/etc/kvstore/token "
+            f"{kvstore} --endpoints=https://secure1:2379 get config/web/greeting"
+        )
+        assert ("certificate" if base == "empty" else "greeting\nhi") in output
+
+    project.run(f"docker kill {' '.join(map(project.container, MEMBERS))}")
+    project.run(f"docker restart --time=0 {' '.join(containers.values())}")
+    all_serve("hi")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import signal
 import sys
 import time
@@ -27,7 +29,7 @@ START_SECONDS: Final = 20
 
 
 def install_units(directory: Path) -> None:
-    """Install all units, and as ``run@`` the deployment guide's variant of the recipe."""
+    """Install all units, and as ``run@`` the container guide's variant of the recipe."""
     for unit in (DEPLOY / "systemd").glob("*.service"):
         install(unit.name, unit.read_text())
     Path("/etc/default/kvstore-agent").write_text(f"KVSTORE_ENDPOINTS={STORE}\n")
@@ -39,9 +41,10 @@ def install_units(directory: Path) -> None:
     server = f"{sys.executable} -m http.server --directory {directory}"
     recipe = (DEPLOY / "services/web@.service").read_text().replace("/opt/web/bin/server", server)
     install("web@.service", recipe)
-    run = f"run --prefix config/web/ --cache {directory}/cache --min-uptime 0s --service web"
-    recipe = recipe.replace("service register --name=web", run)
-    recipe = recipe.replace("--when-ready", "--ready http://127.0.0.1:%i/healthz")
+    guide = (DEPLOY.parent / "docs/guides/containers.md").read_text()
+    run = guide.partition("```ini\n")[2].partition("```")[0]
+    run = run.replace("-- /opt/web/bin/server", f"--min-uptime=0s -- {server}")
+    recipe = re.sub(r"ExecStart=.*\\\n.*\n", lambda _: run, recipe)
     install("run@.service", f"{recipe}[Service]\nTimeoutStartSec={START_SECONDS}\n")
 
 
@@ -87,7 +90,10 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         systemctl("start", *others)
         for port, path in ((8080, "/web/healthz"), (8500, "/v1/agent/self"), (9379, "/metrics")):
             wait_for(f"port {port} responds", partial(responds, port, path), READY_SECONDS)
-        wait_for("the values are cached", (tmp_path / "cache").exists, READY_SECONDS)
+        (config,) = Path("/var/lib/home").rglob("web/8001/config.json")
+        assert config.read_bytes() == b'{"mode":"a"}\n'
+        wait_for("the values are cached", config.with_name("cache").exists, READY_SECONDS)
+        shutil.copytree(config.parent, config.parent.with_name("8003"))
 
         (main,) = show("web@8002", "MainPID")
         os.kill(int(Path(f"/proc/{main}/task/{main}/children").read_text()), signal.SIGTERM)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import select
@@ -11,6 +12,7 @@ import sys
 import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -84,7 +86,8 @@ def fill() -> None:
 def web() -> None:
     """Serve the configuration. It is read once without a retry, and SIGTERM is not graceful."""
     url = os.environ.get("CONFIG_URL")
-    body = (_send(url) if url else os.environ["GREETING"]).encode()
+    file = Path("/var/lib/web/config.json")
+    body = (_send(url) if url else json.loads(file.read_bytes())["greeting"]).encode()
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
