@@ -54,9 +54,9 @@ def copy_license(library: Path, licenses: Path) -> None:
     """Copy the copyright file of a library's Debian package."""
     if library.name.startswith("libpython"):
         return  # The standard library includes Python's license.
-    package = output_of("dpkg", "--search", f"*/{library.resolve().name}").splitlines()[-1]
-    name = package.partition(":")[0]
-    shutil.copy(Path("/usr/share/doc", name, "copyright"), licenses / name)
+    owners = output_of("dpkg", "--search", f"*/{library.resolve().name}")
+    for package in re.findall(r"^([^\s:]+):", owners, re.MULTILINE):
+        shutil.copy(Path("/usr/share/doc", package, "copyright"), licenses / package)
 
 
 def bind_libraries(folder: Path, python: Path, libraries: Path) -> None:
