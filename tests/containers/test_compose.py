@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 from collections.abc import Iterator
 from typing import Final
 
@@ -134,7 +135,7 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
         project.wait(read.format(port), "hello")
 
 
-@needs("busybox", "musl-ldd")
+@needs("busybox", f"/lib/ld-musl-{platform.machine()}.so.1")
 def test_copied_folder_runs_a_service_in_any_image(project: Project) -> None:
     project.run("docker compose build node1", documented("deployment.md", "Docker Compose")[0])
     project.wait_healthy(*MEMBERS)
