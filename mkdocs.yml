@@ -11,6 +11,7 @@ theme:
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom}
   features: [content.code.copy, navigation.sections]
 extra_css: [docs/site.css]
+extra_javascript: [docs/site.js]
 hooks: [release/search_ranking.py]
 markdown_extensions:
   - pymdownx.superfences

@@ -13,7 +13,7 @@ import typescriptEslint from "typescript-eslint";
 
 /** The files of this commit are exempt. */
 const BASELINE = "aaf8a96c";
-const BROWSER_FILES = ["kvstore/**"];
+const BROWSER_FILES = ["docs/**", "kvstore/**"];
 
 /** @param {string[]} args */
 function gitFiles(...args) {
