@@ -26,7 +26,8 @@ ARG EXTRAS=""
 RUN /opt/kvstore/bin/pip install --no-compile --no-build-isolation ".${EXTRAS:+[$EXTRAS]}" \
     && /opt/kvstore/bin/pip uninstall --yes setuptools pip \
     && python release/image/self_contained.py /opt/kvstore \
-    && python -m compileall -q -f --invalidation-mode=checked-hash /opt/kvstore
+    && python -m compileall -q -f --invalidation-mode=checked-hash /opt/kvstore \
+    && /opt/kvstore/bin/kvstore version
 
 
 FROM python:3.13-slim

@@ -20,6 +20,7 @@ from typing import Final
 UNUSED: Final = (
     *("site-packages", "sitecustomize.py", "EXTERNALLY-MANAGED", "config-3*", "__pycache__"),
     *("test", "_test*", "idlelib", "tkinter", "_tkinter*", "turtle*", "pydoc_data", "_*dbm*"),
+    "readline.*.so",
 )
 """The parts of the standard library that are omitted."""
 LOADED_BY_NAME: Final = ("libresolv.so.2", "libgcc_s.so.1")
@@ -66,8 +67,9 @@ def bind_libraries(folder: Path, python: Path, libraries: Path) -> None:
     to indirect dependencies, except to those of a library that has a RUNPATH (ld.so(8)).
     """
     loader = libraries / Path(output_of("patchelf", "--print-interpreter", python)).name
-    output_of("patchelf", "--set-interpreter", loader, python)
+    # In the other order, or in one call, patchelf 0.18 corrupts Debian's interpreter.
     output_of("patchelf", "--force-rpath", "--set-rpath", libraries, python)
+    output_of("patchelf", "--set-interpreter", loader, python)
     for library in (*folder.rglob("*.so"), *folder.rglob("*.so.*")):
         if search_path := output_of("patchelf", "--print-rpath", library):
             output_of("patchelf", "--force-rpath", "--set-rpath", search_path, library)

@@ -137,7 +137,9 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
 
 @needs("busybox", f"/lib/ld-musl-{platform.machine()}.so.1")
 def test_copied_folder_runs_a_service_in_any_image(project: Project) -> None:
-    project.run("docker compose build node1", documented("deployment.md", "Docker Compose")[0])
+    if has_docker():
+        project.run("docker compose build node1")
+    project.run(documented("deployment.md", "Docker Compose")[0])
     project.wait_healthy(*MEMBERS)
     project.run(
         f"{ADMIN} put config/web/greeting hello",
