@@ -1,6 +1,6 @@
-"""Every command, REST route and console screen, under each question that it answers.
+"""Every command, REST route and console screen, under each rule that applies to it.
 
-The tests of a question run each of its callers, so a new row also needs a way to run it.
+The tests of a rule run each of its callers, so a new row also needs a way to run it.
 """
 
 from typing import NamedTuple

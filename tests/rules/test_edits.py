@@ -23,9 +23,9 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 
 NAMES = st.sampled_from(["z", "db/port", "a", "db/host", "password", "log.level", "m"])
 VALUES = st.sampled_from([1, 2.5, True, None, "text", "007", [1, "a"]])
-TEXTS = st.sampled_from(["81", "81\n", "True", "text", "", "[eu, us]", '{"k": 1}', "a\nb\n"])
+STRINGS = st.sampled_from(["81", "81\n", "True", "text", "", "[eu, us]", '{"k": 1}', "a\nb\n"])
 WRITES = st.tuples(st.sampled_from(["base", "patch", "file"]), NAMES, VALUES) | st.tuples(
-    st.sampled_from(["put", "properties"]), NAMES, TEXTS
+    st.sampled_from(["put", "properties"]), NAMES, STRINGS
 )
 SERIALS = itertools.count()
 

@@ -51,7 +51,7 @@ def is_file(leaf: Leaf) -> bool:
 
 
 def _keeps_hint(original: Leaf, new: Leaf) -> bool:
-    """Check whether a leaf says nothing new about its key's type."""
+    """Check whether a leaf leaves the type of its key as it is."""
     if new.value == MASK:
         return True
     if new.hint.kind == "string" and is_file(original):

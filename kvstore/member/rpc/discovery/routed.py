@@ -47,8 +47,8 @@ class RoutedServices:
 
 
 def _parse(records: list[t.KeyValue], known: _Targets) -> _Targets:
-    texts = (record.value for record in records)
-    return {text: known[text] if text in known else _services_of(text) for text in texts}
+    values = (record.value for record in records)
+    return {text: known[text] if text in known else _services_of(text) for text in values}
 
 
 def _services_of(text: bytes) -> frozenset[str]:
