@@ -28,12 +28,14 @@ def explain(
     format_name: str,
     tick: Callable[[], None],
     shared: SharedStacks | None = None,
+    *,
+    compares_formats: bool = True,
 ) -> Explanation:
     """Explain the object that ``assemble`` returns. It takes and raises the same."""
     parsed = parse_layers(layers, shape, format_name, tick, shared)
     merge = parsed.merge(format_name)
     problems = map(_item_warning, merge.item_problems)
-    disagreements = _disagreements(parsed) if len(layers) > 1 else ()
+    disagreements = _disagreements(parsed) if compares_formats and len(layers) > 1 else ()
     warnings = list(islice(chain(problems, disagreements), WARNINGS_MAX + 1))
     if len(warnings) > WARNINGS_MAX:
         warnings[-1] = f"there are more than {WARNINGS_MAX:,} warnings; the rest are omitted"

@@ -125,6 +125,9 @@ def deliver_all(results: Sequence[tuple[Callable[[Any], None], Any]], first: int
 
 QUEUED_DELIVERIES_MAX = 48
 """The maximum number of results that a ``DeliveryQueue`` delivers per loop iteration."""
+SLOWED_DELIVERIES_MAX = 4
+RENEWAL_DELAY_SECONDS_MAX = 2.0
+"""Deliveries slow down while renewals wait this long, which is well below clients' timeouts."""
 
 
 class DeliveryQueue:
@@ -132,9 +135,14 @@ class DeliveryQueue:
 
     For example, a shared layer changes for 300 services with 10 polls each. Every batch is small,
     but 3,000 responses in one loop iteration would delay lease renewals and Raft's heartbeats.
+
+    Args:
+        renewal_delay: Returns how many seconds the oldest unread renewal has waited. Each delivery
+            brings a new poll and a report, so the queue must not get far ahead of reading them.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, renewal_delay: Callable[[], float] = lambda: 0.0) -> None:
+        self._renewal_delay = renewal_delay
         self._waiting: deque[tuple[Callable[[Any], None], Any]] = deque()
         self._delivered = 0
         """The deliveries in this iteration. Unless it is 0, the next iteration is scheduled."""
@@ -147,7 +155,9 @@ class DeliveryQueue:
     def deliver(self, results: Sequence[tuple[Callable[[Any], None], Any]]) -> None:
         """Pass results to their callers in order, now or in later iterations."""
         self._waiting.extend(results)
-        while self._waiting and self._delivered < QUEUED_DELIVERIES_MAX:
+        is_ahead = self._renewal_delay() >= RENEWAL_DELAY_SECONDS_MAX
+        limit = SLOWED_DELIVERIES_MAX if is_ahead else QUEUED_DELIVERIES_MAX
+        while self._waiting and self._delivered < limit:
             if not self._delivered:
                 asyncio.get_running_loop().call_soon(self._next_iteration)
             self._delivered += 1

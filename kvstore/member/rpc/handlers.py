@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from kvstore.member.node.node import Node
+from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.auth import AuthHandlers
 from kvstore.member.rpc.authorization import Authorizer
 from kvstore.member.rpc.backend import Backend
@@ -99,7 +100,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         election_seconds=config.election_timeout_ms / 1000,
         progress_seconds=config.watch_progress_notify_interval_ms / 1000,
     )
-    tasks, checker = Tasks(), Checker(Workers(node.new_lane, node.clock), formats)
+    tasks = Tasks(DeliveryQueue(node.coordination.leases.overload.intake.renewal_delay_seconds))
+    checker = Checker(Workers(node.new_lane, node.clock), formats)
     node.before_stop.append(tasks.stop)
     access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
     documents = Documents(access, checker, tasks)

@@ -172,6 +172,10 @@ class Intake:
         renewals, calls, _, handshakes, opens = self._queues
         return _waited(now, renewals, calls, handshakes, opens, *self._held.values())
 
+    def renewal_delay_seconds(self) -> float:
+        """Return how long the oldest unread renewal has waited."""
+        return _waited(self._loop.time(), self._queues[Priority.RENEWAL])
+
     def forget_served(self) -> None:
         """Reset ``addresses`` to the work that still waits, which may yet cause an overload."""
         queues = (*self._queues, *self._held.values())

@@ -107,11 +107,15 @@ def explain_document(
     validator_of: Callable[[Policy], PolicyValidator],
     limit: TimeLimit,
     cache: LayerCache | None = None,
+    *,
+    compares_formats: bool = True,
 ) -> Explanation:
     """Like ``build_document``, but return the settings, even if they violate a schema."""
     mounts = [at for each in layers for at in _mounts(each.prefix, policies, validator_of, limit)]
     shape, shared = _shape(mounts, validator_of), _shared(cache, mounts, limit)
-    return explain(layers, shape, format_name, limit.tick, shared)
+    return explain(
+        layers, shape, format_name, limit.tick, shared, compares_formats=compares_formats
+    )
 
 
 def document_shape(

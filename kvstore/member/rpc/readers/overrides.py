@@ -45,7 +45,9 @@ class OverrideCheck:
             return {}
         documents, format_name = self._documents, format_name or "json"
         try:
-            explanation = await documents.explain(visible, format_name, self._client)
+            explanation = await documents.explain(
+                visible, format_name, self._client, compares_formats=False
+            )
         except DocumentConflictError:
             return {}
         select = partial(self._select, explanation.settings)

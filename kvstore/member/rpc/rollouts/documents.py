@@ -81,7 +81,12 @@ class Documents:
         return SharedResult(self._tasks, work())
 
     async def explain(
-        self, layers: Sequence[t.ConfigLayer], format_name: str, client: str
+        self,
+        layers: Sequence[t.ConfigLayer],
+        format_name: str,
+        client: str,
+        *,
+        compares_formats: bool = True,
     ) -> Explanation:
         """Return the settings of a document. Raises ``KvError`` if its keys form none."""
         policies = policies_of(self._backend, tuple(each.prefix for each in layers), None)
@@ -90,7 +95,13 @@ class Documents:
             validator_of = partial(self._checker.validator, limit=limit)
             decoded = [self._decoded(each, limit) for each in layers]
             return explain_document(
-                decoded, policies, format_name, validator_of, limit, self._parsed
+                decoded,
+                policies,
+                format_name,
+                validator_of,
+                limit,
+                self._parsed,
+                compares_formats=compares_formats,
             )
 
         return await self.compute(work, format_name, client)

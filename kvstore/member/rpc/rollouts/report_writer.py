@@ -25,6 +25,8 @@ BATCH_BYTES: Final = 64 * 1024
 QUEUE_BYTES_MAX: Final = 16 * 1024 * 1024
 DEFER_SECONDS_MAX: Final = 5.0
 CHECK_SECONDS: Final = 0.1
+PATIENCE_SECONDS: Final = 0.5
+"""How long the sender of a report that may be deferred waits for a slow log."""
 
 
 class _Update(msgspec.Struct):
@@ -50,11 +52,12 @@ class ReportWriter:
 
     Args:
         should_defer: Returns whether other work goes first. Reports are then acknowledged before
-            they are stored. If one is lost, its instance's next renewal stores it.
+            they are stored. If one is lost, its instance's next renewal stores it. With None,
+            every sender waits for its write.
     """
 
     def __init__(
-        self, access: SystemAccess, tasks: Tasks, should_defer: Callable[[], bool] = lambda: False
+        self, access: SystemAccess, tasks: Tasks, should_defer: Callable[[], bool] | None = None
     ) -> None:
         self._access = access
         self._tasks = tasks
@@ -79,10 +82,12 @@ class ReportWriter:
                 return
             self._queue[record.key] = update
             self._size_bytes += update.size_bytes
-        if self._should_defer():
-            reply(True)
-        else:
-            self._queue[record.key].replies.append(reply)
+        update = self._queue[record.key]
+        update.replies.append(reply)
+        if self._is_deferring():
+            update.reply(True)
+        elif self._should_defer is not None:
+            self._access.backend.loop.call_later(PATIENCE_SECONDS, update.reply, True)
         if not self._is_writing:
             self._is_writing = True
             self._tasks.start(self._write_all(), lambda _: None)
@@ -91,6 +96,9 @@ class ReportWriter:
         """Drop an instance's queued report, because a later one supersedes it."""
         if (update := self._queue.get(key)) is not None:
             self._finish(update, outcome=True)
+
+    def _is_deferring(self) -> bool:
+        return self._should_defer is not None and self._should_defer()
 
     def _finish(self, update: _Update, *, outcome: bool | KvError) -> None:
         if self._queue.get(update.record.key) is update:
@@ -101,9 +109,7 @@ class ReportWriter:
     async def _write_all(self) -> None:
         try:
             while oldest := next(iter(self._queue.values()), None):
-                if self._now() < oldest.queued_at + DEFER_SECONDS_MAX and self._should_defer():
-                    for update in [each for each in self._queue.values() if each.replies]:
-                        update.reply(True)
+                if self._now() < oldest.queued_at + DEFER_SECONDS_MAX and self._is_deferring():
                     await asyncio.sleep(CHECK_SECONDS)
                 else:
                     await self._write(self._next_batch())

@@ -28,7 +28,7 @@ REFRESH_IDLE_SECONDS: Final = 1.0
 """The same for an agent's refresh, which would otherwise hold a watch stream permanently."""
 SNAPSHOTS_MAX: Final = 5_000
 """Each snapshot uses a watch stream, so this leaves half of the default limit to clients."""
-REPLACING_MAX: Final = 48
+REPLACING_MAX: Final = 32
 """The snapshots that load together after a shared change, which bounds a loop iteration."""
 
 T = TypeVar("T")
@@ -66,7 +66,10 @@ class SharedResult(Generic[T]):
     def _on_done(self, result: T | KvError) -> None:
         self.is_done, self.result = True, result
         replies, self._replies = self._replies, []
-        self._deliveries.deliver([(reply, result) for reply in replies])
+        # The caller that started the work has already had its turn, and is often the only one.
+        for reply in replies[:1]:
+            deliver(reply, result)
+        self._deliveries.deliver([(reply, result) for reply in replies[1:]])
 
 
 class SharedView:
@@ -211,8 +214,12 @@ class ConfigViews:
                 values = shared.values([])
             await self.access.outcome(values.then)
 
-        wakeups = [(wait.wake, None) for wait in waits]
-        self.tasks.start(load(), lambda _: self.tasks.deliveries.deliver(wakeups))
+        def wake(_: object) -> None:
+            # The first poll starts to build the document, which the others then find ready.
+            deliver(waits[0].wake, None)
+            self.tasks.deliveries.deliver([(wait.wake, None) for wait in waits[1:]])
+
+        self.tasks.start(load(), wake)
 
     def forget(self, prefixes: tuple[bytes, ...]) -> None:
         """Drop an outdated snapshot."""

@@ -34,6 +34,9 @@ from kvstore.util.time_slicing import Budget
 
 log = logging.getLogger("kvstore.api")
 
+RENEWAL_PLANS_MAX: Final = 2
+"""Enough for an instance's registration and its report."""
+_RENEWAL_PATHS: Final = ("/v1/services/", "/v1/instances/")
 _GRPC: Final = (b"content-type", b"application/grpc")
 
 _Head: TypeAlias = CallHead | Plans
@@ -139,6 +142,8 @@ class GrpcProtocol(Http2Protocol):
         self._heads = heads
         self._shared = shared
         self._http = http
+        self._recent: dict[tuple[Field, ...], Plans] = {}
+        """The latest plans of renewals, oldest first. A fleet's heads overflow the shared cache."""
         self._serves_grpc = serves_grpc
         self._last_stream = shared.limits.max_streams - 1
         self._common_name: str | None = None
@@ -169,7 +174,13 @@ class GrpcProtocol(Http2Protocol):
     def _read_head(self, fields: list[Field]) -> _Head | MalformedHeaders:
         if self._http is None or (self._serves_grpc and (_GRPC in fields or _is_grpc(fields))):
             return self._read_call_head(fields)
-        return self._http.heads.read_fields(fields)
+        known = self._recent.pop(tuple(fields), None) if self._recent else None
+        plans = known or self._http.heads.read_fields(fields)
+        if isinstance(plans, tuple) and plans[0].path.startswith(_RENEWAL_PATHS):
+            self._recent[tuple(fields)] = plans
+            if len(self._recent) > RENEWAL_PLANS_MAX:
+                del self._recent[next(iter(self._recent))]
+        return plans
 
     def _read_call_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
         return self._heads.read(fields, self._common_name, self.address)

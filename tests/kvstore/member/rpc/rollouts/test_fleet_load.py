@@ -16,6 +16,7 @@ from kvstore.member.rpc.renewal_batches import RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from tests.kvstore.member.api import rest_client
+from tests.kvstore.member.node.support import stall
 from tests.kvstore.member.rpc.rollouts.support import (
     ID,
     SHOP,
@@ -28,6 +29,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
+from tests.support.virtual_loop import run_virtual
 
 Client = rest_client.RestClient
 FLEET = [t.Reporter([b"shop/"], f"i{number:02}", "first") for number in range(40)]
@@ -214,3 +216,28 @@ async def test_change_is_delivered_before_its_writer_gets_the_warnings(cluster: 
         delivered.set()
         (warning,) = (await write).json["warnings"]
     assert "overridden by shop/a" in warning
+
+
+@scenario()
+async def test_only_routine_reports_stop_waiting_for_a_slow_log(cluster: Cluster) -> None:
+    host = await started(cluster)
+    resume = await stall(cluster, [host], CallContext())
+    rejection = asyncio.create_task(report_all(host, FLEET[:1], revision=2, error="bad port"))
+    await report_all(host, FLEET[1:], revision=2)
+    assert not rejection.done()
+    resume()
+    await rejection
+    await asyncio.sleep(1)
+    assert await revisions(host) == [2] * len(FLEET)
+
+
+@pytest.mark.parametrize(("delay", "count"), [(1.9, 48), (2, 4)])
+def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) -> None:
+    async def work(_: object) -> None:
+        delivered: list[int] = []
+        DeliveryQueue(lambda: delay).deliver([(delivered.append, each) for each in range(100)])
+        assert len(delivered) == count
+        await asyncio.sleep(1)
+        assert delivered == list(range(100))
+
+    run_virtual(work, 10)
