@@ -133,9 +133,9 @@ class Instance:
             if (view := await feed.next(0)) is not None:
                 self.load(variables_of(view))
                 await feed.applied(view)
-                if self.suffers("vanishes"):
+                if self.suffers("disappears"):
                     self.world.loop.call_later(
-                        self.world.rng.choice((0, ONSET_SECONDS)), self._vanish
+                        self.world.rng.choice((0, ONSET_SECONDS)), self._disappear
                     )
                 elif not (self.is_registered or self.is_retired):
                     self.register()
@@ -144,8 +144,8 @@ class Instance:
         self.value = ""
         await feed.close()
 
-    def _vanish(self) -> None:
-        if self.suffers("vanishes") and self.is_registered:
+    def _disappear(self) -> None:
+        if self.suffers("disappears") and self.is_registered:
             self.deregister()
 
     async def _supervise(self) -> None:

@@ -31,7 +31,7 @@ class Plan(msgspec.Struct, frozen=True):
     Attributes:
         services: The first one is the victim of a harmful change.
         is_shared: Whether the change is to the layer that all services read.
-        harm: One of ``HARMS``, ``vanishes``, or empty for a harmless change.
+        harm: One of ``HARMS``, ``disappears``, or empty for a harmless change.
         failure_share: The share of requests that fail if the harm is ``errors``.
         background_share: The share of requests that fail for other reasons.
         rate: The requests per second of each instance.
@@ -120,7 +120,7 @@ def render_plan(rng: random.Random) -> Plan:
 
     The change may crash them. Otherwise, a canary is stopped, or an outage expires registrations.
     """
-    harm = rng.choice(("vanishes", ""))
+    harm = rng.choice(("disappears", ""))
     names = rng.sample(("killed-command", "election"), rng.randint(0, 1))
     if not harm:
         names.append(rng.choice(("stopped-canary", "expired-registrations")))

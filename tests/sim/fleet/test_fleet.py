@@ -59,7 +59,7 @@ def test_promises_hold_just_after_a_rollback(seeds: Iterable[int]) -> None:
 @pytest.mark.parametrize(
     "seeds", [*only_long([range(1, 9)]), *only_search([range(9, 100)])], ids=str
 )
-def test_promises_hold_when_registrations_vanish(seeds: range) -> None:
+def test_promises_hold_when_registrations_disappear(seeds: range) -> None:
     assert {seed: broken for seed in seeds if (broken := run(seed, "render").violations)} == {}
 
 
@@ -121,7 +121,7 @@ def test_planted_bug_is_found(bug: Mutant) -> None:
 
 
 @mutant("containment", RegistrationState.follow)
-def vanished_registration_is_ignored(*_: Any) -> Presence:
+def lost_registration_is_ignored(*_: Any) -> Presence:
     """A canary passes as long as it reports."""
     return Presence.UNCHANGED
 
@@ -134,7 +134,7 @@ def every_departure_is_a_crash(*_: Any) -> str:
 
 @pytest.mark.search
 @pytest.mark.parametrize(
-    "bug", [vanished_registration_is_ignored, every_departure_is_a_crash], ids=lambda bug: bug.name
+    "bug", [lost_registration_is_ignored, every_departure_is_a_crash], ids=lambda bug: bug.name
 )
 def test_planted_bug_about_registrations_is_found(bug: Mutant) -> None:
     with bug.planted():

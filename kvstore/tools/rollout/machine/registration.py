@@ -1,6 +1,6 @@
 """The registration of one canary, which shows a crash that its reports do not.
 
-``render`` keeps reporting after its program has died, so only the registration vanishes. The step
+``render`` keeps reporting after its program has died, so only the registration ends. The step
 then waits, because the program may be restarting, or may be about to remove its report too.
 
 ==========================================  ===============  ==================

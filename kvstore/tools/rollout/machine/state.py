@@ -77,7 +77,7 @@ class State:
 
     @property
     def awaits_registration(self) -> bool:
-        """Whether a canary's registration has vanished, and may still return."""
+        """Whether a canary's registration is missing, and may still return."""
         return any(each.phase is Phase.UNREGISTERED for each in self.canaries.values())
 
     @property

@@ -120,7 +120,7 @@ async def test_services_that_share_a_prefix_each_keep_an_instance(cluster: Clust
 
 
 @scenario(size=1)
-async def test_listing_says_how_a_registration_ended(cluster: Cluster) -> None:
+async def test_listing_reports_how_a_registration_ended(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     await report(host, service="shop", ttl=300)
     assert (await status(host)).instances[0].departure == ""

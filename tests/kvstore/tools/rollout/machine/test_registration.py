@@ -1,4 +1,4 @@
-"""A canary whose registration vanishes while its reports continue."""
+"""A canary whose registration disappears while its reports continue."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LOST = "a lost its registration, and did not register again in time"
     reload=st.sampled_from([t.RELOAD_LIVE, t.RELOAD_RESTART]),
     has_new_driver=st.booleans(),
 )
-def test_vanished_canary_never_passes(
+def test_lost_canary_never_passes(
     departure: str, second: int, no_health: bool, reload: str, has_new_driver: bool
 ) -> None:
     script = Script("a", reload, no_health=no_health)
