@@ -2,7 +2,7 @@
 
 A late member may be hung or only slow. The request goes to the next member in both cases, and the
 agent then probes the late one. If that responds, most agents return to it and give it more time, so
-that a busy member's whole load does not move to the others at once.
+that a busy member's whole load does not move to the others.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.departures import Departures
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.discovery.summaries import ServiceSummaries, Summarizer

@@ -7,7 +7,7 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.departures import Departures
 from kvstore.member.rpc.discovery.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.rollout_records import REPORTS, report_in

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
-from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.departures import Departures
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
