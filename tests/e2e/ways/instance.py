@@ -106,7 +106,7 @@ class Instance:
                 self._programs.pop()
 
     def kill(self) -> None:
-        """End all processes at once, as a power failure does."""
+        """End all processes immediately, as a power failure does."""
         while self._programs:
             program = self._programs.pop()
             with suppress(ProcessLookupError):

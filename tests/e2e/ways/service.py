@@ -16,7 +16,7 @@ from tests.e2e.ways.instance import PATH, SECONDS, Instance
 
 
 class Service:
-    """Some instances with their own layer and token, which are set up as the page says.
+    """Some instances with their own layer and token, which are set up as on the page.
 
     Attributes:
         greeting: The stored value, which instances must serve.

@@ -105,7 +105,7 @@ def test_unmodified_spring_and_go_programs_get_lists_and_a_rollback(site: Site) 
 
 
 @pytest.mark.parametrize("column", TABLE[FILE_WAYS[0]])
-def test_every_way_does_what_the_table_says(situations: Situations, column: str) -> None:
+def test_every_way_matches_the_table(situations: Situations, column: str) -> None:
     situations.check(column)
 
 

@@ -9,6 +9,7 @@ import sys
 import traceback
 from pathlib import Path
 
+from tests.e2e.drills.machine import ROOT
 from tests.e2e.init_site import repeating
 from tests.e2e.week.steps import STEPS
 from tests.e2e.week.team import Team
@@ -40,10 +41,13 @@ def main(directory: str, source: str) -> None:
     os.environ.pop("KVSTORE_ENDPOINT_ORDER", None)
     os.environ.update(PYTHONPATH=source, no_proxy="*")
     version = runpy.run_path(f"{source}/kvstore/version.py")["KVSTORE_VERSION"]
+    release = tuple(map(int, version.split(".")[:2]))
+    if Path(source) == ROOT:  # Its version number rises only with the release.
+        release = max(step.since for step in STEPS)
     team = Team(Path(directory))
     try:
         team.start(Path(source))
-        failures = run_week(team, tuple(map(int, version.split(".")[:2])))
+        failures = run_week(team, release)
         assert not failures, "\n".join(failures)
     except BaseException:
         logs = {name: each.journal() for name, each in team.site.machines.items()}

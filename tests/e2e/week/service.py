@@ -1,4 +1,4 @@
-"""A service that reads its configuration URL once, at startup, and responds with that document."""
+"""A service that reads its configuration URL or file at startup, and responds with it."""
 
 import sys
 import time
@@ -9,13 +9,18 @@ from urllib.request import Request, urlopen
 SLOW_SECONDS = 0.8
 
 
-def serve(port: str, url: str, token_file: str) -> None:
-    """Serve until the process is stopped."""
+def _fetch(url: str, token_file: str) -> bytes:
     headers = {"Authorization": f"Bearer {Path(token_file).read_text().strip()}"}
     with urlopen(Request(url, headers=headers)) as response:
         document, reason = response.read(), response.headers.get("X-Kvstore-Stale-Reason", "")
     # A busy host can delay the members, but they must not reject the read.
     assert not reason.startswith("status"), reason
+    return bytes(document)
+
+
+def serve(port: str, source: str, token_file: str = "") -> None:
+    """Serve until the process is stopped. Without a token, the source is a file."""
+    document = _fetch(source, token_file) if token_file else Path(source).read_bytes()
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from tests.e2e.week.alerts import active_alerts
-from tests.e2e.week.team import CART, SHARED, SHOP, Team
+from tests.e2e.week.team import CART, SEARCH, SHARED, SHOP, Team
 
 OVERRIDES: Final = "config/shop-live/"
 RENAMED: Final = "config/shop-prod/"
@@ -25,6 +25,33 @@ class Step(NamedTuple):
 
     run: Callable[[Team], None]
     since: tuple[int, int] = (0, 7)
+
+
+def launch_a_service_with_a_file(team: Team) -> None:
+    team.admin("kvstore role add search", "kvstore init client ./prod search --role search")
+    team.grant("search", "read", SHARED, SEARCH)
+    team.grant("search", "readwrite", "services/search/")
+    assert team.write("PUT", SEARCH, {"regions": ["eu"]}) == []
+    team.start_search()
+    team.wait_search(password="first", regions=["eu"])
+    route = {"service": "search", "by_name": True, "timeouts": {"response": "2m"}}
+    output = team.alice(f"kvstore gateway apply -f {team.save('search.json', route)} --wait")
+    assert "public" not in output
+    team.traffic.start_calling("search")
+
+
+def move_to_a_route_for_calls_by_name(team: Team) -> None:
+    team.shop.is_called_by_name = True
+    team.route(team.shop, v1=100)
+
+
+def roll_out_a_file_after_a_token_rotation(team: Team) -> None:
+    team.admin("kvstore token rotate search --overlap 5s > prod/clients/search/token")
+    password = team.shop.expected["password"]
+    team.wait_search(password=password, regions=["eu"])
+    file = team.save("regions.json", {"regions": ["eu", "us"]})
+    assert "committed" in team.alice(f"kvstore rollout {file} --prefix {SEARCH} --bake 0s")
+    team.wait_search(password=password, regions=["eu", "us"])
 
 
 def add_an_override(team: Team) -> None:
@@ -147,6 +174,7 @@ def check_alerts(team: Team) -> None:
 
 
 STEPS: Final = (
+    Step(launch_a_service_with_a_file, since=(0, 9)),
     Step(add_an_override),
     Step(rename_a_layer),
     Step(retire_a_service),
@@ -154,12 +182,14 @@ STEPS: Final = (
     Step(add_a_schema),
     Step(rotate_the_shared_password),
     Step(rotate_a_token),
+    Step(move_to_a_route_for_calls_by_name, since=(0, 9)),
     Step(ship_v2),
     Step(find_a_forgotten_override, since=(0, 8)),
     Step(edit_a_layer, since=(0, 8)),
     Step(copy_a_layer_for_staging, since=(0, 8)),
     Step(give_a_pipeline_a_token, since=(0, 8)),
     Step(undo_a_mistake_from_a_backup, since=(0, 8)),
+    Step(roll_out_a_file_after_a_token_rotation, since=(0, 9)),
     Step(review_who_changed_what, since=(0, 8)),
     Step(check_doctor),
     Step(check_alerts),

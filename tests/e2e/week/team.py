@@ -22,6 +22,8 @@ AGENT: Final = "127.0.0.1:8500"
 SHARED: Final = "config/shared/"
 SHOP: Final = "config/shop/"
 CART: Final = "config/cart/"
+SEARCH: Final = "config/search/"
+SEARCH_PORTS: Final = (8900, 8901)
 
 
 @dataclass
@@ -31,6 +33,7 @@ class Service:
     Attributes:
         expected: The document that its next instance must get. Steps keep it current.
         instances: The running instances, the oldest first.
+        is_called_by_name: Whether its route is for calls by name, instead of for a path.
     """
 
     name: str
@@ -38,10 +41,11 @@ class Service:
     expected: dict[str, Any]
     version: str = "v1"
     instances: list[Program] = field(default_factory=list)
+    is_called_by_name: bool = False
 
 
 class Team:
-    """Two layered services behind two gateways, and the developer Alice, who may change them."""
+    """Layered services behind two gateways, and the developer Alice, who may change them."""
 
     def __init__(self, directory: Path) -> None:
         self.site = Site(directory, spares=0)
@@ -122,7 +126,8 @@ class Team:
         """Split a service's traffic between versions."""
         name = service.name
         targets = [{"service": name, "version": it, "weight": weights[it]} for it in weights]
-        file = self.save(f"{name}.json", {"path": f"/{name}/*", "targets": targets})
+        match = {"by_name": True} if service.is_called_by_name else {"path": f"/{name}/*"}
+        file = self.save(f"{name}.json", {**match, "targets": targets})
         self.alice(f"kvstore gateway apply -f {file} --wait")
 
     # --- programs ---------------------------------------------------------------------------------
@@ -147,6 +152,30 @@ class Team:
         service.instances.append(instance)
         document = json.loads(get(port, "/")[1])
         assert document == service.expected, f"{service.name} started with {document}"
+
+    def start_search(self) -> None:
+        """Start the instances of a service that ``run --file`` restarts for each change."""
+        for port in SEARCH_PORTS:
+            self._launch(
+                f"search-{port}",
+                "search",
+                f"run --prefix={SHARED} --prefix={SEARCH} --file={port}.json --cache={port}.cache "
+                f"--service=search --address=127.0.0.1:{port} --health=/healthz "
+                f"--ready=http://127.0.0.1:{port}/healthz --",
+                *(sys.executable, "-I", service_program.__file__, str(port), f"{port}.json"),
+            )
+
+    def wait_search(self, **expected: object) -> None:
+        """Wait until every instance of that service has applied a document, and serves it."""
+
+        def is_applied() -> bool:
+            responses = [get(port, "/") for port in SEARCH_PORTS]
+            if any(status != 200 or json.loads(body) != expected for status, body in responses):
+                return False
+            reports = self.curl(f"rollouts/{SEARCH}")["instances"]
+            return all(each["revision"] and not each.get("turn") for each in reports)
+
+        wait_for(f"search applies {expected}", is_applied, READY_SECONDS, interval=1)
 
     def restart(self, service: Service) -> None:
         """Start a new instance, and then drain the old one."""

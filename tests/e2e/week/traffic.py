@@ -43,6 +43,11 @@ class Traffic:
         self._random = random.Random(1)
         self._burst = threading.Lock()
 
+    def start_calling(self, service: str) -> None:
+        """Send a service its share of the later requests."""
+        with self._burst:
+            self._services.append(service)
+
     def stop_calling(self, service: str) -> None:
         """Wait for the requests in flight, and send a service no further ones."""
         with self._burst:
