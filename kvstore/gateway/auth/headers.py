@@ -96,9 +96,9 @@ def is_claim_header(name: bytes) -> bool:
     return name.translate(_NORMALIZE).startswith(CLAIM_PREFIX)
 
 
-def encoded_list(texts: Iterable[str]) -> bytes:
+def encoded_list(items: Iterable[str]) -> bytes:
     """Return a comma-separated header value, with each item percent-encoded."""
-    return b",".join(map(_encoded, texts))
+    return b",".join(map(_encoded, items))
 
 
 def consumer_fields(name: str, groups: Iterable[str]) -> Fields:

@@ -3,7 +3,7 @@
 Each service has a queue, which is served in order of arrival. Under lasting overload, that order
 would send only requests whose clients are about to give up. So the newest go first while a slow
 queue loses clients, or holds more than it can serve in time. A queue that is merely long, as with a
-batch job's 32 patient threads and four slots, keeps its order, so that no request starves.
+batch job's 32 threads and four slots, keeps its order, so that no request starves.
 
 Workers cannot wake each other, so a worker polls while it has waiting requests. It reuses a slot
 that it has released immediately only if no other worker is waiting, which would otherwise starve.
@@ -67,13 +67,13 @@ class _Queue:
         return waiters
 
     def remove(self, waiter: Waiter, now: float, *, is_sent: bool) -> None:
-        sent_meanwhile = self.sent - self.waiters.pop(waiter)
+        sent_since = self.sent - self.waiters.pop(waiter)
         if is_sent:
             self.sent += 1
             return
         has_given_up = now < waiter.since + WAIT_SECONDS
         # Newest-first order itself sheds requests, so shedding alone must not sustain that order.
-        if has_given_up or len(self.waiters) > sent_meanwhile:
+        if has_given_up or len(self.waiters) > sent_since:
             self.overloaded_until = now + OVERLOAD_SECONDS
 
 
@@ -119,6 +119,11 @@ class RequestQueues:
             if not queue.waiters:
                 del self._queues[waiter.service]
                 self.counts.set_waiting(is_waiting=bool(self._queues))
+
+    def on_sent_too_late(self, service: str) -> None:
+        """Note that a client gave up after its request had waited in the queue and been sent."""
+        if queue := self._queues.get(service):
+            queue.overloaded_until = self._loop.time() + OVERLOAD_SECONDS
 
     def _has(self, waiter: Waiter) -> bool:
         queue = self._queues.get(waiter.service)

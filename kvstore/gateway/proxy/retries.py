@@ -50,7 +50,7 @@ class Attempts:
 
     __slots__ = (
         "_began", "_decision", "_dispatcher", "_ended", "_full", "_refusals", "_tried", "_waiter",
-        "failure", "owner", "retries", "slot", "state", "was_idle",
+        "_was_delayed", "failure", "owner", "retries", "slot", "state", "was_idle",
     )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher) -> None:
@@ -65,6 +65,8 @@ class Attempts:
         self._full: InstanceState | None = None
         """The instance that the last ``begin`` chose, if it failed for lack of room."""
         self._waiter: Waiter | None = None
+        self._was_delayed = False
+        """Whether the request has waited long in the queue."""
         self.slot: Slot | None = None
         self.owner: Peer | None = None
         self.was_idle = False
@@ -163,6 +165,7 @@ class Attempts:
         if waiter is not None:
             self._dispatcher.queues.remove(waiter, is_sent=is_sent)
             if self._dispatcher.now() >= waiter.since + SLOW_SECONDS:
+                self._was_delayed = True
                 # A client that gives up in the queue is as badly served as one that is shed.
                 self._count_shed()
 
@@ -272,6 +275,8 @@ class Attempts:
 
     def abandon(self, seconds: float) -> None:
         """Note that the client left after it had waited this long for the instance to respond."""
+        if self.state is not None and self._was_delayed:
+            self._dispatcher.queues.on_sent_too_late(self.state.instance.service)
         if self.state is not None and seconds >= SLOW_SECONDS:
             self._record_error(self.state)
 

@@ -62,7 +62,7 @@ def validate_request_head(fields: list[Field]) -> MalformedHeaders | None:
     """Validate a header list (RFC 9113 §8.2, §8.3). Return None for a valid request head."""
     if not fields:
         return MalformedHeaders.TRAILERS
-    # Checking all names and all values at once is several times faster than checking each field.
+    # Checking all names and all values together is faster than checking each field.
     names, values = zip(*fields, strict=True)
     pseudo = _REQUEST_PSEUDO.intersection(names)
     # An unknown, repeated or late pseudo-header leaves a colon among these names.

@@ -115,8 +115,24 @@ async def test_lasting_overload_serves_at_capacity_and_without_long_waits() -> N
     assert sum(seconds > 0.8 for seconds in served) < 10
 
 
+@pytest.mark.parametrize("was_queued", [False, True])
+async def test_client_that_leaves_after_its_turn_shows_overload_if_it_had_waited(
+    was_queued: bool,
+) -> None:
+    service = Service(a="1")
+    requests = service.send(4)
+    service.wait(1)
+    if was_queued:
+        requests.pop(0).finish()
+        service.wait(0)
+    requests[0].attempts.abandon(0.1)
+    requests[0].finish(0)
+    service.wait(0)
+    assert sent([requests[-1 if was_queued else 1]]) == {"a": 1}
+
+
 @pytest.mark.parametrize("rate", [25, 60])
-async def test_overload_by_patient_clients_ends_in_short_waits(rate: int) -> None:
+async def test_overload_by_clients_without_timeouts_ends_in_short_waits(rate: int) -> None:
     service, requests = Service(a="2"), []
     for _ in range(30 * rate):
         requests += service.send(seconds=0.2)
