@@ -14,7 +14,7 @@ _VARIABLE: Final = {
 
 
 def parse(text: str) -> Any:
-    """Return a text without its variable parts, decoded if it is JSON or lines of JSON."""
+    """Return output without its variable parts, decoded if it is JSON or lines of JSON."""
     for pattern, replacement in _VARIABLE.items():
         text = re.sub(pattern, replacement, text)
     for documents in ([text], text.splitlines()) if text.startswith(("{", "[")) else ():

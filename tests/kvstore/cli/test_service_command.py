@@ -200,7 +200,7 @@ def test_deregister_removes_only_the_named_instance(run, db):
         ('{"address": "a:1", "metadata": {"consul": "{}"}}', "/v1/agent/service/deregister/"),
     ],
 )
-def test_deregister_says_that_a_leased_instance_will_register_again(value, advice, run, db):
+def test_deregister_warns_that_a_leased_instance_will_register_again(value, advice, run, db):
     with db.lease(60) as lease:
         db.put("services/web/a", value, lease=lease)
         db.put("same/lease", "", lease=lease)

@@ -57,7 +57,7 @@ def test_every_command_is_found_by_its_summary(name, run):
     assert name in listed(run("help", summary_of(COMMANDS[name]))[1].decode())
 
 
-def test_long_list_says_that_it_is_partial(run):
+def test_long_list_reports_that_it_is_partial(run):
     text = run("help", "prefix")[1].decode()
     assert len(listed(text)) == RESULTS_MAX
     assert re.search(r"and \d+ more", text)
