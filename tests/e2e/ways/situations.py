@@ -162,7 +162,7 @@ class Situations:
         check_change_arrives(service, "new token")
 
     def _kill_with_candidates(self, service: Service) -> None:
-        """Stop a canary before it learns of a rollback. The page explains why ``render`` is exempt."""
+        """Stop a canary before it learns of a rollback. The page exempts ``render``."""
         has_canary = follows_changes(service) and service.name != "render"
         if has_canary:
             service.start_canary("rolled back")
