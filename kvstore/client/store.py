@@ -186,7 +186,7 @@ class Store(BlockingScope):
             message: The reason for the change.
 
         Examples:
-            >>> db.txn(when=[op.missing("owner")], then=[op.put("owner", "alice")]).succeeded
+            >>> db.txn(when=[op.missing("owner")], then=[op.put("owner", "job-1")]).succeeded
             True
         """
         with attributed(message):

@@ -110,7 +110,7 @@ def diff(client: Client, paths: tuple[Path, ...]) -> int:
 @click.argument("name", required=False)
 @client_command
 def get(client: Client, name: str | None) -> None:
-    """Print document NAME (shop, consumers/ada), or list all."""
+    """Print document NAME (shop, consumers/reports), or list all."""
     store = Store(client.transport)
     if name is None:
         for key in read_stored(store):

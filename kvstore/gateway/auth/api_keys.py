@@ -4,7 +4,7 @@ In a consumer document::
 
     keys:
       - sha256: 6b51d431df5d7f141cbececcf79edf3dd861c3b4069f0b11661a3eefacbba918
-        note: Ada's laptop
+        note: the nightly job
         expires: 2027-12-31
 
 A key expires at the start of that day in UTC. A timestamp such as ``2027-12-31T18:00+01:00`` also

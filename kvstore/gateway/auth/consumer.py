@@ -10,7 +10,7 @@
       - dns: ci.example.org
     tokens:
       - issuer: staff
-        subject: ada@example.org
+        subject: reports@example.org
 
 All fields are optional. The consumer's name is the last segment of the key.
 """

@@ -1,6 +1,6 @@
 """The document types under ``gateway/`` and their names on the command line.
 
-A route is ``shop`` or ``routes/shop``. The others are ``consumers/ada`` and ``issuers/staff``.
+A route is ``shop`` or ``routes/shop``. The others are ``consumers/reports`` and ``issuers/staff``.
 """
 
 from __future__ import annotations

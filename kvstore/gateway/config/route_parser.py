@@ -83,7 +83,7 @@ _SECTION_EXAMPLES: Final = {
     "timeouts": "{connect: 2s, response: 30s}",
     "retry": "{times: 2}",
     "rate_limit": "{requests: 10, per: 1s}",
-    "allow": "{consumers: [ada], groups: [internal]}",
+    "allow": "{consumers: [reports], groups: [internal]}",
     "cors": "{origins: ['https://shop.example.com']}",
 }
 

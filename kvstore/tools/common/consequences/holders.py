@@ -10,7 +10,7 @@ from kvstore.util.quoting import escape_text
 
 
 class Holder(NamedTuple):
-    """A user, token or mapping, with a printable label such as ``user ann``."""
+    """A user, token or mapping, with a printable label such as ``user admin``."""
 
     label: str
     roles: list[str]

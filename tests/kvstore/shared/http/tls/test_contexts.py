@@ -302,8 +302,8 @@ def test_documented_commands_create_working_certificates(tmp_path: Path) -> None
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    names = {name: str(tmp_path / f"{name}.pem") for name in ("ca", "node1", "alice", "crl")}
-    keys = {name: str(tmp_path / f"{name}-key.pem") for name in ("node1", "alice")}
+    names = {name: str(tmp_path / f"{name}.pem") for name in ("ca", "node1", "operator", "crl")}
+    keys = {name: str(tmp_path / f"{name}-key.pem") for name in ("node1", "operator")}
     settings = TlsSettings(
         port="client",
         cert_file=names["node1"],
@@ -313,7 +313,7 @@ def test_documented_commands_create_working_certificates(tmp_path: Path) -> None
     )
     client = Tls(ca_file=names["ca"], cert_file=names["node1"], key_file=keys["node1"])
     assert meet(server_context(settings), client.context(), "127.0.0.1").version()
-    revoked = Tls(ca_file=names["ca"], cert_file=names["alice"], key_file=keys["alice"])
+    revoked = Tls(ca_file=names["ca"], cert_file=names["operator"], key_file=keys["operator"])
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate revoked"):
         meet(server_context(settings), revoked.context(), "127.0.0.1")
 
