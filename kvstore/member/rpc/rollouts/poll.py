@@ -139,6 +139,7 @@ class ViewPoll:
 
     def _authorize(self, _: None) -> _Outcome:
         self._user = self._backend.authorizer.authorize(self._request, self._caller).name
+        self._has_paused = False
         return self._load(None)
 
     def _load(self, _: None) -> _Outcome:
