@@ -13,11 +13,13 @@ leaves every instance, so it is no different from one that sends bad requests.
 
 A sticky client's requests are not spread, so its errors count once per run. Its successive timeouts
 all count, or a hung instance with few clients would keep them forever. Parallel ones, as from one
-slow page, count once.
+slow page, count once. Five such timeouts need no comparison, because the other instances get no
+requests if all current clients are stuck to this one.
 
 Unlike an ejection, a rest never stops all requests. The remaining ones, its *trials*, end it at the
 first success. They follow the gateway's schedule (``trials.py``), except while a rollout needs them
-as evidence: each worker then sends one per second. This module does no I/O and reads no clock.
+as evidence: each worker then sends one per second. A trial that times out has blocked its client
+for long, so it delays the next one further. This module does no I/O and reads no clock.
 """
 
 from __future__ import annotations
@@ -36,6 +38,9 @@ EVIDENCE_PAUSE_SECONDS: Final = 1.0
 """The longest pause between a worker's trials while a rollout needs them."""
 LASTING_TRIALS: Final = 2
 """A rest that outlasts this many trials did not begin by chance."""
+DELAY_STEP_SECONDS_MAX: Final = 30.0
+"""Each trial that times out lengthens the delay by its duration, but at most by this much."""
+DELAY_SECONDS_MAX: Final = 300.0
 CLIENTS_MAX: Final = 100
 """How many sticky clients a run remembers. The errors of further ones always count."""
 REPORT_SECONDS: Final = 60.0
@@ -73,6 +78,11 @@ class Rest:
         """The service's counts when the run began."""
         self._clients: dict[int, float] = {}
         """When the run last counted an error of each sticky client."""
+        self._sticky_timeouts = 0
+        """How many of the run's errors are timeouts of sticky clients."""
+        self._delay_seconds = 0.0
+        """The delay after the last trial that timed out."""
+        self._delayed_until = -math.inf
         self._trials = 0
         """The trials that this worker has sent."""
         self._paused_at = 0.0
@@ -84,6 +94,8 @@ class Rest:
         """Whether the run is too long to be chance."""
         if self.errors < ERRORS_MIN:
             return False
+        if self._sticky_timeouts >= ERRORS_MIN:
+            return True
         successes = self.service.successes - self._before.successes
         errors = self.service.errors - self._before.errors - self.errors
         # Laplace's rule of succession, so that a few successes do not count as certainty.
@@ -105,11 +117,15 @@ class Rest:
             client: The affinity of a sticky client, or None.
             hung_since: When the request was sent, if it has timed out.
         """
+        if self._trials and hung_since > self._delayed_until:
+            self._delay_trials(now, now - hung_since)
         if client is not None:
             if hung_since < self._clients.get(client, -math.inf):
                 return False
             if client in self._clients or len(self._clients) < CLIENTS_MAX:
                 self._clients[client] = now
+            if hung_since > -math.inf:
+                self._sticky_timeouts += 1
         if not self.errors:
             self._before = Responses(self.service.successes, self.service.errors)
         if not self._trials:
@@ -122,18 +138,27 @@ class Rest:
         self._reported_at = now
         return True
 
+    def _delay_trials(self, now: float, waited_seconds: float) -> None:
+        """Start a delay, since the schedule's pause may have passed while the trial was hanging."""
+        step_seconds = min(waited_seconds, DELAY_STEP_SECONDS_MAX)
+        self._delay_seconds = min(self._delay_seconds + step_seconds, DELAY_SECONDS_MAX)
+        self._delayed_until = now + self._delay_seconds
+
     def end(self) -> None:
         """End the run, because a request has succeeded or the program is gone."""
         if self.errors >= ERRORS_MIN:
             self._schedule.reset()
-        self.errors = self._trials = 0
+        self.errors = self._trials = self._sticky_timeouts = 0
+        self._delay_seconds, self._delayed_until = 0.0, -math.inf
         self._clients.clear()
 
     def take_trial(self, now: float) -> bool:
         """Return whether a trial is due, and if so, begin the next pause."""
         if now < self._paused_at + min(pause_after(self._trials), EVIDENCE_PAUSE_SECONDS):
             return False
-        if not (self._needs_evidence(now) or self._schedule.take(now)):
+        # Another worker's success resets the schedule, and so ends the delay.
+        is_delayed = now <= self._delayed_until and self._schedule.trials > 0
+        if not self._needs_evidence(now) and (is_delayed or not self._schedule.take(now)):
             return False
         self._trials += 1
         self._paused_at = now

@@ -15,7 +15,7 @@ from kvstore import types as t
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.load_balancer import RESTING
-from kvstore.gateway.proxy.resting import CLIENTS_MAX, ERRORS_MIN
+from kvstore.gateway.proxy.resting import CLIENTS_MAX, DELAY_SECONDS_MAX, ERRORS_MIN
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
@@ -178,6 +178,47 @@ async def test_hung_instance_loses_its_sticky_clients_however_few(clients: int) 
             chosen.append(name)
     assert service.resting == "a"
     assert chosen[len(chosen) // 2 :].count("a") <= 2
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("clients", [1, 6])
+@pytest.mark.parametrize(("names", "hung"), [("ab", "a"), ("abcd", "ab")])
+async def test_hung_instance_loses_its_sticky_clients_while_the_others_are_idle(
+    names: str, hung: str, clients: int, workers: int
+) -> None:
+    service = Service(names, workers=workers)
+    at_home = [each for each in range(99) if service.send(lambda _: 200, affinity=each) == "a"]
+    stuck = cycle(at_home[:clients])
+
+    def respond(name: str) -> int:
+        if name not in hung:
+            return 200
+        service.timers.now += Policy().timeouts.response
+        return TIMES_OUT
+
+    def send() -> str:
+        service.timers.now += 5
+        return service.send(respond, affinity=next(stuck))
+
+    for _ in range(ERRORS_MIN * workers):
+        send()
+    assert service.resting == "a"
+    chosen = [send() for _ in range(1000)]
+    assert chosen[500:].count("a") <= 15 * workers
+    hung = ""
+    service.timers.now += DELAY_SECONDS_MAX
+    assert {send() for _ in range(10)} == {"a"}
+
+
+async def test_trials_that_time_out_do_not_delay_a_rollouts_evidence() -> None:
+    service = Service("ab", error=TIMES_OUT)
+    service.load(5, "a")
+    rest = service.dispatcher.balancer.of(service.instances[0]).rest
+    service.timers.now += 31
+    rest.record_error(service.timers.now, hung_since=service.timers.now - 30)
+    assert service.load(10, "a")["a"] == 0
+    service.set_canaries("a")
+    assert service.load(10, "a")["a"] in (9, 10)
 
 
 @pytest.mark.parametrize("start", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
