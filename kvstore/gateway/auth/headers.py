@@ -96,6 +96,12 @@ def is_claim_header(name: bytes) -> bool:
     return name.translate(_NORMALIZE).startswith(CLAIM_PREFIX)
 
 
+def without_claims(fields: Fields, names: Iterable[bytes]) -> Fields:
+    """Omit the claim headers that have one of these names, in any spelling."""
+    omitted = {name.translate(_NORMALIZE) for name in names if is_claim_header(name)}
+    return tuple([field for field in fields if field[0] not in omitted])
+
+
 def encoded_list(items: Iterable[str]) -> bytes:
     """Return a comma-separated header value, with each item percent-encoded."""
     return b",".join(map(_encoded, items))

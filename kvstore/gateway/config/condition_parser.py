@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Iterable
 from typing import Final
 
-from kvstore.gateway.auth.headers import CONSUMER, GROUPS, is_claim_header
+from kvstore.gateway.auth.headers import CONSUMER, GROUPS
 from kvstore.gateway.routing.matchers import METHODS, Conditions, Fields, read_path
 from kvstore.gateway.sections import Section
 
@@ -28,17 +27,7 @@ def read_conditions(document: Section) -> Conditions:
             document.reject("headers", "match the host with the top-level host field instead")
         if name in (CONSUMER, GROUPS):
             document.reject("headers", f"any client can send {name.decode()}; use allow instead")
-    reject_claim_headers(document, "headers", dict(headers))
     return Conditions(hosts, path, read_methods(document), headers)
-
-
-def reject_claim_headers(section: Section, field: str, names: Iterable[bytes]) -> None:
-    """Reject a field that reads a claim header, because it would get the client's own value."""
-    for name in filter(is_claim_header, names):
-        section.reject(
-            field,
-            f"only instances see the verified {name.decode()}; use the consumer or its groups",
-        )
 
 
 def read_methods(section: Section) -> frozenset[bytes]:

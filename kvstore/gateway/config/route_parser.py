@@ -22,7 +22,6 @@ from kvstore.gateway.config.condition_parser import (
     read_conditions,
     read_fields,
     read_methods,
-    reject_claim_headers,
 )
 from kvstore.gateway.config.response_parser import read_response_policy
 from kvstore.gateway.discovery.instances import WEIGHT_MAX
@@ -151,7 +150,8 @@ def _header_lines(headers: Fields, pattern: PathPattern) -> tuple[bytes, tuple[b
     for field in headers:
         line = b"%b: %b\r\n" % field
         chunks = _PARAMETER.split(line)
-        if indexes.keys().isdisjoint(chunks):
+        # The caller chooses the path, so no part of it may pass for a verified claim.
+        if indexes.keys().isdisjoint(chunks) or is_claim_header(field[0]):
             constant += line
         else:
             template += [indexes.get(chunk, chunk) for chunk in chunks]
@@ -195,7 +195,6 @@ def _targets(document: Section) -> tuple[RouteTarget, ...]:
     for entry in entries:
         _reject_empty(entry)
         headers = read_fields(entry, "headers")
-        reject_claim_headers(entry, "headers", dict(headers))
         target = RouteTarget(
             _service(entry, entry.text("service")),
             entry.text("version"),
@@ -241,7 +240,7 @@ def _rewrite(
         field = "headers" if name in dict(headers) else "remove_headers"
         if name == b"host":
             section.reject(field, "set the Host header with rewrite.host instead")
-        if name in _NOT_SET_BY_ROUTES or is_claim_header(name):
+        if name in _NOT_SET_BY_ROUTES:
             section.reject(field, f"{name.decode()} is managed by the gateway; remove it")
         if field == "headers" and name in removed:
             section.reject(field, f"{name.decode()} is both set and removed; setting it is enough")
@@ -357,8 +356,6 @@ def _key(section: Section, name: str, *forms: str) -> str:
     is_known = f"{kind}:NAME" in forms and FIELD_NAME.fullmatch(key) if colon else kind in forms
     if text and not is_known:
         section.reject(name, f"expected {' or '.join(forms)}, not {text!r}")
-    if kind == "header":
-        reject_claim_headers(section, name, [key.encode()])
     return text.lower() if kind == "header" else text
 
 

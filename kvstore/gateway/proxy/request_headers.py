@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.headers import ReservedHeaders
+from kvstore.gateway.auth.headers import ReservedHeaders, as_lines, without_claims
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.client_ip import Origin
 from kvstore.gateway.proxy.response_headers import NOT_FORWARDED
@@ -69,8 +69,17 @@ def forwarded_request_headers(
     kept.append(b"X-Forwarded-Host: " + client_host)
     if decision.prefix and not decision.base:
         kept.append(b"X-Forwarded-Prefix: " + decision.prefix)
-    kept.append(policy.headers if consumer is None else consumer.lines + policy.headers)
+    kept.append(_consumer_lines(consumer, policy) + policy.headers)
     return b"\r\n".join(kept)
+
+
+def _consumer_lines(consumer: Consumer | None, policy: Policy) -> bytes:
+    """Return a consumer's header lines, except for the claims that the route sets or removes."""
+    if consumer is None:
+        return b""
+    if consumer.claims and policy.without:
+        return as_lines(without_claims(consumer.fields, policy.without))
+    return consumer.lines
 
 
 def forwarded_trailers(lines: bytes, policy: Policy) -> bytes:

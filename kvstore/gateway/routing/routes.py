@@ -99,6 +99,18 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
         """The services of the targets that can get requests."""
         return frozenset(each.service for each in self.targets if each.weight or each.headers)
 
+    @property
+    def headers_read(self) -> frozenset[bytes]:
+        """The client's headers that select the route, a target, an instance or a rate counter."""
+        names = {name for name, _ in self.conditions.headers}
+        names.update(name for target in self.targets for name, _ in target.headers)
+        limit = self.policy.rate_limit
+        for key in (self.sticky, limit.by if limit else ""):
+            kind, _, header = key.partition(":")
+            if kind == "header":
+                names.add(header.encode())
+        return frozenset(names)
+
     def path_headers(self, path: bytes) -> bytes:
         """Fill in ``header_template``. A normalized path is percent-encoded, so it is safe here."""
         return _filled(self.header_template, path[1:].split(b"/"))

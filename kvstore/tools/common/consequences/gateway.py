@@ -11,11 +11,12 @@ from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
+from kvstore.gateway.auth.headers import is_claim_header
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config import older_gateways
 from kvstore.gateway.config.document_types import GATEWAY, READERS, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value, search_history
-from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
 from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.routing.availability import has_instance, unavailable_error
@@ -37,6 +38,7 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         ("whether this exposes a service", _route_warnings, ROUTES),
         ("whether the routes have instances", _unavailable_routes, SERVICES.decode()),
         ("whether all gateways support these fields", _older_gateway_warnings, GATEWAYS),
+        ("whether the routes read claim headers", _unverified_claims, ROUTES),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
         ("whether the documents are valid", _invalid_documents, "them"),
@@ -158,6 +160,18 @@ def _unavailable_routes(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         if not has_instance(services, route.targets):
             reason = unavailable_error(services, route.targets).detail
             yield f"route {name} has no instance, so gateways respond with 503. {reason}"
+
+
+def _unverified_claims(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    # Such routes were valid before 0.9.0 reserved the prefix, so they cannot be rejected.
+    puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
+    routes = changed_routes({put.key: put.resolve(reader) for put in puts})[0]
+    for route in filter(None, routes.values()):
+        for header in sorted(filter(is_claim_header, route.headers_read)):
+            yield (
+                f"route {route.name} reads the client's own {header.decode()}, not the verified "
+                "claim, which only instances receive; use the consumer or its groups instead"
+            )
 
 
 def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -152,6 +152,14 @@ def test_by_name_and_claim_headers_need_upgraded_gateways(run, db, tmp_path, nam
     assert run(*apply)[::2] == (0, "in effect on all gateways\n")
 
 
+@pytest.mark.parametrize(("header", "warns"), [("X-Consumer-Claim-A", True), ("X-Claim-A", False)])
+def test_route_that_reads_a_claim_header_is_stored_with_a_warning(run, tmp_path, header, warns):
+    file = tmp_path / "shop.yaml"
+    file.write_text(f"service: shop\nsticky: header:{header}")
+    code, _, err = run("gateway", "apply", "-f", str(file))
+    assert (code, "route shop reads the client's own" in err) == (0, warns)
+
+
 def test_delete_is_atomic(run, db, folder):
     run("gateway", "apply", "-f", str(folder))
     assert "document x not found" in run("gateway", "delete", "shop", "x")[2]

@@ -103,13 +103,36 @@ def test_invalid_mapping_is_rejected(headers: object) -> None:
         b"targets: [{service: a, weight: 1, headers: {%b: a}}]",
         b"service: a\nsticky: header:%b",
         b"service: a\nrate_limit: {requests: 1, by: 'header:%b'}",
-        b"service: a\npath: /{id}\nrewrite: {headers: {%b: '{id}'}}",
     ],
 )
-def test_route_cannot_take_a_claim_from_the_caller(fields: bytes) -> None:
-    read_route("a", fields % b"x-claim-id")
-    with pytest.raises(ConfigError, match="x_consumer_claim_a"):
-        read_route("a", fields % b"x_consumer_claim_a")
+def test_route_that_reads_a_claim_header_stays_valid(fields: bytes) -> None:
+    route = read_route("a", fields % TENANT + b"\nallow: {groups: [staff]}")
+    assert route.policy.rules
+    assert route.headers_read == {TENANT}
+
+
+@pytest.mark.parametrize("name", [TENANT, b"x_consumer_claim_tenant"])
+@pytest.mark.parametrize(
+    ("fields", "values"),
+    [
+        (b"headers: {%b: forged}", [b"verified"]),
+        (b"rewrite: {headers: {%b: fixed}}", [b"fixed"]),
+        (b"rewrite: {headers: {%b: '{id}'}}", [b"{id}"]),
+        (b"rewrite: {remove_headers: [%b]}", []),
+        (b"rewrite: {remove_headers: [%b-2]}", [b"verified"]),
+    ],
+)
+async def test_route_cannot_take_a_claim_from_the_caller(
+    name: bytes, fields: bytes, values: list[bytes]
+) -> None:
+    instance = await RecordingInstance().start()
+    route = read_route("a", b"service: web\npath: /{id}\n" + fields % name)
+    async with gateway(instance) as front:
+        front.registry.consumers = Authenticator((), [issuer(claims=CLAIMS)])
+        front.proxy.table = front.proxy.table.with_routes({"a": route})
+        headers = [bearer(org={"id": "verified"}), (name, b"forged")]
+        await call(front, "http", Message(b"POST /forged", headers, b"body"))
+    assert [value for _, value in claims_in(instance.requests[0])] == values
 
 
 async def test_grpc_call_gets_claims_as_metadata() -> None:
