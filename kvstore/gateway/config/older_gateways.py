@@ -17,6 +17,7 @@ class NewField(NamedTuple):
     Attributes:
         kind: The type of the documents that have it.
         effect: How older gateways behave without an earlier version of such a document.
+        alternative: What to do instead of upgrading them.
     """
 
     kind: str
@@ -24,6 +25,7 @@ class NewField(NamedTuple):
     since: str
     is_known_to: Callable[[Gateway], bool]
     effect: str
+    alternative: str = "remove the field"
 
     def rejection_effect(self, names: list[str]) -> str:
         """Describe what older gateways do with these documents."""
@@ -37,7 +39,12 @@ _BUFFER: Final = NewField(
     "route", "buffer", "0.7.0", attrgetter("knows_buffer"), "drop the route, including its allow"
 )
 _BY_NAME: Final = NewField(
-    "route", "by_name", "0.9.0", attrgetter("knows_by_name"), "respond to calls by name with 503"
+    "route",
+    "by_name",
+    "0.9.0",
+    attrgetter("knows_by_name"),
+    "respond to calls by name with 503",
+    "undo the change; without by_name, the route would match every request, even public ones",
 )
 _CLAIMS: Final = NewField(
     "issuer",
@@ -81,7 +88,7 @@ def rejection_warnings(documents: Mapping[bytes, bytes], running: Sequence[Gatew
         return []
     return [
         f"gateways older than {field.since} are running ({some_of(older[field])}); "
-        f"{field.rejection_effect(names)}; upgrade them first, or remove the field"
+        f"{field.rejection_effect(names)}; upgrade them first, or {field.alternative}"
         for field, names in new_fields(documents).items()
         if older[field]
     ]

@@ -148,6 +148,8 @@ def test_by_name_and_claim_headers_need_upgraded_gateways(run, db, tmp_path, nam
     db.put(MEMBER, record % '"knows_buffer": true')
     code, _, err = run(*apply)
     assert (code, "older than 0.9.0 are running (x)" in err) == (1, True)
+    # Removing only by_name would publish the service.
+    assert ("remove the field" in err) == ("by_name" not in document)
     db.put(MEMBER, record % '"knows_by_name": true, "knows_claims": true')
     assert run(*apply)[::2] == (0, "in effect on all gateways\n")
 
