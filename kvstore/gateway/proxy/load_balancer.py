@@ -261,7 +261,8 @@ class InstanceGroup:
         if first is None:
             return None
         is_usable = first.ejected_until <= now and not first.is_starting and first not in tried
-        if is_usable and (not first.rest.errors or self._admits(first, now)):
+        rest = first.rest
+        if is_usable and (not rest.errors or rest.spares(affinity) or self._admits(first, now)):
             return first
         untried = self._without_resting(self._candidates(now, tried), now)
         return min(untried, key=partial(_distance, affinity), default=None)

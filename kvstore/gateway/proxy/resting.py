@@ -14,7 +14,7 @@ leaves every instance, so it is no different from one that sends bad requests.
 A sticky client's requests are not spread, so its errors count once per run. Its successive timeouts
 all count, or a hung instance with few clients would keep them forever. Parallel ones, as from one
 slow page, count once. Five such timeouts need no comparison, because the other instances get no
-requests if all current clients are stuck to this one.
+requests if all current clients are stuck to this one. If they are all one client's, only it moves.
 
 Unlike an ejection, a rest never stops all requests. The remaining ones, its *trials*, end it at the
 first success. They follow the gateway's schedule (``trials.py``), except while a rollout needs them
@@ -106,6 +106,11 @@ class Rest:
     def has_rare_trials(self) -> bool:
         """Whether the instance rests, and the schedule has begun to space out its trials."""
         return self.is_resting and self._schedule.trials > LASTING_TRIALS
+
+    def spares(self, client: int) -> bool:
+        """Return whether a sticky client stays, because the run may be another's slow page."""
+        is_one_clients = len(self._clients) == 1 and self.errors == self._sticky_timeouts
+        return is_one_clients and client not in self._clients
 
     def record_error(
         self, now: float, client: int | None = None, hung_since: float = -math.inf

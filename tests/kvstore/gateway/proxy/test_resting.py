@@ -155,7 +155,7 @@ async def test_brief_outage_of_all_instances_costs_no_capacity_afterward() -> No
     assert min(counts[name] for name in "abcd") > 30
 
 
-@pytest.mark.parametrize("error", [503, HANGS])
+@pytest.mark.parametrize("error", [503, HANGS, TIMES_OUT])
 async def test_errors_of_one_sticky_client_move_no_other(error: int) -> None:
     service = Service("abcd")
     before = [service.send(lambda _: 200, affinity=client) for client in range(40)]
