@@ -17,7 +17,7 @@ class NewField(NamedTuple):
     Attributes:
         kind: The type of the documents that have it.
         effect: How older gateways behave without an earlier version of such a document.
-        alternative: What to do instead of upgrading them.
+        alternative: The advice for an operator who cannot upgrade them.
     """
 
     kind: str
