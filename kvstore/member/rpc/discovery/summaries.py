@@ -217,7 +217,7 @@ class _Tally:
         known = self._services.get(_service_name(key))
         if known is not None and EXPIRED not in known.not_serving:
             return
-        if self._departures.expiry(key) and not self._departures.is_removed(key):
+        if self._departures.is_lost(key):
             counts = self._summary_of(key).not_serving
             counts[EXPIRED] = counts.get(EXPIRED, 0) + 1
 

@@ -90,3 +90,21 @@ async def test_team_gets_the_verdict_on_its_service_but_not_the_routes(cluster: 
     rest.caller = await log_in(host, "ann")
     assert await counts(rest) == {"shop": (1, {}, True)}
     assert (await rest("GET", PATH)).json["unserved_routes"] == 0
+
+
+@scenario(size=1)
+async def test_service_stays_down_after_its_access_is_revoked(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    rest = RestClient(host)
+    await add_user(host, "ann", (t.PermissionType.READWRITE, b"services/", b"services0"))
+    root = await enable(host)
+    rest.caller = await log_in(host, "ann")
+    await rest("PUT", "/v1/services/revoked/a?ttl=5s", b"host:80")
+    rest.caller = root
+    await rest("PUT", "/v1/services/drained/a?ttl=5s", DRAINING)
+    assert list(await counts(rest)) == ["drained", "revoked"]
+    await host.call("user_delete", t.AuthUserDeleteRequest("ann"), root)
+    await asyncio.sleep(15)
+    assert await counts(rest) == {"revoked": (0, {"expired": 1}, True)}
+    await rest("DELETE", "/v1/services/revoked/a")
+    assert await counts(rest) == {}
