@@ -146,8 +146,10 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
             hint = escape_text(likely_command(client, "history", name, is_prefix=False)) or hint
         raise click.ClickException(f"no history for the key {shown}; {hint}")
     _explain_missing_authors(versions)
+    shows_details = True
     if differences is None:
         differences = _shows_diffs(store, name, [(name, each) for each in versions])
+        shows_details = differences or _keep_details(versions)
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
@@ -159,7 +161,9 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
             write_lines(*_heading(version), *lines, "")
         else:
             what = "(deleted)" if value is None else escape_truncated(value, VALUE_WIDTH)
-            columns = [str(version.revision), local_time(version.time), what, *details(version)]
+            columns = [str(version.revision), local_time(version.time), what]
+            if shows_details:
+                columns += details(version)
             write_lines("  ".join(columns))
         before = value
 
@@ -182,8 +186,10 @@ def _show_prefix(
     if not changes:
         raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")
     _explain_missing_authors([change.written for change in changes])
+    shows_details = True
     if differences is None:
         differences = _shows_diffs(store, prefix, [(it.key_bytes, it.written) for it in changes])
+        shows_details = differences or _keep_details([change.written for change in changes])
     if current_options().write_out == "json":
         for change in changes:
             fields = _to_object(change.written, _diff_of(change) if differences else None)
@@ -191,9 +197,10 @@ def _show_prefix(
         return
     for revision, group in groupby(changes, lambda change: change.written.revision):
         first, *rest = group
-        write_lines(
-            f"revision {revision}, {local_time(first.written.time)}", *details(first.written)
-        )
+        heading = [f"revision {revision}, {local_time(first.written.time)}"]
+        if shows_details:
+            heading += details(first.written)
+        write_lines(*heading)
         for change in (first, *rest):
             item, name = change.written.item, escape_bytes(change.key_bytes)
             kind = "deleted" if item is None else "added" if item.version == 1 else "changed"
@@ -217,6 +224,18 @@ def _shows_diffs(store: Store, prefix: bytes, versions: Sequence[tuple[bytes, Ke
     # Scripts rely on the form from before state format 8, when only a policy recorded a bare user.
     policies = Policies.read(store.transport, prefix)
     return any(policies.match(key) != t.Policy() for key in authored)
+
+
+def _keep_details(versions: Sequence[KeyVersion]) -> bool:
+    """Return whether the default list of values has details, and report any omitted authors.
+
+    In a pipe it has none, because scripts read the rest of each line as the value.
+    """
+    if sys.stdout.isatty():
+        return True
+    if any(version.user for version in versions):
+        print_status("authors are omitted in a pipe; add --diff or --diff=false to include them")
+    return False
 
 
 def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) -> list[PrefixChange]:

@@ -33,7 +33,7 @@ INTENDED: Final = {
             "Dotted names were merged into an object of keys, but not into one of a whole file.",
         ),
         Intended(
-            r"^kvstore history",
+            r"^kvstore history (?!(--prefix )?app/db$)",
             "Every write has an author, which appears where that of a write with a message did.",
             added=r"(  |\n)user: root",
         ),

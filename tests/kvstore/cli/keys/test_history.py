@@ -54,7 +54,10 @@ def test_author_alone_selects_diffs_only_at_a_terminal_or_under_a_policy(
         store.put("app/db", "db1")
         values, diffs = (run("history", *arguments, f"--diff={it}") for it in (False, True))
         assert b"user: root" in values[1]
-        assert run("history", *arguments) == values != diffs
+        assert values != diffs
+        code, out, err = run("history", *arguments)
+        assert (code, out) == (0, re.sub(rb"(  |\n)user: root", b"", values[1]))
+        assert "authors are omitted" in err
         with monkeypatch.context() as terminal:
             terminal.setattr(sys.stdout, "isatty", lambda: True)
             assert run("history", *arguments) == diffs
