@@ -37,6 +37,7 @@ _COMMANDS: Final = {
     "join": "use 'kvstore init member' or 'kvstore member add'",
     "force-leave": "use 'kvstore member remove'",
     "leave": "use 'kvstore member remove', or 'kvstore service leave' for an instance",
+    **dict.fromkeys(("deregister", "unregister"), "use 'kvstore service deregister'"),
     "maint": "use 'kvstore service drain'",
     "info": "use 'kvstore doctor'",
     "demo": "use 'kvstore cluster', or 'make demo' in a clone of the repository",

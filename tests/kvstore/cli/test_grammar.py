@@ -47,6 +47,8 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("kv delete app/port", "'kvstore del KEY'"),
         ("members", "kvstore member list"),
         ("service remove web", "'kvstore service deregister'"),
+        ("deregister web a", "'kvstore service deregister'"),
+        ("unregister web a", "'kvstore service deregister'"),
         ("get -recurse app/", "use --prefix"),
         ("del --recursive app/", "use --prefix"),
         ("get -prefix app/", "use --prefix"),
