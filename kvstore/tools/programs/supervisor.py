@@ -252,8 +252,8 @@ class Supervisor:
         """Wait until the command is ready and has stayed up.
 
         Returns:
-            False if the result no longer matters: the change was undone, the command exited with
-            code 0, or this process is ending.
+            False if the result no longer matters: the change was undone, the command was a job
+            that finished, or this process is ending.
 
         Raises:
             Rejected: The command failed, or did not become ready.
@@ -280,7 +280,8 @@ class Supervisor:
                 )
             if not self._has_ended():
                 return True
-        if child.is_ending or child.is_running or child.exit_code == 0:
+        # A Node.js server that only logs a startup error exits with 0, so the code is not enough.
+        if child.is_ending or child.is_running or self._has_succeeded():
             return False
         when = f"within {options.min_uptime_seconds:g}s {since}"
         if self._readiness is not None:

@@ -295,3 +295,21 @@ def test_signal_mode_rewrites_the_file_and_restarts_only_after_a_crash(scene):
 def test_job_that_succeeds_has_accepted_its_values(scene):
     assert scene.run("done") == 0
     assert scene.events == ["start done", "applied done"]
+
+
+def test_server_that_exits_with_0_before_it_is_ready_rejects_the_change(scene):
+    assert scene.run("a", "done", is_service=True) == TERMINATED
+    assert scene.events[3:] == [
+        *("start done", "rejected: server exited with code 0 before it was ready"),
+        *("start a", TERM),
+    ]
+
+
+@pytest.mark.parametrize(("cached", "code", "last"), [("a", TERMINATED, "a"), (None, 0, "done")])
+def test_server_that_exits_with_0_at_startup_uses_its_cache(scene, cached, code, last):
+    scene.cached = cached
+    assert (scene.run("done", is_service=True), scene.process.value) == (code, last)
+
+
+def test_job_that_succeeds_after_a_change_does_not_run_again(scene):
+    assert (scene.run("a", "done"), scene.process.value) == (0, "done")
