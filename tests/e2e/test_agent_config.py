@@ -412,3 +412,20 @@ def test_agent_restarts_without_a_route_to_the_cluster(shared_cluster: Cluster, 
     finally:
         agent.discard()
         restarted.discard()
+
+
+@pytest.mark.parametrize("has_default", [False, True])
+def test_agent_suggests_a_default_token_only_if_it_has_none(
+    shared_cluster: Cluster, tmp_path: Path, has_default: bool
+):
+    token = tmp_path / "token"
+    token.write_text("token")
+    options = [f"--token-file={token}"]
+    if has_default:
+        options.append(f"--default-token-file={token}")
+    agent = Agent(tmp_path, shared_cluster.urls, options=options)
+    try:
+        agent.start()
+        assert ("not used for callers" in agent.log()) != has_default
+    finally:
+        agent.discard()

@@ -146,7 +146,7 @@ def agent(
     logs.set_up("info", "text", sys.stderr)
     if former_address:
         log.warning("there is no route to the cluster; advertising %s as before", former_address)
-    if options.user or options.token or options.token_file:
+    if not default_token_file and (options.user or options.token or options.token_file):
         log.warning(
             "the configured credentials are not used for callers; each request needs its own "
             "token, or --default-token-file"
