@@ -6,7 +6,7 @@ import re
 from urllib.parse import quote
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 from kvstore.client import Store, connect, op
 from kvstore.types import Policy
@@ -88,6 +88,36 @@ def test_restore_does_not_overwrite_concurrent_writes(page: Page, db: Store) -> 
     assert values(db) == {"a": "2", "b": "written concurrently"}
     page.get_by_role("button", name="Preview the remaining keys").click()
     expect(plan(page)).to_have_count(2)
+
+
+def test_restore_of_all_keys_skips_and_names_busy_ones(page: Page, db: Store) -> None:
+    names = ["a", "counter", "lock", "z"]
+    then = max(db.put(f"past/{name}", "saved") for name in names)
+    db.delete_prefix("past/")
+    db.put("past/added", "x")
+    open_history(page, then, prefix="")
+    page.get_by_role("button", name="Restore 4 keys and delete 1 key…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("are skipped and listed")
+    db.put("past/counter", "busy")
+    db.delete("past/added")
+
+    def hold_lock_during_writes(route: Route) -> None:
+        if not route.request.post_data_json.get("if"):
+            route.fallback()
+            return
+        db.put("past/lock", "held")
+        response = route.fetch()
+        db.delete("past/lock")
+        route.fulfill(response=response)
+
+    page.route("**/v1/txn", hold_lock_during_writes)
+    page.get_by_role("dialog").get_by_role("button", name="Restore 4 keys").click()
+    expect(page.get_by_text("Skipped 2 keys that changed since the preview")).to_be_visible()
+    skipped = page.get_by_role("list", name="Skipped keys").get_by_role("link")
+    expect(skipped).to_have_text(["past/counter", "past/lock"])
+    expect(page.get_by_text("3 keys done, 2 remaining.")).to_be_visible()
+    expect(page.get_by_text("To undo all of it")).to_be_visible()
+    assert values(db) == {"a": "saved", "counter": "busy", "z": "saved"}
 
 
 def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -> None:

@@ -14,8 +14,8 @@ const UNKNOWN = [0, 502, 503, 504];
  * Apply the operations atomically if no key has changed. An unknown outcome is retried, which the conditions make safe.
  * @param {Array<{key, revision}>} conditions one per operation; see `change`
  * @param {object} options `signal`; `message`; `emergency`; `onWait` is called before each retry
- * @returns {Promise<{revision: number, conflicts: Array<Uint8Array>}>} `conflicts` lists keys that were modified
- *     concurrently; if there are any, nothing was written
+ * @returns {Promise<{revision: number, conflicts: Array<Uint8Array>, states}>} `conflicts` lists keys that were modified
+ *     concurrently; if there are any, nothing was written, and `states` has "pending", "done" or "changed" for each operation
  */
 export async function write(conditions, operations, { signal, message, emergency, onWait } = {}) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
@@ -28,8 +28,13 @@ export async function write(conditions, operations, { signal, message, emergency
       const now = await getMany(conditions.map(({ key }) => ({ key, revision: 0 })), { signal });
       // A retry fails its conditions if the first attempt succeeded.
       if (mayBeDone && operations.every((operation, index) => isDone(operation, now[index]))) return { revision, conflicts: [] };
-      const changed = conditions.filter((condition, index) => (now[index]?.modRevision ?? 0) !== condition.revision);
-      return { revision, conflicts: (changed.length ? changed : conditions).map(({ key }) => key) };
+      const isChanged = (condition, index) => (now[index]?.modRevision ?? 0) !== condition.revision;
+      const changed = conditions.filter(isChanged);
+      const states = operations.map((operation, index) => {
+        if (!isChanged(conditions[index], index)) return "pending";
+        return (mayBeDone || operation.hint === undefined) && isDone(operation, now[index]) ? "done" : "changed";
+      });
+      return { revision, conflicts: (changed.length ? changed : conditions).map(({ key }) => key), states };
     } catch (error) {
       if (signal?.aborted || !UNKNOWN.includes(error.status) || Date.now() > until) throw error;
       mayBeDone = true;

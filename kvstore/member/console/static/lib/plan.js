@@ -12,6 +12,8 @@ import { session } from "./session.js";
 import { getMany } from "./store.js";
 
 const PART_BYTES = 64;
+/** How often a batch with busy keys is tried before it is halved. */
+const ATTEMPTS_MAX = 3;
 /** BATCH_CHANGES_MAX in kvstore/types. */
 export const BATCH_CHANGES_MAX = 10000;
 
@@ -60,12 +62,13 @@ export const isRunning = () => running > 0 && "Completed changes are kept, and t
 /**
  * Apply a plan one transaction at a time, stopping at the first conflict.
  * @param {object} options `signal` prevents further transactions; `progress` receives the number of completed entries;
- *     `whole` forces a single transaction; `message` and `emergency` apply to each
- * @returns {Promise<{done, firstRevision, revision, conflicts, canceled, error, withoutLease}>} `conflicts` lists keys that were
+ *     `whole` forces a single transaction; `message` and `emergency` apply to each; `skipsChanged` adds modified keys to
+ *     `skipped` instead of stopping, for entries without `removes` or `markers`
+ * @returns {Promise<{done, firstRevision, revision, conflicts, skipped, canceled, error, withoutLease}>} `conflicts` lists keys that were
  *     modified concurrently; `withoutLease` lists keys whose lease has expired
  */
-export async function executePlan(entries, { signal, progress, whole, message, emergency }) {
-  const result = { done: 0, firstRevision: null, revision: null, conflicts: [], canceled: false, error: null, withoutLease: [] };
+export async function executePlan(entries, { signal, progress, whole, message, emergency, skipsChanged }) {
+  const result = { done: 0, firstRevision: null, revision: null, conflicts: [], skipped: [], canceled: false, error: null, withoutLease: [] };
   const leases = new Map();
   running += 1;
   try {
@@ -73,12 +76,11 @@ export async function executePlan(entries, { signal, progress, whole, message, e
       const ready = await loaded(planned, { leases, signal, result });
       // With its values loaded, the batch may exceed the size limit.
       for (const part of whole ? [ready] : transactions(ready)) {
-        signal.throwIfAborted();
-        Object.assign(result, await write(...transactionOf(withMarkers(part)), { message, emergency }));
+        const options = { signal, message, emergency };
+        if (skipsChanged) await writeUnchanged(part, result, options);
+        else result.conflicts = (await writeBatch(part, result, options)).conflicts;
         if (result.conflicts.length) return result;
-        result.firstRevision ??= result.revision;
-        result.done += part.length;
-        progress(result.done);
+        progress(result.done + result.skipped.length);
       }
     }
   } catch (error) {
@@ -88,6 +90,41 @@ export async function executePlan(entries, { signal, progress, whole, message, e
     running -= 1;
   }
   return result;
+}
+
+/** Send one transaction, and count it in `result` if it succeeds. */
+async function writeBatch(entries, result, { signal, message, emergency }) {
+  signal.throwIfAborted();
+  const response = await write(...transactionOf(withMarkers(entries)), { message, emergency });
+  if (!response.conflicts.length) {
+    result.revision = response.revision;
+    result.firstRevision ??= response.revision;
+    result.done += entries.length;
+  }
+  return response;
+}
+
+/** Write the entries whose keys are unchanged, and skip the others, like `PlanWriter.write_unchanged`. */
+async function writeUnchanged(entries, result, options) {
+  let pending = entries;
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt += 1) {
+    const { conflicts, states } = await writeBatch(pending, result, options);
+    if (!conflicts.length) return;
+    const inState = (state) => pending.filter((_, index) => states[index] === state);
+    result.done += inState("done").length;
+    result.skipped.push(...inState("changed").map(({ key }) => key));
+    pending = inState("pending");
+    if (!pending.length) return;
+  }
+  if (entries.length === 1) {
+    result.skipped.push(entries[0].key);
+    return;
+  }
+  // A key that is created and deleted again, such as a lock, looks unchanged afterward. Halving isolates it.
+  const middle = Math.ceil(pending.length / 2);
+  for (const half of [pending.slice(0, middle), pending.slice(middle)]) {
+    if (half.length) await writeUnchanged(half, result, options);
+  }
 }
 
 /**

@@ -14,6 +14,7 @@ import { confirmWrite } from "./write_dialog.js";
 const UNCONFIRMED_DELETIONS_MAX = 10;
 const ATOMIC = "The changes are applied atomically. If any of these keys has changed since the preview, nothing is written.";
 const IN_PARTS = "This takes several transactions, and stops at the first key that has changed since the preview.";
+const SKIPPING = "Keys that have changed since the preview are skipped and listed. This can take several transactions.";
 
 /** A field in which the prefix must be typed before many keys are deleted; null for a few. */
 export function typedConfirmation(prefix, deletions) {
@@ -39,10 +40,10 @@ function labelOf(verb, entries) {
  * @param {object} options `verb` labels the button; `prefix` must be typed to confirm many deletions; `about`
  *     summarizes the selected entries; `refresh` rebuilds the plan; `runAll`, if given, deletes the whole prefix in one
  *     request and receives the element to report into and the result of `confirmWrite`; `policies` covers all keys of the plan; for
- *     `detail`, see `planView`
+ *     `detail`, see `planView`; for `skipsChanged`, see `executePlan`
  * @returns {Array<Element>}
  */
-export function planForm(entries, { signal, verb, prefix, about, refresh, runAll, policies, detail }) {
+export function planForm(entries, { signal, verb, prefix, about, refresh, runAll, policies, detail, skipsChanged }) {
   const outcome = h("div", { "aria-live": "polite" });
   const warning = h("div");
   const button = h("button", { type: "button", on: { click: () => attempt(outcome, write) } });
@@ -74,14 +75,14 @@ export function planForm(entries, { signal, verb, prefix, about, refresh, runAll
     const message = messageField(isAll(chosen) ? policies.requiresMessageUnder(prefix) : chosen.some(needsMessage));
     const spanning = report.writes ? spanningWarning(report.writes, policies, signal) : h("p.quiet", {}, "The change is too large to check the rules that span keys.");
     const [label, deletions] = [labelOf(verb, chosen), deletionsIn(chosen)];
-    const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), h("p", {}, whole ? ATOMIC : IN_PARTS)];
+    const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), h("p", {}, skipsChanged ? SKIPPING : whole ? ATOMIC : IN_PARTS)];
     const range = isAll(chosen) ? prefix : undefined;
     const direct = await confirmWrite(chosen, { title: `${label}?`, content, label, danger: deletions > 0, message, policies, signal, range });
     if (!direct) return;
     button.disabled = true;
     fill(warning);
     // The button stays disabled: the plan is outdated whether or not it completes.
-    await (isAll(chosen) ? runAll(outcome, direct) : runPlan(outcome, chosen, { signal, whole, ...direct, refresh }));
+    await (isAll(chosen) ? runAll(outcome, direct) : runPlan(outcome, chosen, { signal, whole, skipsChanged, ...direct, refresh }));
   }
 
   showChoice();

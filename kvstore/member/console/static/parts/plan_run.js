@@ -7,6 +7,7 @@ import { BATCH_CHANGES_MAX, executePlan, transactions } from "../lib/plan.js";
 import { link } from "../lib/router.js";
 import { session } from "../lib/session.js";
 import { errorBox } from "./notice.js";
+import { pagedList } from "./paged_list.js";
 import { tally } from "./plan_view.js";
 
 const NAMED = 5;
@@ -36,9 +37,9 @@ export function splitWarning(entries) {
 /**
  * Run a plan and show its progress in `container`.
  * @param {Array<object>} entries see lib/plan.js
- * @param {object} options `signal`; `whole` forces a single transaction; `message`; `emergency`; `refresh` rebuilds the plan
+ * @param {object} options `refresh` rebuilds the plan; for the others, see `executePlan`
  */
-export async function runPlan(container, entries, { signal, whole, message, emergency, refresh }) {
+export async function runPlan(container, entries, { signal, whole, message, emergency, skipsChanged, refresh }) {
   const cancel = new AbortController();
   const progress = h("progress", { max: entries.length, value: 0, "aria-label": "Keys processed" });
   const status = h("span", {}, `0 of ${plural(entries.length, "key")}`);
@@ -49,16 +50,17 @@ export async function runPlan(container, entries, { signal, whole, message, emer
     whole,
     message,
     emergency,
+    skipsChanged,
     progress: (done) => {
       progress.value = done;
       fill(status, `${count(done)} of ${plural(entries.length, "key")}`);
     },
   });
-  fill(container, outcome(result, entries, refresh), undoAdvice(result, entries));
+  fill(container, outcome(result, entries, refresh), undoAdvice(result, entries), skippedList(result.skipped));
   container.scrollIntoView({ block: "nearest" });
 }
 
-function outcome({ done, revision, conflicts, canceled, error, withoutLease }, entries, refresh) {
+function outcome({ done, revision, conflicts, skipped, canceled, error, withoutLease }, entries, refresh) {
   const all = entries.length;
   const leases = withoutLease.length ? h("p", {}, "The lease of ", names(withoutLease), " has expired. The affected keys no longer expire.") : null;
   if (done === all) {
@@ -72,10 +74,11 @@ function outcome({ done, revision, conflicts, canceled, error, withoutLease }, e
     box.append(h("p", {}, unsure ? `The outcome of the last transaction is unknown. Confirmed: ${count(done)} of ${plural(all, "key")}.` : undone), retry);
     return box;
   }
+  const title = conflicts.length ? "Stopped because of a conflict" : `Skipped ${plural(skipped.length, "key")} that changed since the preview`;
   return h(
     "div.problem.warning",
     { role: "alert" },
-    h("strong", {}, canceled ? "Canceled" : "Stopped because of a conflict"),
+    h("strong", {}, canceled ? "Canceled" : title),
     conflicts.length ? h("p", {}, "Changed since the preview: ", names(conflicts), ".") : null,
     h("p", {}, undone),
     leases,
@@ -83,9 +86,16 @@ function outcome({ done, revision, conflicts, canceled, error, withoutLease }, e
   );
 }
 
+function skippedList(keys) {
+  if (!keys.length) return null;
+  const list = pagedList((key) => h("li", {}, keyLink(key)), "Skipped keys");
+  list.show(keys);
+  return [h("p", {}, "These keys were skipped. To restore one, stop its writer, and preview the remaining keys."), list.element];
+}
+
 /** Explain how to undo a plan that did not end with its first revision. */
 function undoAdvice({ done, firstRevision, revision }, entries) {
-  if (!done || (done === entries.length && firstRevision === revision)) return null;
+  if (!firstRevision || (done === entries.length && firstRevision === revision)) return null;
   const folder = commonFolder(entries.flatMap(({ key, removes }) => (removes ? [key, removes.key] : [key])));
   const before = firstRevision - 1;
   const restore = h("a", { href: link("past", folder, { revision: before }) }, `return ${printable(folder) || "all keys"} to revision ${before}`);
@@ -100,7 +110,9 @@ function commonFolder(keys) {
   return prefix.subarray(0, prefix.lastIndexOf("/".charCodeAt(0)) + 1);
 }
 
+const keyLink = (key) => h("a.mono", { href: link("key", key) }, printable(key));
+
 function names(keys) {
-  const named = keys.slice(0, NAMED).flatMap((key) => [", ", h("a.mono", { href: link("key", key) }, printable(key))]);
+  const named = keys.slice(0, NAMED).flatMap((key) => [", ", keyLink(key)]);
   return [named.slice(1), keys.length > NAMED ? ` and ${plural(keys.length - NAMED, "other")}` : ""];
 }

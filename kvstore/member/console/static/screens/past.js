@@ -105,8 +105,10 @@ function titleOf({ revision, time, written }) {
 
 function restoreForm(entries, revision, { prefix, policies, signal, refresh, detail, warning }) {
   const about = (chosen) => h("p", {}, `Restore to revision ${revision}: ${tally(chosen)}.`);
+  // Among all keys, some are always busy. A prefix is one configuration, which must not be restored in part.
+  const skipsChanged = !prefix.length;
   const plan = canAccessPrefix("write", prefix)
-    ? [h("h2", {}, "Restore preview"), neighborWarning(prefix, entries, signal), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail })]
+    ? [h("h2", {}, "Restore preview"), neighborWarning(prefix, entries, signal), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail, skipsChanged })]
     : [h("h2", {}, "Differences"), planView(entries, { signal, policies, detail, chooses: false }).element];
   return [h("p", {}, `Since then: ${tally(entries, SINCE)}.`), warning, plan];
 }
