@@ -129,7 +129,7 @@ def _import_live(etcd: Client, destination: Client, revision: int, *, dry_run: b
     if not revision:
         omitted = describe_not_copied(etcd, leases=False)
         print_status(f"not copied: {omitted}; import a FILE to include them")
-    print_status(f"at the destination, {undo_advice(destination, b'')}")
+    print_status(f"at the destination, {undo_advice(destination, b'', names_cluster=True)}")
     ended = threading.Event()
     threading.Thread(target=leases.keep, args=(ended,), name="leases", daemon=True).start()
     try:

@@ -81,7 +81,7 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
             preview_mirror(client, other, prefix, new_prefix)
             return
         print_status(f"not copied: {describe_not_copied(client, leases=True)}")
-        print_status(f"at the destination, {undo_advice(other, new_prefix)}")
+        print_status(f"at the destination, {undo_advice(other, new_prefix, names_cluster=True)}")
         mirror = ClusterMirror(
             client, other, prefix, new_prefix, options["max_txn_ops"], print_status
         )

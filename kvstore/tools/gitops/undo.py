@@ -8,8 +8,12 @@ from kvstore.types import PrefixStateRequest, calls
 from kvstore.util.quoting import escape_bytes
 
 
-def undo_advice(client: Client, prefix: bytes) -> str:
-    """Explain how to return a prefix to its current state. Call this before the first write."""
+def undo_advice(client: Client, prefix: bytes, *, names_cluster: bool = False) -> str:
+    """Explain how to return a prefix to its current state. Call this before the first write.
+
+    A command that uses two clusters sets ``names_cluster``, because the user's default may be the
+    source, where the undo would delete the originals.
+    """
     try:
         state = client.call(calls.PREFIX_STATE, PrefixStateRequest(prefix, limit=1))
     except KvError as error:
@@ -23,4 +27,7 @@ def undo_advice(client: Client, prefix: bytes) -> str:
     command = (
         f"revert --prefix {name} --to {state.revision}" if state.keys else f"del --prefix {name}"
     )
+    if names_cluster:
+        urls = ",".join(endpoint.url for endpoint in client.transport.endpoints)
+        command += f" --endpoints={shlex.quote(urls)}"
     return f"to undo this whole run, and any later change under the prefix: kvstore {command}"
