@@ -54,20 +54,28 @@ def plan_members(
     return config
 
 
-def token_notes(source: Outline, local: Outline | None) -> list[str]:
+def token_notes(source: Outline, local: Outline | None, *, is_undo: bool = False) -> list[str]:
     """Name the tokens that a restore locks out or lets back in, or say that they are unknown."""
+    if is_undo:
+        # The usual advice would revive the tokens that were revoked before the first restore.
+        lost_advice = "Create or rotate only those that you issued after the first restore."
+        revived_advice = "Revoke or rotate only those that you withdrew after the first restore."
+    else:
+        lost_advice = (
+            "Create or rotate them again afterward, and give their services the new secrets."
+        )
+        revived_advice = "Revoke or rotate them again afterward."
     notes = []
     if local is not None:
         now = datetime.now(UTC).timestamp()
         if lost := local.tokens_rejected_by(source, now):
             notes.append(
-                f"These tokens will stop working: {escape_text(', '.join(lost))}. Create or "
-                "rotate them again afterward, and give their services the new secrets."
+                f"These tokens will stop working: {escape_text(', '.join(lost))}. {lost_advice}"
             )
         if revived := source.tokens_rejected_by(local, now):
             notes.append(
                 f"Earlier secrets of these tokens will work again: "
-                f"{escape_text(', '.join(revived))}. Revoke or rotate them again afterward."
+                f"{escape_text(', '.join(revived))}. {revived_advice}"
             )
     if local is None or local.is_older_than(source):
         notes.append(

@@ -183,7 +183,8 @@ def _recover_survivor(
         config = plan_members(
             config, source, local, is_explicit=bool(member["initial_cluster"]), keeps_members=True
         )
-        for note in token_notes(source, local):
+        is_undo = is_of_former_cluster(os.path.abspath(survivor.where.member))
+        for note in token_notes(source, local, is_undo=is_undo):
             print(note, file=sys.stderr)
     archiving = ", and archive its current data" if is_archiving else ""
     action = f"create the new member {config.name} in {config.data_dir}{archiving}"

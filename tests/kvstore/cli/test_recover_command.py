@@ -255,6 +255,18 @@ def test_undo_from_one_archive_points_to_the_others(run, survivor_dir: SurvivorF
     assert "archive may have later writes" in run("recover", *undo, "--dry-run")[2]
 
 
+def test_undo_does_not_advise_reversing_the_old_clusters_token_changes(
+    run, survivor_dir: SurvivorFactory, monkeypatch
+):
+    monkeypatch.setattr(Outline, "tokens_rejected_by", lambda *_: ["shop"])
+    directory = survivor_dir("n1")
+    assert run(*from_backup(directory), "--yes")[2].count("rotate them again") == 2
+    undo = (f"{directory}/before-restore-1", "--keep-members", f"--data-dir={directory}")
+    err = run("recover", *undo, "--dry-run")[2]
+    assert "will stop working: shop. Create or rotate only those" in err
+    assert "will work again: shop. Revoke or rotate only those" in err
+
+
 def test_unreadable_local_data_does_not_prevent_a_restore(run, survivor_dir: SurvivorFactory):
     directory = survivor_dir("n1")
     for path in directory.glob("member/snap/*"):
