@@ -56,7 +56,8 @@ def _missing_joins(cluster: ClusterHealth) -> Problem | None:
         severity="critical",
         title=f"The restore is unfinished: {names} must still join {seed.name}",
         advice=f"On {names}, run the command below with the member's data directory, and then "
-        "start the member. If you have already run it there, only start the member, and wait. "
+        "start the member. If you have already run it there, only start the member; repeat both "
+        "steps if its log shows another URL or a different cluster. "
         "The command stops the member and archives its data, with any writes that the "
         f"old cluster has accepted meanwhile. If a machine is lost, {if_lost}. If you used "
         "'snapshot restore' or 'import', repeat that on each member instead.",
