@@ -121,7 +121,7 @@ def _registrations(api: HttpApi) -> set[tuple[str, str]]:
 
 def _keys(prefix: str, document: Mapping[str, object]) -> dict[str, str]:
     """Return a document's leaves by key, in base64."""
-    keys = {}
+    keys: dict[str, str] = {}
     for name, value in document.items():
         if isinstance(value, dict):
             keys |= _keys(f"{prefix}{name}/", value)

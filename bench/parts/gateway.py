@@ -71,6 +71,7 @@ def measure(options: Options, base_dir: Path) -> Section:
     """
     competitors, absent = others()
     workloads: dict[str, Results] = {}
+    discovery_result = ""
     goals = []
     users = USERS_QUICK if options.quick else USERS
     store = our_store(first_port=16_100, nodes=1)
@@ -96,6 +97,7 @@ def measure(options: Options, base_dir: Path) -> Section:
                     workloads[f"{title}, churn"] = churn
                     discovery = _new_instances(store, gateways[0], options)
                     goals.append(discovery)
+                    discovery_result = discovery.result
         for title, results in _user_workloads(store, gateways, users, options, base_dir).items():
             workloads[title] = results
             goals += cpu_goals(results, title)
@@ -108,7 +110,7 @@ def measure(options: Options, base_dir: Path) -> Section:
             users=users,
             rounds=plural(options.rounds, "round"),
             seconds=options.seconds,
-            new=discovery.result,
+            new=discovery_result,
             absent=text,
         ),
         measured_on=measured_on(each.version for each in gateways),

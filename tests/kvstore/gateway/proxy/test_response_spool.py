@@ -160,7 +160,7 @@ async def test_finished_response_does_not_resume_a_connection_that_another_may_h
     ):
         spool.add(b"data", is_last=is_last, trailers=trailers)
         await spool.drain(sent.extend)
-    assert (sent, source.resume.called) == (b"data", not is_last)
+    assert (bytes(sent), source.resume.called) == (b"data", not is_last)
 
 
 @pytest.mark.parametrize("seed", range(5))
