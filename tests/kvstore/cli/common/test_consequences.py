@@ -429,7 +429,8 @@ def test_ordinary_keys_need_at_most_the_lists_of_policies_and_readers():
 
     reader = Reader(send)
     assert warnings_for(reader, KeyChanges([], [Delete(b"app/b"), Delete(b"c/", b"c0")])) == []
-    assert sent == [t.PolicyListRequest(serializable=True), t.ConfigReadersRequest()]
+    readers = t.ConfigReadersRequest(with_instances=True)
+    assert sent == [t.PolicyListRequest(serializable=True), readers]
 
 
 def test_disabling_authentication_warns_about_rollout_rules(log_in):
