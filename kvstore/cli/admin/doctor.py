@@ -25,6 +25,7 @@ from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.encryption import encryption_summary
 from kvstore.tools.doctor.formatting import format_duration
 from kvstore.tools.doctor.models import Problem
+from kvstore.tools.doctor.service_checks import VERDICT_IDS
 
 WIDTH_MAX: Final = 100
 
@@ -78,6 +79,8 @@ def _show(diagnosis: Diagnosis) -> None:
     rest = f", apart from {counted(len(warnings), 'setup warning')}" if warnings else ""
     if not problems:
         print(f"no problems found{rest}")
+    elif all(each.id in VERDICT_IDS for each in problems):
+        print(f"no problems found in the cluster{rest}; some services need attention")
     elif pressing := sum(each.severity != "info" for each in problems):
         print(f"{counted(pressing, 'problem')} found{rest}")
 

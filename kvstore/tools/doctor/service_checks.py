@@ -10,6 +10,10 @@ from kvstore.types.service_health import DEGRADED, DOWN, KEPT, UNCHECKED
 from kvstore.util.quoting import counted
 
 NAMED_MAX: Final = 5
+_IDS: Final = {verdict: f"services-{verdict}" for verdict in (DOWN, DEGRADED, UNCHECKED)}
+_NO_GATEWAY_ID: Final = "routes-without-gateway"
+VERDICT_IDS: Final = frozenset({*_IDS.values(), _NO_GATEWAY_ID})
+"""The findings that concern the services' teams, and leave the cluster healthy."""
 
 
 def check_services(statuses: Mapping[bytes, str]) -> Iterator[Problem]:
@@ -37,7 +41,7 @@ def check_services(statuses: Mapping[bytes, str]) -> Iterator[Problem]:
 
 def check_service_health(health: ServiceHealthResponse) -> Iterator[Problem]:
     """Report the members' verdicts. One team's service must not change the exit code."""
-    for verdict in (DOWN, DEGRADED, UNCHECKED):
+    for verdict, problem_id in _IDS.items():
         services = [each for each in health.services if each.health == verdict]
         lines = [f"{each.service}: {each.reason}" for each in services[:NAMED_MAX]]
         if len(services) > NAMED_MAX:
@@ -45,7 +49,7 @@ def check_service_health(health: ServiceHealthResponse) -> Iterator[Problem]:
         if services:
             verb = "is" if len(services) == 1 else "are"
             yield Problem(
-                id=f"services-{verdict}",
+                id=problem_id,
                 severity="info",
                 title=f"{counted(len(services), 'service')} {verb} {verdict}",
                 advice="; ".join(lines) + ".",
@@ -54,7 +58,7 @@ def check_service_health(health: ServiceHealthResponse) -> Iterator[Problem]:
             )
     if health.unserved_routes:
         yield Problem(
-            id="routes-without-gateway",
+            id=_NO_GATEWAY_ID,
             severity="info",
             title=f"No gateway is running for {counted(health.unserved_routes, 'route')}",
             advice="Start a gateway, or delete the routes. If one is running, give it write "
