@@ -11,7 +11,7 @@ counting them takes logarithmic time::
     __kvstore/turns/<pool>/failing/<id>   one that waits and goes first, likewise
     __kvstore/turns/<pool>/down/<id>      one that has a turn, likewise
     __kvstore/turns/timers/<id>           the time limit of a turn, under a lease never renewed
-    __kvstore/last-turn                   written by every grant, so that concurrent ones conflict
+    __kvstore/last-turn                   written by every grant, for members up to version 0.8.0
 """
 
 import hashlib
@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
 from kvstore import types as t
-from kvstore.member.rpc.rollout_records import RESULTS, encode, mod_revision
+from kvstore.member.rpc.rollout_records import RESULTS, encode
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
 from kvstore.store.commands import Kind
@@ -41,7 +41,8 @@ class TurnKeeper:
 
     def __init__(self, access: SystemAccess) -> None:
         self._access = access
-        self._is_granting = False
+        self._granting: set[bytes] = set()
+        """The pools for which this member has a grant in flight."""
         self._sweep_at = -math.inf
 
     async def advance(
@@ -105,22 +106,23 @@ class TurnKeeper:
     async def _grant(
         self, report: t.InstanceReport, request: t.ConfigReportRequest, write: Write
     ) -> bool:
-        # Concurrent grants would only conflict, and the instance asks again soon.
-        if self._is_granting:
+        revision, pools = self._access.store.revision, await self._limiting(report, request)
+        # Concurrent grants in one pool would only conflict, and the instance asks again soon.
+        if not self._granting.isdisjoint(pools):
             return False
-        self._is_granting = True
+        self._granting.update(pools)
         try:
-            last = mod_revision(self._access.store, LAST_TURN)
-            if not await self._has_room(report, request):
+            if not await self._has_room(pools, request):
                 return False
             report.turn = t.TURN_DOWN
             timer = await self._timer(report, request)
-            return await write([unchanged(LAST_TURN, last)], [put(LAST_TURN), timer])
+            conditions = [_no_turn_since(revision, pool) for pool in pools]
+            return await write(conditions, [put(LAST_TURN), timer])
         finally:
-            self._is_granting = False
+            self._granting.difference_update(pools)
 
-    async def _has_room(self, report: t.InstanceReport, request: t.ConfigReportRequest) -> bool:
-        for pool in await self._limiting(report, request):
+    async def _has_room(self, pools: list[bytes], request: t.ConfigReportRequest) -> bool:
+        for pool in pools:
             limit = t.down_max(request.max_down, await self._count(pool + b"all/"))
             if await self._count(pool + b"down/") >= limit:
                 return False
@@ -165,6 +167,17 @@ class TurnKeeper:
                 await access.propose(Kind.TXN, t.TxnRequest([unchanged(timer, 0)], [delete(key)]))
         for start in range(0, len(copies), SWEEP_KEYS_MAX):
             await access.propose(Kind.TXN, t.TxnRequest([], copies[start : start + SWEEP_KEYS_MAX]))
+
+
+def _no_turn_since(revision: int, pool: bytes) -> t.Compare:
+    down = pool + b"down/"
+    return t.Compare(
+        t.CompareResult.LESS,
+        t.CompareTarget.MOD,
+        down,
+        mod_revision=revision + 1,
+        range_end=prefix_end(down),
+    )
 
 
 def _pools(report: t.InstanceReport, request: t.ConfigReportRequest) -> list[bytes]:

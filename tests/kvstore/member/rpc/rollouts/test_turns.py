@@ -66,7 +66,7 @@ async def test_members_together_grant_a_quarter(cluster: Cluster) -> None:
 
 @scenario(1)
 async def test_planted_grant_without_its_condition_is_noticed(cluster: Cluster) -> None:
-    with mock.patch.object(turns, "unchanged", return_value=unchanged(b"absent", 0)):
+    with mock.patch.object(turns, "_no_turn_since", return_value=unchanged(b"absent", 0)):
         assert [each.turn for each in await ask_together(cluster)].count("down") > 2
 
 
