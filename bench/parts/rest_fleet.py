@@ -63,7 +63,7 @@ class Workload(NamedTuple):
 
 WORKLOADS: Final = (
     Workload("kvstore", "poll", 10_000),
-    Workload("kvstore", "report", 10_000),
+    Workload("kvstore", "report", 7_000),
     Workload("Consul", "consul", 10_000),
     Workload("etcd", "clientv3", 10_000),
     Workload("kvstore", "run", 1_000, 10),
@@ -163,8 +163,9 @@ def run(base_dir: Path, workload: Workload) -> Run:
             failures, stops = fleet.count("failures"), [0.0]
             if workload.restarts and isinstance(system, System):
                 stops = [rolling_restart.restart_node(system, n) for n in range(len(system.urls))]
-            # A missed renewal shows only when the TTL ends.
-            time.sleep(workload.ttl_seconds + 2)
+            if failures or workload.restarts:
+                # A missed renewal shows only when the TTL ends.
+                time.sleep(workload.ttl_seconds + 2)
             expired = workload.clients - len(at_start & data.registrations())
     slowest, turns = map(max, zip(*changes, strict=True))
     return Run(

@@ -125,7 +125,7 @@ def deliver_all(results: Sequence[tuple[Callable[[Any], None], Any]], first: int
 
 QUEUED_DELIVERIES_MAX = 48
 """The maximum number of results that a ``DeliveryQueue`` delivers per loop iteration."""
-SLOWED_DELIVERIES_MAX = 4
+SLOWED_DELIVERIES_MAX = 16
 RENEWAL_DELAY_SECONDS_MAX = 2.0
 """Deliveries slow down while renewals wait this long, which is well below clients' timeouts."""
 
@@ -144,24 +144,27 @@ class DeliveryQueue:
     def __init__(self, renewal_delay: Callable[[], float] = lambda: 0.0) -> None:
         self._renewal_delay = renewal_delay
         self._waiting: deque[tuple[Callable[[Any], None], Any]] = deque()
+        self._urgent: deque[tuple[Callable[[Any], None], Any]] = deque()
         self._delivered = 0
         """The deliveries in this iteration. Unless it is 0, the next iteration is scheduled."""
 
     @property
     def has_backlog(self) -> bool:
         """Whether results wait for a later iteration."""
-        return bool(self._waiting)
+        return bool(self._urgent or self._waiting)
 
-    def deliver(self, results: Sequence[tuple[Callable[[Any], None], Any]]) -> None:
-        """Pass results to their callers in order, now or in later iterations."""
-        self._waiting.extend(results)
+    def deliver(
+        self, results: Sequence[tuple[Callable[[Any], None], Any]], *, is_urgent: bool = False
+    ) -> None:
+        """Pass results to their callers in order, now or in later iterations, urgent ones first."""
+        (self._urgent if is_urgent else self._waiting).extend(results)
         is_ahead = self._renewal_delay() >= RENEWAL_DELAY_SECONDS_MAX
         limit = SLOWED_DELIVERIES_MAX if is_ahead else QUEUED_DELIVERIES_MAX
-        while self._waiting and self._delivered < limit:
+        while self.has_backlog and self._delivered < limit:
             if not self._delivered:
                 asyncio.get_running_loop().call_soon(self._next_iteration)
             self._delivered += 1
-            deliver(*self._waiting.popleft())
+            deliver(*(self._urgent or self._waiting).popleft())
 
     def _next_iteration(self) -> None:
         self._delivered = 0

@@ -19,9 +19,13 @@ class TimeLimit:
     Args:
         seconds: The CPU time that the work may use.
         clock: Returns monotonic seconds. It is cheaper to read than the CPU time.
+        pauses: Whether to let other threads run between slices.
     """
 
-    def __init__(self, seconds: float, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, seconds: float, clock: Callable[[], float] = time.monotonic, *, pauses: bool = True
+    ) -> None:
+        self._pauses = pauses
         self._clock = clock
         self._deadline = time.thread_time() + seconds
         self._pause_at = clock() + SLICE_SECONDS
@@ -49,5 +53,6 @@ class TimeLimit:
         if self._clock() >= self._pause_at:
             if not self.remaining_seconds:
                 raise TimeLimitExceeded
-            time.sleep(PAUSE_SECONDS)
+            if self._pauses:
+                time.sleep(PAUSE_SECONDS)
             self._pause_at = self._clock() + SLICE_SECONDS

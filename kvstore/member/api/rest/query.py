@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import Annotated, Any, ClassVar, Final, NamedTuple, TypeAlias, get_args
 
 import msgspec
@@ -195,6 +195,7 @@ class QueryParser:
             )
         self._lists = {name: it for name, it in self.parameters.items() if it.syntax.repeats}
         self.modes = kind.modes or (Mode("", " ".join(self.parameters), ""),)
+        self._mode_of = lru_cache(CACHED_QUERIES_MAX)(partial(select_mode, self.modes))
         declared = {name for mode in self.modes for name in mode.names}
         assert declared == self.parameters.keys(), f"the modes of {kind} list all its parameters"
         assert not self.modes[-1].selectors, "the last mode is the default"
@@ -233,7 +234,7 @@ class QueryParser:
     def _convert(self, given: dict[str, Any], warnings: Sequence[str] = ()) -> Query:
         """Build the query. A misplaced parameter is reported before a malformed value."""
         names = [name for name, value in given.items() if not self._is_off(name, value)]
-        mode = select_mode(self.modes, names)
+        mode = self._mode_of(tuple(names))
         values = {}
         for name, value in given.items():
             parameter = self.parameters[name]

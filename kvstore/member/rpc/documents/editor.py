@@ -58,6 +58,11 @@ RUNNING_MAX: Final = 8
 """How many requests may wait or run, and how many of them may hold a prefix's keys in memory."""
 ATTEMPTS_MAX: Final = 64
 """How often to plan again after a concurrent write, within the request's timeout."""
+WARNINGS_SECONDS_MAX: Final = 8.0
+"""How long a response waits for its warnings. Clients time out after ten seconds."""
+_UNCHECKED: Final = (
+    "the member is too busy to check readers; see 'kvstore readers' and 'kvstore rollout status'"
+)
 
 
 class StoredText(NamedTuple):
@@ -175,8 +180,10 @@ class DocumentEditor:
         ]
         try:
             is_done = await self._perform(reader, request, write, listing)
+            await asyncio.wait(checks, timeout=WARNINGS_SECONDS_MAX)
             for check in checks:
-                response.warnings += [each for each in await check if each not in response.warnings]
+                warnings = check.result() if check.done() else [_UNCHECKED]
+                response.warnings += [each for each in warnings if each not in response.warnings]
         finally:
             for check in checks:
                 check.cancel()

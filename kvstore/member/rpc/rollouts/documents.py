@@ -1,7 +1,8 @@
-"""The merged documents of views, which are built on the validation threads."""
+"""The merged documents of views. All but small ones are built on the validation threads."""
 
 import hashlib
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
@@ -26,9 +27,17 @@ from kvstore.shared.policy.document import (
 )
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.util.cycles import copy_of
+from kvstore.util.time_slicing import Budget, Sliced
 
 T = TypeVar("T")
 
+SMALL_KEYS_MAX: Final = 512
+SMALL_BYTES_MAX: Final = 16 * 1024
+SMALL_SECONDS: Final = 0.002
+"""A small document without a schema first gets this much CPU time on the event loop.
+
+A thread rarely gets the GIL from a busy loop, and every delivery would wait for it.
+"""
 _ITEM_BYTES: Final = 400
 
 
@@ -44,6 +53,7 @@ class Documents:
     """Builds documents from views that the caller has already been authorized to read."""
 
     def __init__(self, access: SystemAccess, checker: Checker, tasks: Tasks) -> None:
+        self._access = access
         self._backend = access.backend
         self._checker = checker
         self._tasks = tasks
@@ -73,12 +83,25 @@ class Documents:
         async def work() -> Document:
             if view.violations:
                 return Document(problem=ViolationError(view.violations))
+            if _is_small(view.layers) and not any(each.schema for each in policies):
+                document = await self._access.sliced(partial(self._in_one_slice, build))
+                if document is not None:
+                    return document
             try:
                 return await self._checker.run(client, build, DOCUMENT_SECONDS)
             except TimeLimitExceeded:
                 return _failure(format_name, TOO_SLOW)
 
         return SharedResult(self._tasks, work())
+
+    def _in_one_slice(
+        self, build: Callable[[TimeLimit], Document], _: Budget
+    ) -> Sliced[Document | None]:
+        # Wait for a turn, because many builds may start in one loop iteration.
+        yield
+        with suppress(TimeLimitExceeded):
+            return build(TimeLimit(SMALL_SECONDS, self._backend.round_robin.clock, pauses=False))
+        return None
 
     async def explain(
         self,
@@ -168,6 +191,15 @@ class Documents:
         decoded = Layer.of(layer.prefix, values, hints, limit.tick)
         self._parsed.put(layer.prefix, "decoded", layer, decoded, size_bytes)
         return decoded
+
+
+def _is_small(layers: list[t.ConfigLayer]) -> bool:
+    if sum(len(layer.items) for layer in layers) > SMALL_KEYS_MAX:
+        return False
+    return (
+        sum([len(it.key) + len(it.value) for each in layers for it in each.items])
+        <= SMALL_BYTES_MAX
+    )
 
 
 def _failure(format_name: str, reason: str) -> Document:

@@ -23,7 +23,7 @@ from kvstore.store.commands import Kind
 BATCH_BYTES: Final = 64 * 1024
 """A transaction takes no further report once it has this size."""
 QUEUE_BYTES_MAX: Final = 16 * 1024 * 1024
-DEFER_SECONDS_MAX: Final = 5.0
+DEFER_SECONDS_MAX: Final = 15.0
 CHECK_SECONDS: Final = 0.1
 PATIENCE_SECONDS: Final = 0.5
 """How long the sender of a report that may be deferred waits for a slow log."""

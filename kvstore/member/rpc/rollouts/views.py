@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from kvstore import types as t
@@ -28,8 +29,11 @@ REFRESH_IDLE_SECONDS: Final = 1.0
 """The same for an agent's refresh, which would otherwise hold a watch stream permanently."""
 SNAPSHOTS_MAX: Final = 5_000
 """Each snapshot uses a watch stream, so this leaves half of the default limit to clients."""
-REPLACING_MAX: Final = 32
-"""The snapshots that load together after a shared change, which bounds a loop iteration."""
+REPLACING_MAX: Final = 64
+"""The snapshots that are replaced together after a shared change.
+
+This keeps the queues short for a poll whose wait ends in the meantime, and which must not time out.
+"""
 
 T = TypeVar("T")
 
@@ -69,7 +73,8 @@ class SharedResult(Generic[T]):
         # The caller that started the work has already had its turn, and is often the only one.
         for reply in replies[:1]:
             deliver(reply, result)
-        self._deliveries.deliver([(reply, result) for reply in replies[1:]])
+        # Unlike the polls that are yet to be woken, these may be past the end of their wait.
+        self._deliveries.deliver([(reply, result) for reply in replies[1:]], is_urgent=True)
 
 
 class SharedView:
@@ -207,19 +212,18 @@ class ConfigViews:
         If that fails, each poll tries for itself, and reports the error.
         """
 
-        async def load() -> None:
-            async with self._replacing:
-                shared = self.current(list(prefixes))
-                await self.access.outcome(shared.loaded.then)
-                values = shared.values([])
-            await self.access.outcome(values.then)
-
-        def wake(_: object) -> None:
+        def wake(done: Reply[None]) -> None:
             # The first poll starts to build the document, which the others then find ready.
             deliver(waits[0].wake, None)
-            self.tasks.deliveries.deliver([(wait.wake, None) for wait in waits[1:]])
+            self.tasks.deliveries.deliver([*((it.wake, None) for it in waits[1:]), (done, None)])
 
-        self.tasks.start(load(), wake)
+        async def work() -> None:
+            async with self._replacing:
+                with suppress(KvError):
+                    await self.access.outcome(self.current(list(prefixes)).loaded.then)
+                await self.access.outcome(wake)
+
+        self.tasks.start(work(), lambda _: None)
 
     def forget(self, prefixes: tuple[bytes, ...]) -> None:
         """Drop an outdated snapshot."""

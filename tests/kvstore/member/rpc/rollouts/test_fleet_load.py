@@ -11,6 +11,7 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents.prefix import PrefixReader
 from kvstore.member.rpc.readers.check import ReaderCheck
 from kvstore.member.rpc.renewal_batches import RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
@@ -231,7 +232,7 @@ async def test_only_routine_reports_stop_waiting_for_a_slow_log(cluster: Cluster
     assert await revisions(host) == [2] * len(FLEET)
 
 
-@pytest.mark.parametrize(("delay", "count"), [(1.9, 48), (2, 4)])
+@pytest.mark.parametrize(("delay", "count"), [(1.9, 48), (2, 16)])
 def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) -> None:
     async def work(_: object) -> None:
         delivered: list[int] = []
@@ -241,3 +242,31 @@ def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) 
         assert delivered == list(range(100))
 
     run_virtual(work, 10)
+
+
+@scenario(size=1)
+async def test_write_succeeds_with_a_warning_if_its_check_is_late(cluster: Cluster) -> None:
+    client = Client(await upgraded(cluster))
+    await client("GET", DOCUMENT)
+    with mock.patch.multiple(PrefixReader, rejections=lambda _: asyncio.sleep(60)):
+        response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 1}')
+    assert "too busy to check" in response.json["warnings"][0]
+    assert (await client("GET", DOCUMENT)).json == {"a": 1}
+
+
+@scenario()
+async def test_services_get_turns_concurrently_but_each_within_its_limit(cluster: Cluster) -> None:
+    await upgraded(cluster)
+    fields = {"revision": 1, "reload": "restart", "turn": "wanted", "max_down": "1"}
+    for _ in range(2):
+        await asyncio.gather(
+            *(
+                report(
+                    host, t.Reporter([prefix], f"i{host.number}", "first"), CallContext(), **fields
+                )
+                for host in cluster.hosts
+                for prefix in (b"a/", b"b/", b"c/")
+            )
+        )
+    down = [it.prefixes for it in (await status(cluster[0])).instances if it.turn == t.TURN_DOWN]
+    assert sorted(down) == [[b"a/"], [b"b/"], [b"c/"]]
