@@ -125,8 +125,8 @@ def deliver_all(results: Sequence[tuple[Callable[[Any], None], Any]], first: int
 
 QUEUED_DELIVERIES_MAX = 48
 """The maximum number of results that a ``DeliveryQueue`` delivers per loop iteration."""
-SLOWED_DELIVERIES_MAX = 16
-RENEWAL_DELAY_SECONDS_MAX = 2.0
+SLOWED_DELIVERIES_MAX = 8
+RENEWAL_DELAY_SECONDS_MAX = 0.75
 """Deliveries slow down while renewals wait this long, which is well below clients' timeouts."""
 
 
