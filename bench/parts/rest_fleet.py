@@ -254,6 +254,8 @@ def table(runs: Sequence[Run]) -> Table:
         "A change lasts from the start of the write until every client has it. Cores and memory "
         "are the totals of all servers. Failed requests are counted before any restart."
     )
+    if missing := len(set(WORKLOADS) - {each.workload for each in runs}):
+        caption += f" {missing} of the {len(WORKLOADS)} fleets were not measured."
     if turns := max(each.slowest_turns_seconds for each in runs):
         caption += f" Giving every `run` client its turn took up to {_seconds(turns)} s."
     return Table(
@@ -285,7 +287,7 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
     slowest = max(each.slowest_change_seconds for each in own)
     expired = sum(each.expired for each in own)
     stop_seconds = max(each.longest_stop_seconds for each in own)
-    return [
+    changes = [
         Goal(
             what="a shared change in a REST fleet",
             wanted=f"at most {CHANGE_SECONDS_GOAL:.0f} s",
@@ -298,6 +300,11 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
             result=f"{expired:,}",
             met=not expired,
         ),
+    ]
+    if not stop_seconds:
+        return changes
+    return [
+        *changes,
         Goal(
             what="a member's stop under long polls",
             wanted=f"less than {rolling_restart.STOP_SECONDS_MAX:.0f} s",
