@@ -155,6 +155,7 @@ nav:
           - docs/internals/decisions/0025-the-agent-relays-documents.md
           - docs/internals/decisions/0026-clients-follow-the-cluster.md
           - docs/internals/decisions/0027-certificates-last-as-long-as-their-ca.md
+          - docs/internals/decisions/0028-routine-reports-yield-to-deliveries.md
       - Formats: docs/internals/formats.md
       - Buffers: docs/internals/buffers.md
       - Raft: docs/internals/raft.md
