@@ -102,7 +102,7 @@ def test_restore_of_all_keys_skips_and_names_busy_ones(page: Page, db: Store) ->
     db.delete("past/added")
 
     def hold_lock_during_writes(route: Route) -> None:
-        if not route.request.post_data_json.get("if"):
+        if not (route.request.post_data_json or {}).get("if"):
             route.fallback()
             return
         db.put("past/lock", "held")

@@ -6,6 +6,7 @@ from typing import Any
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import unaccounted
+from kvstore.member.rpc.renewal_batches import RenewalBatches
 from kvstore.shared.http.intake import Intake
 from kvstore.store.auth.store import AuthStore
 from kvstore.types import (
@@ -121,6 +122,7 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         """Calls whose client disconnected."""
         self.proclaimed = [KeyValue(b"e/4d", 5, 5, 1, b"one"), KeyValue(b"e/4d", 5, 6, 2, b"two")]
         self.waiting_for_leader = []
+        self.renewal_batches = RenewalBatches()
         """Callbacks that are subscribed to leader loss."""
         self.failing = {}
         """Failure reasons by check name."""
