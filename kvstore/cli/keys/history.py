@@ -149,7 +149,8 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
     shows_details = True
     if differences is None:
         differences = _shows_diffs(store, name, [(name, each) for each in versions])
-        shows_details = differences or _keep_details(versions)
+        # Scripts read the rest of each line as the value.
+        shows_details = differences or sys.stdout.isatty()
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
@@ -189,7 +190,7 @@ def _show_prefix(
     shows_details = True
     if differences is None:
         differences = _shows_diffs(store, prefix, [(it.key_bytes, it.written) for it in changes])
-        shows_details = differences or _keep_details([change.written for change in changes])
+        shows_details = differences or sys.stdout.isatty()
     if current_options().write_out == "json":
         for change in changes:
             fields = _to_object(change.written, _diff_of(change) if differences else None)
@@ -224,18 +225,6 @@ def _shows_diffs(store: Store, prefix: bytes, versions: Sequence[tuple[bytes, Ke
     # Scripts rely on the form from before state format 8, when only a policy recorded a bare user.
     policies = Policies.read(store.transport, prefix)
     return any(policies.match(key) != t.Policy() for key in authored)
-
-
-def _keep_details(versions: Sequence[KeyVersion]) -> bool:
-    """Return whether the default list of values has details, and report any omitted authors.
-
-    In a pipe it has none, because scripts read the rest of each line as the value.
-    """
-    if sys.stdout.isatty():
-        return True
-    if any(version.user for version in versions):
-        print_status("authors are omitted in a pipe; add --diff or --diff=false to include them")
-    return False
 
 
 def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) -> list[PrefixChange]:

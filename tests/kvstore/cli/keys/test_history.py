@@ -57,7 +57,7 @@ def test_author_alone_selects_diffs_only_at_a_terminal_or_under_a_policy(
         assert values != diffs
         code, out, err = run("history", *arguments)
         assert (code, out) == (0, re.sub(rb"(  |\n)user: root", b"", values[1]))
-        assert "authors are omitted" in err
+        assert err == values[2]
         with monkeypatch.context() as terminal:
             terminal.setattr(sys.stdout, "isatty", lambda: True)
             assert run("history", *arguments) == diffs
