@@ -4,7 +4,6 @@ Request schemas are as lenient as the decoder, allowing nulls and numbers for st
 schemas have exact types, so a message used in both directions has two schemas.
 
 Responses allow additional properties, so that a generated client accepts a later release's fields.
-They say so explicitly, because openapi-generator otherwise rejects them.
 """
 
 from collections.abc import Iterable
@@ -13,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from kvstore.member.api.error_map import HTTP_STATUS, reason
-from kvstore.member.api.openapi_operational import PLAIN_PATHS, STRING, response_object
+from kvstore.member.api.openapi_operational import OPEN, PLAIN_PATHS, STRING, response_object
 from kvstore.member.api.rest.openapi import TAG, RestDescription
 from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
@@ -226,7 +225,7 @@ class _Schemas:
         if oneof and len(oneof) == len(fields):
             schema["maxProperties"] = 1
         if not incoming:
-            schema["additionalProperties"] = True
+            schema |= OPEN
         return schema
 
     def _field(self, field: Field, incoming: bool) -> Json:

@@ -9,6 +9,12 @@ Json: TypeAlias = dict[str, Any]
 
 _OBJECT: Final[Json] = {"type": "object"}
 STRING: Final[Json] = {"type": "string"}
+OPEN: Final[Json] = {"unevaluatedProperties": True}
+"""Marks a response to which releases may add properties.
+
+With ``additionalProperties: true``, generated TypeScript could neither distinguish two responses
+nor detect a misspelled field.
+"""
 
 
 def response_object(properties: Json, optional: Container[str] = (), **annotations: str) -> Json:
@@ -18,7 +24,7 @@ def response_object(properties: Json, optional: Container[str] = (), **annotatio
         **annotations,
         "properties": properties,
         "required": [name for name in properties if name not in optional],
-        "additionalProperties": True,
+        **OPEN,
     }
 
 

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final, Literal, TypeAlias, Union, get_args, g
 import msgspec
 
 from kvstore.member.api.error_map import HTTP_STATUS, reason
+from kvstore.member.api.openapi_operational import OPEN
 from kvstore.member.api.rest.errors import RestError
 from kvstore.member.api.rest.explain import ConfigExplanation
 from kvstore.member.api.rest.fields import Base64
@@ -169,7 +170,8 @@ class RestDescription:
         if "$ref" in schema:
             schema = self.schemas[schema["$ref"].rpartition("/")[2]]
         if schema.get("additionalProperties") is False:
-            schema["additionalProperties"] = True
+            del schema["additionalProperties"]
+            schema |= OPEN
         parts = [*schema.get("properties", {}).values(), *schema.get("anyOf", ())]
         for part in (*parts, schema.get("items"), schema.get("additionalProperties")):
             if isinstance(part, dict):
@@ -227,7 +229,7 @@ class RestDescription:
                 if field.required if is_request else msgspec.UnsetType not in get_args(field.type):
                     required.append(name)
         schema: Json = {"type": "object", "properties": properties, "required": required}
-        return schema | {"additionalProperties": not is_request}
+        return schema | ({"additionalProperties": False} if is_request else OPEN)
 
 
 def _describe_modes(modes: Sequence[Mode]) -> str:

@@ -17,6 +17,7 @@ TYPES: dict[str, Any] = {
 }
 KNOWN = {
     "$ref", "additionalProperties", "anyOf", "contentEncoding", "description", "enum", "format",
+    "unevaluatedProperties",
     "examples", "items", "maxItems", "maxProperties", "maximum", "minItems", "minLength", "minimum",
     "pattern", "properties", "required", "type", "x-go-name",
 }  # fmt: skip
@@ -68,7 +69,7 @@ def _parts(value, schema, document, where):
         for name, item in value.items():
             if name in properties:
                 yield from faults(item, properties[name], document, f"{where}.{name}")
-            elif "properties" in schema and isinstance(schema.get("additionalProperties"), bool):
+            elif "unevaluatedProperties" in schema or schema.get("additionalProperties") is False:
                 yield f"{where}: {name} is unknown"
             elif isinstance(others := schema.get("additionalProperties"), dict):
                 yield from faults(item, others, document, f"{where}.{name}")

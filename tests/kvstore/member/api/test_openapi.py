@@ -203,7 +203,8 @@ def test_every_response_explicitly_allows_the_fields_of_later_releases():
     responses += [{"$ref": name} for name in ("ConfigView", "ConfigExplanation", "GatewayAnswer")]
     objects = list(objects_in(responses, set()))
     assert len(objects) > 100
-    assert [each for each in objects if each.get("additionalProperties") is not True] == []
+    assert [each for each in objects if each.get("unevaluatedProperties") is not True] == []
+    assert [each for each in objects if "additionalProperties" in each] == []
 
 
 def test_rest_request_bodies_forbid_unknown_fields_as_the_member_does():
