@@ -155,7 +155,8 @@ def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     report_health(cluster)
     follower.kill()
     go(page, "overview/")
-    capture("overview", " seconds; one more failure", "2 services need attention", "min left")
+    attention = "3 services need attention · No gateway is running for 1 route"
+    capture("overview", " seconds; one more failure", attention, "min left")
 
 
 def main() -> None:
