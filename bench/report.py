@@ -37,6 +37,8 @@ HEADLINES: Final = {
     "leader SIGKILL to next write": LOWER,
     "requests through the gateway, 1 service": HIGHER,
     "requests through the gateway, with TLS": HIGHER,
+    "gateway CPU per request, users over HTTP/1.1": LOWER,
+    "gateway CPU per request, users over HTTP/2": LOWER,
 }
 """The measurements in the summary, by ``Goal.what``, and which direction is better."""
 EQUAL_MARGIN: Final = 0.05
