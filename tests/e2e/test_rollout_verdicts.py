@@ -14,6 +14,7 @@ import secrets
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 
 import aiohttp
@@ -32,7 +33,7 @@ from kvstore.tools.rollout.driver import Driver
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.conftest import ClusterMaker
 from tests.sim.fleet.gateways import CLIENTS
-from tests.sim.traffic.plan import BAD, HARMFUL, KINDS, NEW, OLD, Behavior, plan_of
+from tests.sim.traffic.plan import BAD, HARMFUL, KINDS, NEW, OLD, Behavior, Plan, plan_of
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -46,13 +47,30 @@ REASONS = {
 }
 
 
+class EvenBehavior(Behavior):
+    """Affects exactly its share of requests, at even intervals.
+
+    Real requests arrive in no fixed order, so a seed does not determine which ones fail. A canary
+    would sometimes be lucky for a whole step. The simulation measures how often that happens.
+    """
+
+    def __init__(self, plan: Plan, number: int, rng: random.Random) -> None:
+        super().__init__(plan, number, rng)
+        self._requests = Counter[str]()
+
+    def hits(self, cause: str, share: float) -> bool:
+        before = self._requests[cause]
+        self._requests[cause] += 1
+        return round((before + 1) * share) > round(before * share)
+
+
 class Server:
     """An HTTP server that follows its configuration. To restart, it leaves the registry."""
 
     def __init__(self, service: Service, number: int) -> None:
         self.value = ""
         self._service, self._name = service, f"{service.name}-{number}"
-        self._behavior = Behavior(service.plan, number, service.rng)
+        self._behavior = EvenBehavior(service.plan, number, service.rng)
         self._loaded_at = 0.0
 
     async def run(self) -> None:

@@ -145,6 +145,11 @@ class Behavior:
         self._plan, self._rng = plan, rng
         self._is_sick = plan.kind in _WITH_SICK and number == 0
 
+    def hits(self, cause: str, share: float) -> bool:
+        """Return whether a cause that affects a share of all requests affects the next one."""
+        del cause
+        return self._rng.random() < share
+
     def passes_check(self, value: str, elapsed: float) -> bool:
         plan = self._plan
         if plan.kind == "shared-check":
@@ -155,10 +160,10 @@ class Behavior:
         return not (is_harmed or (self._is_sick and plan.share == 1))
 
     def respond(self, client: int, value: str, age: float, elapsed: float) -> Response:
-        plan, kind, draw = self._plan, self._plan.kind, self._rng.random
+        plan, kind, hits = self._plan, self._plan.kind, self.hits
         seconds = plan.median_seconds * math.exp(self._rng.gauss(0, plan.spread))
         if self._is_in_outage(value, elapsed) and (
-            kind == "fixes-checks" or draw() < max(plan.share, 0.7)
+            kind == "fixes-checks" or hits("outage", max(plan.share, 0.7))
         ):
             return Response(plan.status, math.inf if kind == "fixes-hang" else seconds)
         if kind == "slow-start" and value == NEW and age < 4 + plan.disturbance[0] / 3:
@@ -168,21 +173,21 @@ class Behavior:
         if (is_cold and age < 15) or (kind == "shared-slowness" and elapsed >= began):
             seconds = 6 * seconds + 0.3
         is_incident = kind in ("incident", "during-incident") and began <= elapsed < ended
-        is_hit = (is_incident or value == BAD) and draw() < plan.share
+        is_hit = (is_incident or value == BAD) and hits("incident", plan.share)
         if is_hit or self._is_sick or (is_cold and age < 3):
             return Response(plan.status, seconds)
         is_doomed = kind == "sticky-client" and client < CLIENTS / 10
-        is_background = elapsed % 40 < 20 and draw() < plan.background_share
-        if is_doomed or is_background or (plan.steady_share and draw() < plan.steady_share):
+        is_background = elapsed % 40 < 20 and hits("background", plan.background_share)
+        if is_doomed or is_background or (plan.steady_share and hits("steady", plan.steady_share)):
             return Response(500, seconds)
-        usual = Response(404 if draw() < plan.rejected_share else 200, seconds)
+        usual = Response(404 if hits("rejection", plan.rejected_share) else 200, seconds)
         return self._changed(usual) if value == NEW else usual
 
     def _is_in_outage(self, value: str, elapsed: float) -> bool:
         return self._plan.kind in FIXES and value != NEW and elapsed >= -self._plan.outage_seconds
 
     def _changed(self, usual: Response) -> Response:
-        is_hit = self._rng.random() < self._plan.share
+        is_hit = self.hits("change", self._plan.share)
         match self._plan.kind:
             case kind if kind in _FAILING and is_hit:
                 return usual._replace(status=self._plan.status)
