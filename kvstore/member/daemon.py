@@ -59,7 +59,7 @@ from kvstore.member.start_notice import StartNotice
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
-from kvstore.shared.runtime.gc_tuning import CycleCollector, tune_gc
+from kvstore.shared.runtime.gc_tuning import BurstThreshold, CycleCollector, tune_gc
 from kvstore.shared.runtime.memory_limit import memory_limit
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
@@ -362,6 +362,7 @@ def _client_server(
     browsers = CsrfPolicy(is_enabled=config.enable_ui, is_read_only=config.ui_read_only)
     service = services.of_node(node, FORMATS)
     LeaderRollouts(node, service)
+    node.view.on_tick(BurstThreshold(service.handlers.rollouts.is_delivering).tick)
     service = records.intercept(node, service)
     server = ClientServer(
         service,

@@ -92,6 +92,7 @@ def finish(work: Sliced[T], budget: Budget) -> T:
 
 SLICES_PER_ITERATION: Final = 8
 """Slices of client work per event loop iteration, a few milliseconds in total."""
+SLICES_PER_ITERATION_MAX: Final = 64
 
 
 class RoundRobin:
@@ -105,10 +106,14 @@ class RoundRobin:
         clock: Returns monotonic time in seconds.
         slices_per_iteration: The number of slices per iteration.
         slice_seconds: The length of a slice.
+        share: The slices' time relative to the rest of a long iteration. Without it, work that
+            needs 100 slices would take 10 seconds on an overloaded loop.
     """
 
     __slots__ = (
         "_is_scheduled",
+        "_scheduled_at",
+        "_share",
         "_slice_seconds",
         "_slices_per_iteration",
         "_soon",
@@ -122,7 +127,10 @@ class RoundRobin:
         clock: Callable[[], float],
         slices_per_iteration: int = SLICES_PER_ITERATION,
         slice_seconds: float = SLICE_SECONDS,
+        share: float = 0.0,
     ) -> None:
+        self._share = share
+        self._scheduled_at = 0.0
         self._soon = soon
         self.clock = clock
         self._slices_per_iteration = slices_per_iteration
@@ -144,16 +152,28 @@ class RoundRobin:
         self._waiting.append(work)
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._soon(self._run_batch)
+            self._schedule()
+
+    def _schedule(self) -> None:
+        if self._share:
+            self._scheduled_at = self.clock()
+        self._soon(self._run_batch)
+
+    def _batch_size(self) -> int:
+        earned_seconds = self._share and self._share * (self.clock() - self._scheduled_at)
+        if earned_seconds > self._slices_per_iteration * self._slice_seconds:
+            return min(int(earned_seconds / self._slice_seconds), SLICES_PER_ITERATION_MAX)
+        return min(len(self._waiting), self._slices_per_iteration)
 
     def _run_batch(self) -> None:
         waiting = self._waiting
         try:
-            for _ in range(min(len(waiting), self._slices_per_iteration)):
-                waiting.popleft()()
+            for _ in range(self._batch_size()):
+                if waiting:
+                    waiting.popleft()()
         finally:
             # A failing slice must not stall the others.
             if waiting:
-                self._soon(self._run_batch)
+                self._schedule()
             else:
                 self._is_scheduled = False

@@ -54,6 +54,8 @@ ALONE_SECONDS_MAX = 1.0
 """How long a single-member cluster waits at startup for its version to be committed."""
 RESPONSE_MARGIN_BYTES = 512 * 1024
 """A watch response is fragmented when it exceeds the request limit by this much, as in etcd."""
+SLICED_SHARE = 0.25
+"""Sliced work gets this much time relative to the rest of an overloaded loop iteration."""
 
 
 def _no_files(path: str) -> bytes:
@@ -113,7 +115,7 @@ class Node:
         self.before_stop: list[Callable[[], Awaitable[None]]] = []
         self._publishing: asyncio.Task[None] | None = None
 
-        self.round_robin = RoundRobin(loop.call_soon, clock)
+        self.round_robin = RoundRobin(loop.call_soon, clock, share=SLICED_SHARE)
         self.tokens = new_tokens(
             config, environment.read_file, loop.time, self.credential_time, secret_rng
         )

@@ -22,6 +22,9 @@ YOUNG_COLLECTIONS_MAX: Final = 3
 """The survivors of this many collections are examined together, which must not stall the loop
 while thousands of clients connect.
 """
+BURST_OBJECTS_MAX: Final = 300_000
+BURST_SECONDS: Final = 15.0
+"""How long the higher threshold outlasts a burst, whose clients then send their next requests."""
 INTERVAL_SECONDS: Final = 3600.0
 SKIPS_MAX: Final = 23
 """After this many skips in a row, a collection runs however long it takes."""
@@ -47,6 +50,26 @@ def tune_gc() -> None:
     gc.freeze()
     leaves_cycles = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
     gc.set_threshold(YOUNG_OBJECTS_MAX, YOUNG_COLLECTIONS_MAX, 10 if leaves_cycles else 1_000_000)
+
+
+class BurstThreshold:
+    """Postpones young collections during a burst of requests, which are freed when they complete.
+
+    While a change reaches a fleet, they would free nothing and take a sixth of the CPU time.
+    """
+
+    def __init__(self, is_burst: Callable[[], bool]) -> None:
+        self._is_burst = is_burst
+        self._ends_at: float | None = None
+
+    def tick(self, now: float) -> None:
+        """Raise or restore the threshold."""
+        if self._is_burst():
+            self._ends_at = now + BURST_SECONDS
+            gc.set_threshold(BURST_OBJECTS_MAX)
+        elif self._ends_at is not None and now >= self._ends_at:
+            self._ends_at = None
+            gc.set_threshold(YOUNG_OBJECTS_MAX)
 
 
 class CycleCollector:

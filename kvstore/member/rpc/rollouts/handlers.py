@@ -42,6 +42,7 @@ class RolloutHandlers:
             access, hub, watch, self._tasks, policies.view_violations, self._on_conflict
         )
         self.local_view = self._views.local_view
+        self.is_delivering = self._views.is_delivering
         self._reports = Reports(access, self._views)
         self._index = index
         self._services = RolloutServices(access)

@@ -44,7 +44,7 @@ class Reports:
         self._turns = TurnKeeper(access)
         self._urgent = ReportWriter(access, views.tasks)
         self._routine = ReportWriter(access, views.tasks, self._is_busy)
-        """Writes the reports that only say that a later revision was applied."""
+        """Writes the reports that only confirm that a later revision was applied."""
         self._first: dict[
             bytes, tuple[t.ConfigReportRequest, SharedResult[t.ConfigReportResponse]]
         ] = {}
@@ -165,7 +165,7 @@ class Reports:
         return bool(await self._access.outcome(partial(writer.add, record, value)))
 
     def _is_busy(self) -> bool:
-        return self._views.tasks.deliveries.has_backlog or self._access.is_overloaded
+        return self._views.is_delivering() or self._access.is_overloaded
 
     async def _remove(
         self,
@@ -290,7 +290,7 @@ class Reports:
 
 
 def _is_routine(previous: t.InstanceReport, report: t.InstanceReport) -> bool:
-    """Return whether a report only says that a running instance has applied later stable values."""
+    """Return whether a report only confirms that a running instance has later stable values."""
     if report.error or report.rollout or report.turn or not 0 < previous.revision < report.revision:
         return False
     return report == replace(previous, revision=report.revision, applied_revision=report.revision)

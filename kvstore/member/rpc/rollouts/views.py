@@ -202,6 +202,10 @@ class ConfigViews:
             self._sweep_at = now + IDLE_SECONDS
             self.access.layers.cache.sweep({each for layers in self._shared for each in layers})
 
+    def is_delivering(self) -> bool:
+        """Return whether a change has yet to reach many waiting polls."""
+        return self.tasks.deliveries.has_backlog or self._replacing.locked()
+
     def local_view(self, prefixes: list[bytes]) -> SharedView | None:
         """Return the snapshot of some prefixes if there is one. It may lag behind the cluster."""
         return self._shared.get(tuple(prefixes))

@@ -9,9 +9,13 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from kvstore.shared.runtime.gc_tuning import (
+    BURST_OBJECTS_MAX,
+    BURST_SECONDS,
     DATA_ITEMS_MIN,
     PAUSE_PER_REHEARSAL,
     SKIPS_MAX,
+    YOUNG_OBJECTS_MAX,
+    BurstThreshold,
     CycleCollector,
 )
 from kvstore.store.mvcc.store import Store
@@ -133,3 +137,16 @@ async def test_hidden_list_keeps_its_items_alive_and_frees_them() -> None:
     del data
     gc.collect()
     assert item() is None
+
+
+def test_young_collections_are_postponed_until_a_burst_is_over() -> None:
+    before, seen = gc.get_threshold(), []
+    threshold = BurstThreshold(iter([False, True, False, False]).__next__)
+    try:
+        for now in (0, 1, BURST_SECONDS, 1 + BURST_SECONDS):
+            threshold.tick(now)
+            seen.append(gc.get_threshold())
+    finally:
+        gc.set_threshold(*before)
+    young = (before[0], BURST_OBJECTS_MAX, BURST_OBJECTS_MAX, YOUNG_OBJECTS_MAX)
+    assert seen == [(each, *before[1:]) for each in young]
