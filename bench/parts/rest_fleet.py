@@ -63,7 +63,7 @@ class Workload(NamedTuple):
 
 WORKLOADS: Final = (
     Workload("kvstore", "poll", 10_000),
-    Workload("kvstore", "report", 7_000),
+    Workload("kvstore", "report", 8_000),
     Workload("Consul", "consul", 10_000),
     Workload("etcd", "clientv3", 10_000),
     Workload("kvstore", "run", 1_000, 10),

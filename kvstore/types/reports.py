@@ -92,8 +92,9 @@ class Reporter(Record):
             is_text = prefix.isascii() or prefix.decode(errors="ignore").encode() == prefix
             if len(prefix) > INSTANCE_PREFIX_BYTES_MAX or not is_text:
                 return f"a prefix must be UTF-8 of at most {INSTANCE_PREFIX_BYTES_MAX} bytes"
-        if not (self.name or self.session or self.main_name or self.main_session):
-            # Most reads of /v1/config have none of these, and this is on their hot path.
+        joined = f"{self.name}{self.session}{self.main_name}{self.main_session}"
+        if joined.isprintable() and len(joined.encode()) <= INSTANCE_NAME_BYTES_MAX:
+            # This is on the hot path of every poll and report.
             return ""
         names = [("an instance name", name) for name in (self.name, self.main_name)]
         for what, text in (*names, ("a session", self.session), ("a session", self.main_session)):

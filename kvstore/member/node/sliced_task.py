@@ -123,11 +123,11 @@ def deliver_all(results: Sequence[tuple[Callable[[Any], None], Any]], first: int
         asyncio.get_running_loop().call_soon(deliver_all, results, end)
 
 
-QUEUED_DELIVERIES_MAX = 48
+QUEUED_DELIVERIES_MAX = 64
 """The maximum number of results that a ``DeliveryQueue`` delivers per loop iteration."""
 SLOWED_DELIVERIES_MAX = 8
 RENEWAL_DELAY_SECONDS_MAX = 0.75
-"""Deliveries slow down while renewals wait this long, which is well below clients' timeouts."""
+"""Deliveries slow down while renewals wait this long, which is far below clients' timeouts."""
 
 
 class DeliveryQueue:

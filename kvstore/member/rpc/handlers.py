@@ -139,7 +139,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         rollouts,
         documents,
         # Its own thread, so that a large file does not delay the validation of other writes.
-        DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks),
+        DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks, reports),
         ExplainHandlers(access, documents, policies.view_violations, tasks),
         readers,
         watch,

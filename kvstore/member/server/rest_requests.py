@@ -136,7 +136,7 @@ class HandledRest(InflightRest):
         router, route, _, query, reads_keys, _, parsed = self._endpoint
         self._data = body if sender.method in _WITH_BODY else b""
         request = RestRequest(sender.method, route.rest, query, sender.headers, self._data)
-        request.parsed = parsed
+        request.parsed, request.waited_seconds = parsed, shared.now() - self._began
         shared.counters.rest_reads += reads_keys
         if caller.timeout_seconds is not None:
             try:

@@ -23,6 +23,7 @@ CACHED_QUERIES_MAX: Final = 256
 CACHED_LENGTH_MAX: Final = 256
 
 _PARAMETERS_MAX: Final = 16
+_OFF: Final = (b"0", b"false")
 _PLAIN_SECONDS: Final = re.compile(r"[0-9]{1,18}")
 _DURATION_PATTERN: Final = (
     "([0-9]{1,18}|(([0-9]+[.]?[0-9]*|[.][0-9]+)([nmu\u00b5\u03bc]?s|[mhd]))+)"
@@ -194,6 +195,7 @@ class QueryParser:
                 field.name, f"parameter {name!r}", syntax, description, field.default
             )
         self._lists = {name: it for name, it in self.parameters.items() if it.syntax.repeats}
+        self._pairs_max = sum(1 + each.syntax.repeats for each in self.parameters.values())
         self.modes = kind.modes or (Mode("", " ".join(self.parameters), ""),)
         self._mode_of = lru_cache(CACHED_QUERIES_MAX)(partial(select_mode, self.modes))
         declared = {name for mode in self.modes for name in mode.names}
@@ -233,18 +235,23 @@ class QueryParser:
 
     def _convert(self, given: dict[str, Any], warnings: Sequence[str] = ()) -> Query:
         """Build the query. A misplaced parameter is reported before a malformed value."""
-        names = [name for name, value in given.items() if not self._is_off(name, value)]
+        names = [
+            name
+            for name, value in given.items()
+            if value not in _OFF or not self._is_off(name, value)
+        ]
         mode = self._mode_of(tuple(names))
         values = {}
         for name, value in given.items():
             parameter = self.parameters[name]
             values[parameter.attribute] = parameter.syntax.parse(value, parameter.label)
-        warnings = (*warnings, *ignored_warnings(mode, self.modes, names))
-        return self._kind(given, mode, warnings, **values)
+        if mode.ignores:
+            warnings = (*warnings, *ignored_warnings(mode, self.modes, names))
+        return self._kind(given, mode, tuple(warnings), **values)
 
     def _is_off(self, name: str, value: object) -> bool:
         """Return whether a parameter asks for nothing, like ``watch=false`` or ``limit=0``."""
-        return value in (b"0", b"false") and self.parameters[name].default == 0
+        return value in _OFF and self.parameters[name].default == 0
 
     def _split(self, text: str) -> dict[str, Any]:
         pairs = text.split("&", _PARAMETERS_MAX)
@@ -269,8 +276,7 @@ class QueryParser:
     def _split_with_lists(self, text: str) -> dict[str, Any]:
         lists: dict[str, list[bytes]] = {}
         others = []
-        repeats = sum(each.syntax.repeats for each in self._lists.values())
-        for pair in text.split("&", repeats + len(self.parameters)):
+        for pair in text.split("&", self._pairs_max):
             name, equals, _ = pair.partition("=")
             if equals and name in self._lists:
                 lists.setdefault(name, []).append(self._split(pair)[name])

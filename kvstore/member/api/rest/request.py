@@ -36,7 +36,7 @@ class RestRequest:
         body: The complete body.
     """
 
-    __slots__ = ("body", "headers", "method", "parsed", "path", "query")
+    __slots__ = ("body", "headers", "method", "parsed", "path", "query", "waited_seconds")
 
     def __init__(
         self, method: str, path: str, query: str, headers: MultiMapping[str], body: bytes
@@ -48,6 +48,8 @@ class RestRequest:
         self.body = body
         self.parsed: Any = None
         """The ``Query``, once the route has parsed it."""
+        self.waited_seconds = 0.0
+        """How long an overloaded member left the request unread."""
 
     def with_body(self, body: bytes) -> "RestRequest":
         """Return a copy with a different body."""

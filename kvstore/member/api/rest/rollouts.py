@@ -12,7 +12,7 @@ from msgspec import UNSET
 from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
-from kvstore.member.api.response import HttpResponse
+from kvstore.member.api.response import HttpResponse, Reply
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
 from kvstore.member.api.rest.body_cache import RECORDS_MAX, BodyCache
 from kvstore.member.api.rest.documents import (
@@ -293,6 +293,31 @@ class Rollouts(msgspec.Struct):
 _json: Final = msgspec.json.Encoder().encode
 
 
+class _ReportCall:
+    """The ``PreparedCall`` of an instance's reports, which all have the same head."""
+
+    __slots__ = ("_reporter", "_service", "_ttl")
+
+    def __init__(self, service: Service, request: RestRequest, query: _ReportQuery) -> None:
+        self._service = service
+        self._reporter = _reporter(request, query)
+        self._ttl = math.ceil(query.ttl)
+
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
+        given = decode_body(body, Report)
+        if given.revision > INT64_MAX:
+            raise RejectedBodyError(Report, ["revision must be copied from the view"])
+        report = t.ConfigReportRequest(self._reporter)
+        report.revision, report.rollout, report.error = given.revision, given.rollout, given.error
+        report.ttl, report.reload, report.turn = self._ttl, given.reload, given.turn
+        report.hold_seconds, report.max_down = given.hold_seconds, given.max_down
+        report.service, report.unready = given.service, given.unready
+        self._service.config_report(report, caller, reply)
+
+    def finish(self, outcome: t.ConfigReportResponse) -> HttpResponse:
+        return json_response(Reported(revision_of(outcome), outcome.turn, outcome.outage_round))
+
+
 class RestRollouts(Handlers):
     """REST handlers for the Rollouts service."""
 
@@ -333,10 +358,9 @@ class RestRollouts(Handlers):
     async def _get_view(
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
-        del request
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
         read = t.ConfigViewRequest(
-            reporter, query.revision, query.digest, math.ceil(query.wait * 1000), hints=True
+            reporter, query.revision, query.digest, _wait_ms(request, query), hints=True
         )
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         self._documents.remember(caller, (tuple(query.prefix), "", False), view.revision)
@@ -364,27 +388,19 @@ class RestRollouts(Handlers):
         reporter = document_reporter(list(query.prefix), query.instance, query.session)
         if query.watch:
             return self._documents.watch(reporter, query.format, caller, is_required=query.required)
-        read = t.ConfigViewRequest(reporter, query.revision, "", math.ceil(query.wait * 1000))
+        read = t.ConfigViewRequest(reporter, query.revision, "", _wait_ms(request, query))
         tags = request.header("If-None-Match")
         return await self._documents.get(
             read, query.format, tags, caller, is_required=query.required
         )
 
-    @route(_PUT_REPORT, Returns(Reported), body=Report)
+    @route(_PUT_REPORT, Returns(Reported), body=Report, prepare=_ReportCall)
     async def put_report(
         self, request: RestRequest, query: _ReportQuery, caller: CallContext
     ) -> Response:
         """Report that an instance applied or rejected a revision, or renew the report."""
-        report = t.ConfigReportRequest(_reporter(request, query))
-        body = decode_body(request.body, Report)
-        if body.revision > INT64_MAX:
-            raise RejectedBodyError(Report, ["revision must be copied from the view"])
-        report.revision, report.rollout, report.error = body.revision, body.rollout, body.error
-        report.ttl, report.reload, report.turn = math.ceil(query.ttl), body.reload, body.turn
-        report.hold_seconds, report.max_down = body.hold_seconds, body.max_down
-        report.service, report.unready = body.service, body.unready
-        response = await response_to(self._service.config_report, report, caller)
-        return json_response(Reported(revision_of(response), response.turn, response.outage_round))
+        call = _ReportCall(self._service, request, query)
+        return call.finish(await response_to(call.begin, request.body, caller))
 
     @route(_DELETE_REPORT, Returns(Reported))
     async def delete_report(
@@ -469,6 +485,11 @@ class RestRollouts(Handlers):
         response = await response_to(self._service.rollout_update, update, caller)
         assert response.rollout is not None
         return json_response(_staged(response.rollout, has_values=False))
+
+
+def _wait_ms(request: RestRequest, query: _ConfigQuery) -> int:
+    """Return the rest of a poll's wait. Its client's timeout also runs while it is unread."""
+    return max(math.ceil((query.wait - request.waited_seconds) * 1000), 1) if query.wait else 0
 
 
 def _reporter(request: RestRequest, query: _ReporterQuery) -> t.Reporter:

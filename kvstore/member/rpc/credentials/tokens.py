@@ -6,6 +6,7 @@ A secret has 256 random bits, so a fast hash protects it as well as bcrypt would
 import re
 from base64 import b32encode
 from collections.abc import Callable
+from functools import lru_cache
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
@@ -30,6 +31,16 @@ OLD_IN_USE_SECONDS: Final = 3600
 
 _SECRET_BYTES: Final = 32
 _FORMAT: Final = re.compile(PREFIX + "[a-z2-7]{52}")
+_LENGTH: Final = len(PREFIX) + 52
+_RECENT_MAX: Final = 4096
+
+
+def _digest(secret: str) -> bytes:
+    return sha256(secret.encode(errors="replace")).digest()
+
+
+_recent_digest: Final = lru_cache(_RECENT_MAX)(_digest)
+"""A heartbeat verifies its token three times."""
 
 
 def is_token(text: str) -> bool:
@@ -71,7 +82,7 @@ class ServiceTokens:
         Raises:
             KvError: INVALID_AUTH_TOKEN if the token is unknown, revoked or expired.
         """
-        digest = sha256(secret.encode(errors="replace")).digest()
+        digest = _recent_digest(secret) if len(secret) == _LENGTH else _digest(secret)
         token = services.by_digest.get(digest)
         if token is None:
             raise invalid("The token is unknown or has been revoked.")

@@ -44,6 +44,7 @@ from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollout_records import ROLLOUTS
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
+from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.checker import checks_values
 from kvstore.shared.policy.missing import removal_advice
@@ -77,7 +78,10 @@ class StoredText(NamedTuple):
 class DocumentEditor:
     """Serves a member's document requests. Every coroutine raises ``KvError`` if it fails."""
 
-    def __init__(self, access: SystemAccess, merged: Documents, workers: Workers) -> None:
+    def __init__(
+        self, access: SystemAccess, merged: Documents, workers: Workers, reports: ReportIndex
+    ) -> None:
+        self._reports = reports
         self._access = access
         self._backend = access.backend
         self._merged = merged
@@ -168,14 +172,14 @@ class DocumentEditor:
         except RolloutInProgressError as error:
             raise DocumentConflictError(str(error)) from None
         if not plan.changes:
-            response.warnings += await reader.rejections()
+            response.warnings += await reader.rejections(self._reports)
             return response
         await self._authorize(write, reader.caller, identity)
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
         # These checks only warn, and take seconds in a large fleet, so the write does not wait.
         checks = [
-            asyncio.create_task(reader.rejections()),
+            asyncio.create_task(reader.rejections(self._reports)),
             asyncio.create_task(reader.broken_readers(plan.changes, listing.revision)),
         ]
         try:

@@ -10,6 +10,7 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
+from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.workers import Workers
 
@@ -23,8 +24,14 @@ class DocumentHandlers:
     """Handlers for the Documents service. Each takes the service through which it makes calls."""
 
     def __init__(
-        self, access: SystemAccess, merged: Documents, workers: Workers, tasks: Tasks
+        self,
+        access: SystemAccess,
+        merged: Documents,
+        workers: Workers,
+        tasks: Tasks,
+        reports: ReportIndex,
     ) -> None:
+        self._reports = reports
         self._access = access
         self._merged = merged
         self._workers = workers
@@ -63,5 +70,7 @@ class DocumentHandlers:
     def _load(self) -> DocumentEditor:
         from kvstore.member.rpc.documents.editor import DocumentEditor
 
-        self._editor = self._editor or DocumentEditor(self._access, self._merged, self._workers)
+        self._editor = self._editor or DocumentEditor(
+            self._access, self._merged, self._workers, self._reports
+        )
         return self._editor

@@ -17,6 +17,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.rpc.context import CallContext, PlannedContext
 from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.documents.worker import compute
+from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.workers import Workers
 from kvstore.tools.common.consequences import KeyChanges, Reader, warnings_for
@@ -88,9 +89,12 @@ class PrefixReader:
         status = await call_async(self.rpc.rollout_status, request, self.caller)
         return PrefixActivity.of(status, self.prefix)
 
-    async def rejections(self) -> list[str]:
+    async def rejections(self, index: ReportIndex) -> list[str]:
         """Warn about the instances that reject the stored values. It never fails."""
         try:
+            # Listing a large fleet would compete with the delivery of the change.
+            if not await index.has_rejections():
+                return []
             return list(PrefixActivity(rejecting=(await self.activity()).rejecting).warnings())
         except KvError as error:
             return [

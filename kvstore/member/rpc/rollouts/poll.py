@@ -51,6 +51,7 @@ class ViewPoll:
         "_unsubscribe",
         "_user",
         "_views",
+        "_wait_ends_at",
     )
     _shared: SharedView
     _user: str
@@ -71,6 +72,8 @@ class ViewPoll:
         self._caller = caller
         self._reply = reply
         self._may_wait = request.wait_ms > 0
+        seconds = min(request.wait_ms / 1000, caller.timeout_seconds or WAIT_MS_MAX)
+        self._wait_ends_at = self._backend.loop.time() + seconds
         self._has_paused = False
         """Whether the event loop has run since the caller was authorized."""
         self._ended: KvError | None = None
@@ -183,8 +186,7 @@ class ViewPoll:
         if self._ended is not None or self._shared.tripwire.has_tripped():
             self._unsubscribe()
             return self._ended or self._load(None)
-        seconds = min(self._request.wait_ms / 1000, self._caller.timeout_seconds or WAIT_MS_MAX)
-        self._timer = self._backend.loop.call_later(seconds, self.wake)
+        self._timer = self._backend.loop.call_at(self._wait_ends_at, self.wake)
         self._shared.waits[self] = None
         return None
 

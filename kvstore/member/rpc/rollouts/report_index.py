@@ -32,6 +32,14 @@ class ReportIndex:
         self._prefixes: dict[bytes, list[bytes]] = {}
         self._readers: SortedDict[bytes, set[bytes]] = SortedDict()
         """The keys by each of their prefixes."""
+        self._rejections: set[bytes] = set()
+        """The keys of the reports with an error."""
+
+    async def has_rejections(self) -> bool:
+        """Return whether any report has an error. Raises ``KvError`` as ``keys`` does."""
+        async with self._lock:
+            await self._catch_up()
+            return bool(self._rejections)
 
     async def keys(self, prefix: bytes) -> list[bytes]:
         """Return the keys that overlap a prefix, as of the store's revision on return.
@@ -40,8 +48,7 @@ class ReportIndex:
             KvError: The reports cannot be read or watched.
         """
         async with self._lock:
-            while not self._take():
-                await (asyncio.sleep(0) if self._is_built else self._build())
+            await self._catch_up()
             keys: set[bytes] = set()
             for longer in self._readers.irange(prefix):
                 if not longer.startswith(prefix):
@@ -57,9 +64,13 @@ class ReportIndex:
         if stream is not None and not stream.closed:
             stream.close()
 
+    async def _catch_up(self) -> None:
+        while not self._take():
+            await (asyncio.sleep(0) if self._is_built else self._build())
+
     async def _build(self) -> None:
         self.close()
-        self._prefixes, self._readers = {}, SortedDict()
+        self._prefixes, self._readers, self._rejections = {}, SortedDict(), set()
         self._stream = stream = self._hub.open_stream(self._schedule)
         ranges = [(each, prefix_end(each)) for each in (REPORTS, EXITS)]
         for each in ranges:
@@ -94,6 +105,9 @@ class ReportIndex:
 
     def _set(self, record: t.KeyValue) -> None:
         report, key = report_in(record) if record.lease else None, record.key
+        self._rejections.discard(key)
+        if report is not None and report.error:
+            self._rejections.add(key)
         old, new = self._prefixes.pop(key, []), [] if report is None else report.prefixes
         if new:
             self._prefixes[key] = new

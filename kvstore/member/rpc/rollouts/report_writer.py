@@ -25,7 +25,7 @@ BATCH_BYTES: Final = 64 * 1024
 QUEUE_BYTES_MAX: Final = 16 * 1024 * 1024
 DEFER_SECONDS_MAX: Final = 15.0
 CHECK_SECONDS: Final = 0.1
-PATIENCE_SECONDS: Final = 0.5
+REPLY_SECONDS_MAX: Final = 0.5
 """How long the sender of a report that may be deferred waits for a slow log."""
 
 
@@ -87,7 +87,7 @@ class ReportWriter:
         if self._is_deferring():
             update.reply(True)
         elif self._should_defer is not None:
-            self._access.backend.loop.call_later(PATIENCE_SECONDS, update.reply, True)
+            self._access.backend.loop.call_later(REPLY_SECONDS_MAX, update.reply, True)
         if not self._is_writing:
             self._is_writing = True
             self._tasks.start(self._write_all(), lambda _: None)

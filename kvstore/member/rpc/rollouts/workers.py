@@ -24,11 +24,12 @@ def id_of(user: str, reporter: t.Reporter) -> str:
 
 def new_report(user: str, reporter: t.Reporter, key: bytes) -> t.InstanceReport:
     """Return a report that only identifies a process and its instance."""
-    report = t.InstanceReport(id_of(user, reporter), reporter.name, user, reporter.prefixes)
+    process = instance_id(key, reporter.session)
+    report = t.InstanceReport(process, reporter.name, user, reporter.prefixes)
     report.format = reporter.format[:FORMAT_LENGTH_MAX]
     if reporter.main_session:
         report.name = reporter.main_name or reporter.name.rpartition("-")[0] or reporter.name
-        report.workers = [instance_id(key, reporter.session)]
+        report.id, report.workers = id_of(user, reporter), [process]
     return report
 
 

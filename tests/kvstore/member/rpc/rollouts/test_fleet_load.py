@@ -9,6 +9,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
+from kvstore.member.api.rest.request import RestRequest
 from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents.prefix import PrefixReader
@@ -232,7 +233,7 @@ async def test_only_routine_reports_stop_waiting_for_a_slow_log(cluster: Cluster
     assert await revisions(host) == [2] * len(FLEET)
 
 
-@pytest.mark.parametrize(("delay", "count"), [(0.7, 48), (0.75, 8)])
+@pytest.mark.parametrize(("delay", "count"), [(0.7, 64), (0.75, 8)])
 def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) -> None:
     async def work(_: object) -> None:
         delivered: list[int] = []
@@ -248,10 +249,35 @@ def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) 
 async def test_write_succeeds_with_a_warning_if_its_check_is_late(cluster: Cluster) -> None:
     client = Client(await upgraded(cluster))
     await client("GET", DOCUMENT)
-    with mock.patch.multiple(PrefixReader, rejections=lambda _: asyncio.sleep(60)):
+    with mock.patch.multiple(PrefixReader, rejections=lambda *_: asyncio.sleep(60)):
         response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 1}')
     assert "too busy to check" in response.json["warnings"][0]
     assert (await client("GET", DOCUMENT)).json == {"a": 1}
+
+
+@scenario(size=1)
+async def test_write_lists_the_fleet_only_while_an_instance_rejects(cluster: Cluster) -> None:
+    client = Client(host := await upgraded(cluster))
+    spy = mock.patch.object(
+        PrefixReader, "activity", autospec=True, side_effect=PrefixReader.activity
+    )
+    for revision, error in enumerate(("", "bad port", ""), 1):
+        await report(host, SHOP, revision=revision, error=error)
+        with spy as listing:
+            response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": %d}' % revision)
+        assert listing.call_count == len(response.json["warnings"]) == bool(error)
+
+
+@scenario(size=1)
+async def test_time_in_which_a_poll_was_unread_counts_as_its_wait(cluster: Cluster) -> None:
+    client, clock = Client(await upgraded(cluster)), asyncio.get_running_loop().time
+    revision = (await client("GET", DOCUMENT)).revision
+    for unread, rest in ((0, 30), (8, 22), (40, 0)):
+        waited = mock.PropertyMock(return_value=unread)
+        with mock.patch.object(RestRequest, "waited_seconds", waited):
+            began = clock()
+            assert (await client("GET", f"{DOCUMENT}&wait=30s&revision={revision}")).status == 304
+        assert round(clock() - began) == rest
 
 
 @scenario()
