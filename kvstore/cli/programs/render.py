@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -30,6 +30,9 @@ from kvstore.tools.programs.files import file_errors
 from kvstore.tools.programs.renderer import Renderer
 from kvstore.tools.programs.services import ServiceStatuses
 from kvstore.types import INSTANCE_PREFIXES_MAX
+
+if TYPE_CHECKING:
+    from kvstore.tools.programs.template import Template
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
@@ -121,12 +124,7 @@ def render(
     _check_destination(source, dest, destination)
     if dest != "-" and destination.undo_unchecked():
         log(f"warning: the last --check was interrupted; restored the previous {dest}")
-    services = [] if template is None else template.service_prefixes
-    count = len(prefixes) + len(services)
-    # A feed needs at least one prefix, even for a template that reads nothing.
-    if not count or (services and count > INSTANCE_PREFIXES_MAX):
-        services = [SERVICES.encode()]
-
+    services = _service_prefixes(template, len(prefixes))
     health = ServiceStatuses(client.transport, services)
 
     def instances_of(view: ConfigView) -> Mapping[bytes, bytes]:
@@ -188,6 +186,16 @@ def render(
             renderer.start(view, may_retry=may_retry)
         if not once:
             renderer.follow(splay, poll_instances)
+
+
+def _service_prefixes(template: Template | None, layers: int) -> list[bytes]:
+    """Return the prefixes of the services that the feed follows in addition to its layers."""
+    services = [] if template is None else template.service_prefixes
+    count = layers + len(services)
+    # A feed needs at least one prefix, even for a template that reads nothing.
+    if not count or (services and count > INSTANCE_PREFIXES_MAX):
+        return [SERVICES.encode()]
+    return services
 
 
 def _record(
