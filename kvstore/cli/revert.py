@@ -79,7 +79,7 @@ def revert(
     also works after compaction if a policy keeps the history; otherwise nothing is written.
 
     With --prefix and --from-backup, the keys come from a backup of this cluster or another one.
-    --prefix '' restores all keys, after a confirmation. It skips the keys that change meanwhile,
+    --prefix '' restores all keys, after a confirmation. It skips keys that change concurrently,
     names them, and exits with 1.
 
     --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.

@@ -59,7 +59,7 @@ def _missing_joins(cluster: ClusterHealth) -> Problem | None:
         "start the member. If you have already run it there, only start the member; repeat both "
         "steps if its log shows another URL or a different cluster. "
         "The command stops the member and archives its data, with any writes that the "
-        f"old cluster has accepted meanwhile. If a machine is lost, {if_lost}. If you used "
+        f"old cluster has accepted since then. If a machine is lost, {if_lost}. If you used "
         "'snapshot restore' or 'import', repeat that on each member instead.",
         command=f"kvstore recover --join={shlex.quote(seed.peer_urls[0])} --data-dir=DIR",
         runbook="docs/operations/recovery.md#restoring",

@@ -126,7 +126,7 @@ class PlanWriter:
         if len(subjects) == 1:
             skipped |= subjects
             return revision
-        # A smaller batch is quicker to check, and has fewer keys that can change meanwhile.
+        # A smaller batch is quicker to check, and has fewer keys that can change concurrently.
         halves = in_batches(batch, (len(subjects) + 1) // 2, BYTES_MAX)
         return max(self.write_unchanged(halves, skipped))
 

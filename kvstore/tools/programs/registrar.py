@@ -212,7 +212,7 @@ class Registrar:
         return f"{error.message}; grant readwrite on the prefix services/{self._service}/"
 
     def _leave(self, registration: Registration, seconds: float | None) -> None:
-        # Even a drain that does not wait tells a rollout that the stop is planned.
+        # Even a drain that does not wait notifies a rollout that the stop is planned.
         if seconds is not None and not registration.lost:
             try:
                 pending = registration.leave(seconds, min_drain=self._min_drain_seconds)

@@ -283,7 +283,7 @@ def test_unchanged_file_of_an_earlier_version_writes_nothing(run, db, tmp_path, 
 @pytest.mark.parametrize(("addition", "options"), [("", ["--force"]), ("name: shop\n", [])])
 def test_missing_types_are_recorded_with_a_change_or_on_request(db, apply, addition, options):
     store_untyped(db, SHOP)
-    # The quoted pin already reads as the file says.
+    # The quoted pin already reads as the file specifies.
     assert f"{5 if options else 4} retyped" in apply(SHOP + addition, *options)
     assert document(db) == yaml.safe_load(SHOP + addition)
 

@@ -211,7 +211,7 @@ def test_restore_of_all_keys_skips_and_names_busy_ones(
     assert [each["key"].encode() for each in json.loads(out)["changes"]] == quiet
 
 
-def test_key_that_gets_the_saved_value_meanwhile_is_not_skipped(db, run, monkeypatch):
+def test_key_that_gets_the_saved_value_concurrently_is_not_skipped(db, run, monkeypatch):
     back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
     write_before_each_attempt(monkeypatch, db, [b"app/a"], "saved")
     assert run("revert", "--prefix=", SOURCE, "--yes")[0] == 0

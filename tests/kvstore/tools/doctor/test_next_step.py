@@ -97,5 +97,5 @@ def test_forgotten_joins_are_named_and_no_advice_stops_the_old_cluster():
     ],
     ids=["stopped after joining", "added later", "snapshot restore"],
 )
-def test_other_absent_members_are_not_told_to_join(members):
+def test_other_absent_members_are_not_advised_to_join(members):
     assert not any("--join" in each.command for each in problems(a_cluster(*members)))
