@@ -59,4 +59,4 @@ def _services_of(text: bytes) -> frozenset[str]:
         route = read_route("route", text)
     except ConfigError:
         return frozenset()
-    return frozenset(target.service for target in route.targets if target.weight)
+    return route.used_services

@@ -93,6 +93,15 @@ async def test_team_gets_the_verdict_on_its_service_but_not_the_routes(cluster: 
 
 
 @scenario(size=1)
+async def test_target_without_weight_is_listed_only_if_headers_select_it(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    targets = "{service: shop}, {service: beta, weight: 0, headers: {x-beta: 'on'}}"
+    route = f"targets: [{targets}, {{service: old, weight: 0}}]"
+    await host.put(b"gateway/routes/shop", route.encode())
+    assert set(await counts(RestClient(host))) == {"shop", "beta"}
+
+
+@scenario(size=1)
 async def test_service_stays_down_after_its_access_is_revoked(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     rest = RestClient(host)
