@@ -61,6 +61,12 @@ def test_steady_errors_do_not_mislead(kind: str, seed: int) -> None:
     assert broken_promise(run(kind, seed)) == ""
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [36, 37, 112, 123])
+def test_more_trials_of_a_resting_instance_are_no_harm(seed: int) -> None:
+    assert run("already-sick", seed).ended.state is t.RolloutState.COMMITTED
+
+
 def test_outage_that_no_gateway_process_sees_clearly_lets_its_fix_through() -> None:
     result = run("fixes-errors", 7, size=1)
     assert "during its outage" in result.ended.reason

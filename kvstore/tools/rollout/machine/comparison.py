@@ -180,6 +180,10 @@ class Comparison:
         now = _excess(self._shares, {*names, *origins}, self.reference.share)
         if now.share <= KNOWN_FAILURES_FACTOR * before.share:
             return Verdict.HEALTHY
+        # A resting instance gets more trials in a rollout, so its part grows without any harm.
+        working = set(names) - {name for name in origins if baseline[name].share == 1}
+        if 0 < len(working) < len(names):
+            return self.judge(working, CERTAIN)
         return Verdict.HARMFUL if now.exceeds(before, 0, CERTAIN) else Verdict.INCONCLUSIVE
 
     def _kept_its_clients(self, names: Collection[str], baseline: Shares) -> bool:
