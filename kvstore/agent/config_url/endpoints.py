@@ -89,7 +89,8 @@ class ConfigEndpoints:
                 return _relayed(await self._poll(read, seconds), read)
             return await self._get(read)
         except UnavailableError as error:
-            return _unavailable(error, "Retry when a majority of the members is up.")
+            awaited = "the agent" if self._members.is_closed else "a majority of the members"
+            return _unavailable(error, f"Retry when {awaited} is up.")
 
     async def _write(self, request: web.Request, read: Read) -> web.Response:
         is_conditional = "If-Match" in request.headers or "If-None-Match" in request.headers

@@ -175,6 +175,8 @@ class Members:
             await asyncio.sleep(min(jittered(pause), retry_until - clock()))
             pause *= 2
             reply = await self._try_all(request, None, failures)
+        if reply is None and self.is_closed:
+            raise UnavailableError("the agent is stopping")
         if reply is None:
             reasons = (f"{url}: {_reason(failure)}" for url, failure in failures.items())
             raise UnavailableError("; ".join(reasons))

@@ -34,6 +34,17 @@ def test_stopped_member_is_described_briefly(scheme: str) -> None:
     assert str(raised.value) == f"{url}: connection refused"
 
 
+async def test_stopping_agent_does_not_blame_the_member() -> None:
+    async def stop_agent(_: web.BaseRequest) -> web.Response:
+        await members.close()
+        return web.Response()
+
+    async with RawTestServer(stop_agent) as server:
+        members = Members([f"http://127.0.0.1:{server.port}"], None)
+        with pytest.raises(UnavailableError, match=r"^the agent is stopping$"):
+            await members.send(READ)
+
+
 async def test_agents_with_one_list_start_on_all_members() -> None:
     async def respond(_: web.BaseRequest) -> web.Response:
         return web.Response()
