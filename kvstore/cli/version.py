@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from kvstore.cli.common.global_options import FORMS, OPTIONS, ClientCommand
-from kvstore.cli.common.help_search import search_help
+from kvstore.cli.common.help_search import RECIPES_ADVICE, search_help
 from kvstore.cli.common.pflag import FlagsGroup
 from kvstore.cli.main import VERSION_TEXT, cli
 
@@ -50,7 +50,7 @@ def help_(ctx: click.Context, names: tuple[str, ...]) -> None:
         print(cli.describe_commands(root), end="")
         return
     if not _is_command(root, names) and (results := search_help(root, " ".join(names))):
-        print(results)
+        print(results, RECIPES_ADVICE, sep="\n\n")
         return
     root.command.main([*names, "--help"], prog_name="kvstore", standalone_mode=False)
 

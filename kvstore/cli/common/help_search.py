@@ -15,6 +15,7 @@ import click
 from kvstore.cli.common.suggestions import synonyms_of
 
 RESULTS_MAX: Final = 8
+RECIPES_ADVICE: Final = "For recipes that combine commands, see docs/how-do-i.md."
 
 _NAME: Final = 6
 _SUMMARY: Final = 4

@@ -231,7 +231,7 @@ def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[st
     import difflib
 
     from kvstore.cli.common import suggestions
-    from kvstore.cli.common.help_search import search_help
+    from kvstore.cli.common.help_search import RECIPES_ADVICE, search_help
 
     typed = args[0]
     message = f"No such command {typed!r}"
@@ -244,7 +244,7 @@ def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[st
         ctx.fail(f"{message}.\n\n{results}")
     if similar := similar or difflib.get_close_matches(typed, names):
         ctx.fail(f"{message}. Did you mean '{ctx.command_path} {similar[0]}'?")
-    ctx.fail(f"{message}. To search all commands, use 'kvstore help WORDS'.")
+    ctx.fail(f"{message}. Try other words with 'kvstore help WORDS'.\n{RECIPES_ADVICE}")
 
 
 def suggest_option(name: str, options: Mapping[str, click.Option]) -> None:

@@ -72,3 +72,9 @@ def test_word_that_is_not_in_the_help_is_a_typo_or_an_error(run):
     for word in ("zzz", "(", "the"):
         code, _, err = run("help", word)
         assert (code, f"No such command {word!r}" in err) == (2, True)
+
+
+@pytest.mark.parametrize("task", ["feature flag", "increment counter"])
+def test_search_with_or_without_results_names_the_recipes(task, run):
+    _, out, err = run("help", *task.split())
+    assert "docs/how-do-i.md" in out.decode() + err
