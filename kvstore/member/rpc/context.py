@@ -77,9 +77,11 @@ class PlannedContext(CallContext, frozen=True, gc=False):
 
     Attributes:
         revision: The revision that the write was planned on.
+        deadline: The loop time after which it checks no further readers.
     """
 
     revision: int = 0
+    deadline: float = 0.0
 
 
 ANONYMOUS_CALLER = CallContext()

@@ -61,6 +61,8 @@ ATTEMPTS_MAX: Final = 64
 """How often to plan again after a concurrent write, within the request's timeout."""
 WARNINGS_SECONDS_MAX: Final = 8.0
 """How long a response waits for its warnings. Clients time out after ten seconds."""
+READERS_SECONDS_MAX: Final = WARNINGS_SECONDS_MAX - 1
+"""The check of readers is slow until the change is delivered, so it gets nearly all of that."""
 _UNCHECKED: Final = (
     "the member is too busy to check readers; see 'kvstore readers' and 'kvstore rollout status'"
 )
@@ -178,9 +180,10 @@ class DocumentEditor:
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
         # These checks only warn, and take seconds in a large fleet, so the write does not wait.
+        deadline = self._backend.loop.time() + READERS_SECONDS_MAX
         checks = [
             asyncio.create_task(reader.rejections(self._reports)),
-            asyncio.create_task(reader.broken_readers(plan.changes, listing.revision)),
+            asyncio.create_task(reader.broken_readers(plan.changes, listing.revision, deadline)),
         ]
         try:
             is_done = await self._perform(reader, request, write, listing)

@@ -101,7 +101,9 @@ class PrefixReader:
                 f"cannot check whether instances reject the values: {escape_text(error.message)}"
             ]
 
-    async def broken_readers(self, changes: Sequence[PlannedChange], revision: int) -> list[str]:
+    async def broken_readers(
+        self, changes: Sequence[PlannedChange], revision: int, deadline: float
+    ) -> list[str]:
         """Warn about the readers that changes to the keys at a revision harm. It never fails."""
         values = _value_changes(changes)
         if not (values.puts or values.deletes):
@@ -112,7 +114,7 @@ class PrefixReader:
             hints=values.hints,
             readers_only=True,
         )
-        caller = PlannedContext(**asdict(self.caller), revision=revision)
+        caller = PlannedContext(**asdict(self.caller), revision=revision, deadline=deadline)
         try:
             warnings = (await call_async(self.rpc.policy_validate, request, caller)).warnings
         except KvError as error:

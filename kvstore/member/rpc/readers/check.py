@@ -39,9 +39,7 @@ from kvstore.util.time_slicing import Budget, Sliced
 SELECTIONS_MAX: Final = 64
 """How many combinations of layers and format one check builds, the most recently read first."""
 CHECK_SECONDS_MAX: Final = 2.0
-"""A check starts on no further combination after this long."""
-CONCURRENT_SECONDS_MAX: Final = 4.0
-"""The same for a check beside its write, which shares the member with the change's delivery."""
+"""A check starts on no further combination after this long, unless its caller has a deadline."""
 
 SHARED_BYTES_MAX: Final = 4 * 1024 * 1024
 """The memory in which a check keeps values for the other formats of the same layers."""
@@ -70,6 +68,7 @@ class ReaderCheck:
         self._find_violations = find_violations
         self._client = caller.address
         self._revision = caller.revision if isinstance(caller, PlannedContext) else 0
+        self._deadline = caller.deadline if isinstance(caller, PlannedContext) else 0.0
         self._policy = change if isinstance(change, t.Policy) else None
         request = t.PolicyValidateRequest() if isinstance(change, t.Policy) else change
         self._puts = {put.key: put.value for put in request.puts if not put.ignore_value}
@@ -94,7 +93,7 @@ class ReaderCheck:
         """Return one warning for each combination of layers and format that the change harms."""
         groups = await self._access.sliced(partial(self._affected, readers))
         clock = self._access.backend.loop.time
-        deadline = clock() + (CONCURRENT_SECONDS_MAX if self._revision else CHECK_SECONDS_MAX)
+        deadline = self._deadline or clock() + CHECK_SECONDS_MAX
         warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
         for position, group in enumerate(groups):
             if position == SELECTIONS_MAX or clock() > deadline:

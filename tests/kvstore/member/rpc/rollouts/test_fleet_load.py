@@ -256,6 +256,18 @@ async def test_write_succeeds_with_a_warning_if_its_check_is_late(cluster: Clust
 
 
 @scenario(size=1)
+async def test_slow_check_returns_the_warnings_that_it_has_found(cluster: Cluster) -> None:
+    client = Client(await upgraded(cluster))
+    for name in "abcdef":
+        await client("GET", f"{DOCUMENT}&prefix={name}/")
+    with mock.patch.multiple(ReaderCheck, _effect=lambda *_: asyncio.sleep(1.5, "it breaks")):
+        response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 1}')
+    *found, rest = response.json["warnings"]
+    assert [each.endswith("it breaks") for each in found] == [True] * 5
+    assert rest.startswith("1 more reader not checked")
+
+
+@scenario(size=1)
 async def test_write_lists_the_fleet_only_while_an_instance_rejects(cluster: Cluster) -> None:
     client = Client(host := await upgraded(cluster))
     spy = mock.patch.object(
