@@ -180,7 +180,8 @@ async def test_total_limit_rejects_only_bodies_that_need_a_file(
 async def test_full_disk_gets_a_clear_error(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("tempfile.TemporaryFile", lambda **_: Path("/dev/full").open("wb"))  # noqa: SIM115 - the gateway closes it
+    full = Path("/dev/full")
+    monkeypatch.setattr("tempfile.TemporaryFile", lambda buffering, **_: full.open("wb", buffering))
     instance = RecordingInstance()
     async with _buffering(instance) as front:
         response = await call(front, "http", _upload(LARGE))
