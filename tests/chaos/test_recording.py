@@ -163,10 +163,8 @@ def test_wait_spans_first_failure_to_next_response(
     script: Script, clients: RemoteClients, client: RemoteClient
 ) -> None:
     # An application error counts as being served.
-    script.on(A, _error_response(ErrorKind.TIMEOUT))
-    script.on(
-        A, _error_response(ErrorKind.LEASE_NOT_FOUND), _error_response(ErrorKind.LEASE_NOT_FOUND)
-    )
+    kinds = ErrorKind.TIMEOUT, ErrorKind.LEASE_NOT_FOUND, ErrorKind.LEASE_NOT_FOUND
+    script.on(A, *map(_error_response, kinds))
     first, second, third = [clients.do(client.call(WRITES["put"])) for _ in range(3)]
     assert clients.waits["reader"] >= second.returned_at - first.called_at
     assert clients.waits["reader"] < third.returned_at - first.called_at
