@@ -260,20 +260,27 @@ def start_all(members: Sequence[Member]) -> None:
             member.start()
     for member in members:
         member.wait_ready()
-    # A follower serves requests before it is linked with the others, but fails /readyz until then.
-    # Some tests break links on purpose, so the timeout is no error.
+    wait_linked({member.name: member for member in members})
+
+
+def wait_linked(members: Mapping[str, Program]) -> None:
+    """Give running members, by name, time to connect. They log that they are ready before that.
+
+    Some tests break links on purpose, so the timeout is no error.
+    """
+    running = {name: member for name, member in members.items() if member.is_running}
     deadline = time.monotonic() + LINK_SECONDS
-    while _lacks_link(members) and time.monotonic() < deadline:
+    while _lacks_link(running) and time.monotonic() < deadline:
         time.sleep(POLL_SECONDS)
 
 
-def _lacks_link(members: Sequence[Member]) -> bool:
+def _lacks_link(members: Mapping[str, Program]) -> bool:
     """Check the logs, because a request would change the metrics that some tests count."""
-    for member in members:
+    for member in members.values():
         output = member.output()
         linked_at = {match[1]: match.start() for match in _RECONNECTED.finditer(output)}
         for peer in members:
-            if output.rfind(f"({peer.name}): cannot connect") > linked_at.get(peer.name, -1):
+            if output.rfind(f"({peer}): cannot connect") > linked_at.get(peer, -1):
                 return True
     return False
 
