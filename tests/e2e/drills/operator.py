@@ -3,6 +3,8 @@
 A command marked ``# on n2`` runs on that machine, and any other on the operator's. All machines
 have one user, so the options that change the user or the owner are dropped. They have no
 network for pip, so ``install.sh`` selects this source tree; ``test_install_script.py`` tests it.
+
+``rsync`` ignores timestamps here, as if every file had changed within a second of its last copy.
 """
 
 from __future__ import annotations
@@ -116,4 +118,5 @@ class Operator:
         assert " /" not in command, f"the docs do not say where to run: {command}"
         numbers = sorted(path.name[1:] for path in self._directory.glob("prod/n?"))
         command = command.replace("for n in 1 2 3;", f"for n in {' '.join(numbers)};")
+        command = command.replace("rsync ", "rsync --size-only ")
         return _REMOTE_PATH.sub(r"./\1", command)

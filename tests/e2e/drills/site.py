@@ -127,7 +127,7 @@ class Site:
         for machine in self.machines.values():
             machine.install(source)
         for machine in self.founders:
-            self.operator.run([f"rsync -r prod/{machine.name}/ root@{machine.host}:/etc/kvstore/"])
+            self._copy_folder(machine)
             machine.boot()
         for machine in self.founders:
             machine.systemctl("start")
@@ -142,9 +142,13 @@ class Site:
         for machine in self.machines.values():
             machine.install(ROOT)
         for machine in self.founders:
-            self.operator.run([f"rsync -r prod/{machine.name}/ root@{machine.host}:/etc/kvstore/"])
+            self._copy_folder(machine)
             machine.systemctl("restart", "--no-block")
         self.operator.run(["until kvstore upgrade finalize --yes; do sleep 1; done"])
+
+    def _copy_folder(self, machine: Machine) -> None:
+        source, target = f"prod/{machine.name}/", f"root@{machine.host}:/etc/kvstore/"
+        self.operator.run([f"rsync --checksum -r {source} {target}"])
 
     def _check_not_empty(self) -> None:
         """Check every machine. An empty cluster is ready, but does not know the token."""

@@ -89,7 +89,8 @@ class Fleet:
     def copy_folder(self) -> None:
         """Copy the operator's folder over the programs' own."""
         source = self._site.directory / "prod/clients/fleet"
-        subprocess.run(["rsync", "-r", f"{source}/", self._directory / "client"], check=True)
+        target = self._directory / "client"
+        subprocess.run(["rsync", "--checksum", "-r", f"{source}/", target], check=True)
 
     def call_gateway(self) -> None:
         """Send one request to each service, and fail unless it succeeds."""
