@@ -74,7 +74,7 @@ class ServiceTokens:
     def new_secret(self) -> tuple[str, bytes]:
         """Return a new secret and its digest."""
         secret = PREFIX + b32encode(self._rng.randbytes(_SECRET_BYTES)).decode().rstrip("=").lower()
-        return secret, sha256(secret.encode()).digest()
+        return secret, _digest(secret)
 
     def identify(self, secret: str, services: ServiceAccounts, revision: int) -> Identity:
         """Return the identity of a token at the current auth revision.
