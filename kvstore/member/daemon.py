@@ -55,7 +55,7 @@ from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.server import ClientServer
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.member.shutdown import leave, stop_on_signals
-from kvstore.member.start_notice import StartNotice
+from kvstore.member.start_notice import StartNotice, wait_started
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
@@ -424,7 +424,7 @@ async def _serve(
         await node.join()
         # Overlap this work with the disk writes that make the node ready.
         make_plans()
-        readiness = asyncio.ensure_future(node.ready.wait())
+        readiness = asyncio.ensure_future(wait_started(node))
         ends: set[asyncio.Future[Any]] = {stopping, node.failed}
         await asyncio.wait({readiness, *ends}, return_when=asyncio.FIRST_COMPLETED)
         if readiness.done():

@@ -1,11 +1,35 @@
-"""Notifies systemd when a member's start has ended."""
+"""Decides when a member's start has ended, and notifies systemd."""
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
+from kvstore.member.node.node import Node
+from kvstore.member.node.transport.http import REDIAL_SECONDS_MAX
 from kvstore.shared.runtime.sd_notify import CLEAR_STATUS, READY, notify
 
 LEADER_WAIT_SECONDS: Final = 20.0
+LINK_WAIT_SECONDS: Final = 2 * REDIAL_SECONDS_MAX
+"""Long enough for every peer to dial again. A broken link must not block the start."""
+_LINK_POLL_SECONDS: Final = 0.05
+
+
+async def wait_started(node: Node) -> None:
+    """Wait until a member serves requests, and then until it is linked with every running voter.
+
+    A script that restarts a member may run ``doctor`` or stop the next member as soon as the start
+    has ended. Both need those links.
+    """
+    await node.ready.wait()
+    # Unlike a future, a queue accepts a reply that arrives after the timeout.
+    problems: asyncio.Queue[str] = asyncio.Queue()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(LINK_WAIT_SECONDS):
+            while True:
+                node.coordination.peer_links.check(problems.put_nowait)
+                if not await problems.get():
+                    return
+                await asyncio.sleep(_LINK_POLL_SECONDS)
 
 
 class StartNotice:

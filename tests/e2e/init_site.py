@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import Foreground, kvstore
-from tests.e2e.processes import READY_LINE, READY_SECONDS, wait_for, wait_linked
+from tests.e2e.processes import READY_LINE, READY_SECONDS, wait_for
 
 NAMES = ("n1", "n2", "n3")
 
@@ -55,7 +55,6 @@ class Site:
         for name in names:
             self.members[name].wait_output(READY_LINE.decode())
             assert b"user name is empty" in self._read(name)
-        wait_linked(self.members)
 
     def _read(self, name: str) -> bytes:
         assert self.members[name].is_running, self.members[name].log()

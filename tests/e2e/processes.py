@@ -29,14 +29,10 @@ READY_LINE: Final = b"ready to serve client requests"
 READY_SECONDS: Final = 60.0
 """Generous, because the machine may be busy."""
 STOP_SECONDS: Final = 25.0
-LINK_SECONDS: Final = 4.0
-"""Twice the longest pause between a member's attempts to reach a peer."""
 POLL_SECONDS: Final = 0.02
 LOG_TAIL_LINES: Final = 40
 SEGMENT_BYTES: Final = 8 << 20
 """By default, each member would write and sync 128 MiB of spare log segments."""
-
-_RECONNECTED: Final = re.compile(r"reconnected to member \w+ \((.*?)\)")
 
 
 def wait_for(
@@ -260,29 +256,6 @@ def start_all(members: Sequence[Member]) -> None:
             member.start()
     for member in members:
         member.wait_ready()
-    wait_linked({member.name: member for member in members})
-
-
-def wait_linked(members: Mapping[str, Program]) -> None:
-    """Give running members, by name, time to connect. They log that they are ready before that.
-
-    Some tests break links on purpose, so the timeout is no error.
-    """
-    running = {name: member for name, member in members.items() if member.is_running}
-    deadline = time.monotonic() + LINK_SECONDS
-    while _lacks_link(running) and time.monotonic() < deadline:
-        time.sleep(POLL_SECONDS)
-
-
-def _lacks_link(members: Mapping[str, Program]) -> bool:
-    """Check the logs, because a request would change the metrics that some tests count."""
-    for member in members.values():
-        output = member.output()
-        linked_at = {match[1]: match.start() for match in _RECONNECTED.finditer(output)}
-        for peer in members:
-            if output.rfind(f"({peer}): cannot connect") > linked_at.get(peer, -1):
-                return True
-    return False
 
 
 def is_alive(pid: int) -> bool:

@@ -9,6 +9,7 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member import metrics
+from kvstore.member.start_notice import LINK_WAIT_SECONDS, wait_started
 from kvstore.resolver import RESOLVER, DnsUnavailableError
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -122,6 +123,36 @@ async def test_member_that_restarts_beside_a_dead_peer_is_and_stays_ready(cluste
     await asyncio.sleep(SETTLE_SECONDS)
     assert await failed_checks(restarted) == {}
     assert list(await failed_checks(dead)) == ["peer_links"]
+
+
+@scenario(1, 2)
+async def test_member_is_ready_when_its_start_has_ended(cluster: Cluster) -> None:
+    restarted, other = await cluster.followers()
+    cut_between(restarted, other)
+    await restarted.stop()
+    await restarted.start()
+    await restarted.node.ready.wait()
+    assert await failed_checks(restarted, "peer_links")
+    cluster.loop.call_later(0.5, cluster.wire.heal)
+    await wait_started(restarted.node)
+    assert await failed_checks(restarted, "peer_links") == {}
+
+
+@pytest.mark.parametrize(("is_peer_dead", "seconds"), [(True, 0), (False, LINK_WAIT_SECONDS)])
+def test_start_ends_without_a_link(is_peer_dead: bool, seconds: float) -> None:
+    async def work(cluster: Cluster) -> None:
+        restarted, other = await cluster.followers()
+        cut_between(restarted, other)
+        if is_peer_dead:
+            other.crash()
+        await restarted.stop()
+        await restarted.start()
+        await restarted.node.ready.wait()
+        began = cluster.loop.time()
+        await wait_started(restarted.node)
+        assert round(cluster.loop.time() - began) == seconds
+
+    run_scenario(work, 1)
 
 
 @scenario(1)
