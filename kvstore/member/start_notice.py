@@ -1,12 +1,14 @@
 """Decides when a member's start has ended, and notifies systemd."""
 
 import asyncio
-from contextlib import suppress
+import logging
 from typing import Final
 
 from kvstore.member.node.node import Node
 from kvstore.member.node.transport.http import REDIAL_SECONDS_MAX
 from kvstore.shared.runtime.sd_notify import CLEAR_STATUS, READY, notify
+
+log = logging.getLogger("kvstore.server")
 
 LEADER_WAIT_SECONDS: Final = 20.0
 LINK_WAIT_SECONDS: Final = 2 * REDIAL_SECONDS_MAX
@@ -23,13 +25,16 @@ async def wait_started(node: Node) -> None:
     await node.ready.wait()
     # Unlike a future, a queue accepts a reply that arrives after the timeout.
     problems: asyncio.Queue[str] = asyncio.Queue()
-    with suppress(TimeoutError):
+    problem = ""
+    try:
         async with asyncio.timeout(LINK_WAIT_SECONDS):
             while True:
                 node.coordination.peer_links.check(problems.put_nowait)
-                if not await problems.get():
+                if not (problem := await problems.get()):
                     return
                 await asyncio.sleep(_LINK_POLL_SECONDS)
+    except TimeoutError:
+        log.warning("do not stop another member until /readyz passes: %s", problem)
 
 
 class StartNotice:

@@ -139,7 +139,7 @@ async def test_member_is_ready_when_its_start_has_ended(cluster: Cluster) -> Non
 
 
 @pytest.mark.parametrize(("is_peer_dead", "seconds"), [(True, 0), (False, LINK_WAIT_SECONDS)])
-def test_start_ends_without_a_link(is_peer_dead: bool, seconds: float) -> None:
+def test_start_ends_without_a_link(is_peer_dead: bool, seconds: float, caplog) -> None:
     async def work(cluster: Cluster) -> None:
         restarted, other = await cluster.followers()
         cut_between(restarted, other)
@@ -151,6 +151,8 @@ def test_start_ends_without_a_link(is_peer_dead: bool, seconds: float) -> None:
         began = cluster.loop.time()
         await wait_started(restarted.node)
         assert round(cluster.loop.time() - began) == seconds
+        warning = f"until /readyz passes: not connected to member {other.known_id:x}"
+        assert (warning in caplog.text) != is_peer_dead
 
     run_scenario(work, 1)
 
