@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shutil
 from datetime import UTC, date, datetime
@@ -12,7 +13,7 @@ import pytest
 
 from kvstore.cli.init import commands, files
 from kvstore.member.config.tls_ports import Ports, client_port, peer_port
-from kvstore.member.metrics.certificates import of_ports
+from kvstore.member.metrics.certificates import of_clients, of_ports
 from kvstore.shared.http.tls.contexts import dial_context, server_context
 from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.shared.http.tls.self_check import check_handshake
@@ -36,6 +37,7 @@ from kvstore.types import (
 )
 from kvstore.util.revocations import GENERATED_CA, Revocations
 from tests.kvstore.cli.support import config_of, contents
+from tests.kvstore.shared.http.tls.support import handshake
 
 DAY = 86_400
 
@@ -276,6 +278,30 @@ def test_current_member_and_unknown_name_are_not_revoked(run, fake, prod):
     assert "member remove 2" in run("init", "revoke", str(prod), "n2")[2]
     assert "no certificate for ../prod" in run("init", "revoke", str(prod), "../prod")[2]
     assert contents(prod) == before
+
+
+class Connection(asyncio.BaseTransport):
+    def is_closing(self) -> bool:
+        return False
+
+
+def test_revoked_client_needs_no_renewal(run, prod):
+    config = config_of(prod / "n1")
+    ports = Ports(client_port(config), peer_port(config))
+    incoming = ports.client.incoming()
+    assert run("init", "client", str(prod), "job", "--cert")[0] == 0
+    for name in ("api", "job"):
+        pem = str(prod / "clients" / name / "client.pem")
+        holder = msgspec.structs.replace(client_of(prod), dial_cert_file=pem, dial_key_file=pem)
+        _, tls = handshake(incoming.context(), dial_context(holder), "10.0.0.1")
+        info = {"ssl_object": tls, "peercert": tls.getpeercert()}
+        assert not incoming.rejection_reason(Connection(info))
+    assert sorted(each.name for each in of_clients(ports)) == ["api", "job"]
+    assert run("init", "revoke", str(prod), "api")[0] == 0
+    of_ports(ports)
+    assert [each.name for each in of_clients(ports)] == ["job"]
+    code, _, error = run("init", "renew", str(prod), str(prod / "clients/api"))
+    assert (code, "does not exist" in error) == (2, True)
 
 
 def test_revocation_survives_renewal_of_a_copy_and_loss_of_the_record(run, prod, tmp_path):

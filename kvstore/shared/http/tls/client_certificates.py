@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import weakref
+from collections.abc import Mapping
 from typing import Final
+
+from kvstore.shared.http.tls.expiry import is_revoked
+from kvstore.util.revocations import Revocations
 
 CERTIFICATES_MAX: Final = 1024
 """Beyond this, the certificates that expire last are not tracked."""
@@ -20,13 +24,15 @@ class _Use:
     def __init__(self) -> None:
         self.transports: weakref.WeakSet[asyncio.BaseTransport] = weakref.WeakSet()
         self.seen_at = 0.0
+        self.der = b""
+        """The certificate of the latest connection."""
 
 
 class ClientCertificates:
     """Certificates by their expiry and name. All times are Unix times.
 
     A certificate is in use while it has a connection, and for a day afterward, unless a newer one
-    with the same name connects.
+    with the same name connects, or it is revoked.
     """
 
     def __init__(self) -> None:
@@ -46,6 +52,12 @@ class ClientCertificates:
                 del self._uses[max(self._uses)]
         use.transports.add(transport)
         use.seen_at = now
+        if tls := transport.get_extra_info("ssl_object"):
+            use.der = tls.getpeercert(binary_form=True)
+
+    def forget_revoked(self, lists: Mapping[str, Revocations]) -> None:
+        """Forget the certificates in these lists, because nobody needs to renew them."""
+        self._uses = {key: use for key, use in self._uses.items() if not is_revoked(use.der, lists)}
 
     def in_use(self, now: float) -> list[tuple[float, str]]:
         """Return the expiry and name of each certificate in use, soonest first."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -61,6 +61,17 @@ def revocations_by_issuer(path: str) -> dict[str, Revocations]:
             serials = frozenset(entry.serial_number for entry in each)
             lists[each.issuer.rfc4514_string()] = Revocations(max(numbers, default=0), serials)
     return lists
+
+
+def is_revoked(der: bytes, lists: Mapping[str, Revocations]) -> bool:
+    """Return whether a certificate is in its issuer's list."""
+    from cryptography import x509
+
+    with suppress(ValueError, TypeError), warnings.catch_warnings(action="ignore"):
+        certificate = x509.load_der_x509_certificate(der)
+        revocations = lists.get(certificate.issuer.rfc4514_string())
+        return revocations is not None and certificate.serial_number in revocations.serials
+    return False
 
 
 def revocation_lists_in(data: bytes) -> list[x509.CertificateRevocationList]:

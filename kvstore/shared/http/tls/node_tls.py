@@ -96,6 +96,8 @@ class Port:
                     len(serials),
                 )
         self.revocations, self.dropped_serials = lists, dropped
+        if self.client_certificates is not None:
+            self.client_certificates.forget_revoked(lists)
 
     def certificate_expiries(self) -> dict[str, float]:
         """Return the Unix expiry time of the active certificates, by flag."""

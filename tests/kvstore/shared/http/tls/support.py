@@ -11,6 +11,13 @@ from tests.support.certificates import HOSTS
 
 def meet(server: ssl.SSLContext, client: ssl.SSLContext, host: str = HOSTS[0]) -> ssl.SSLObject:
     """Run an in-memory handshake and return the client side."""
+    return handshake(server, client, host)[0]
+
+
+def handshake(
+    server: ssl.SSLContext, client: ssl.SSLContext, host: str
+) -> tuple[ssl.SSLObject, ssl.SSLObject]:
+    """Run an in-memory handshake and return the client side and the server side."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ours = client.wrap_bio(to_client, to_server, server_hostname=host)
     theirs = server.wrap_bio(to_server, to_client, server_side=True)
@@ -23,7 +30,7 @@ def meet(server: ssl.SSLContext, client: ssl.SSLContext, host: str = HOSTS[0]) -
             except ssl.SSLWantReadError:
                 pass
     assert not waiting, "the handshake does not complete"
-    return ours
+    return ours, theirs
 
 
 def served_name(context: ssl.SSLContext, host: str, ciphers: str = "") -> str:
