@@ -396,12 +396,7 @@ def _certificate_client(directory: Path, name: str, grants: Grants, days: int | 
 
 @init.command()
 @_directory_argument
-@click.argument(
-    "folders",
-    metavar="[FOLDER…]",
-    nargs=-1,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-)
+@click.argument("folders", metavar="[FOLDER…]", nargs=-1, type=_PATH)
 @_days_option
 @_names_option
 def renew(

@@ -48,6 +48,8 @@ def reissue(
     """Replace the certificates in member and client folders, and return their paths."""
     issued = {}
     for folder in folders:
+        if not folder.exists():
+            raise ConfigError(f"{folder} does not exist; pass the folder of a member or a client")
         if ledger.is_revoked(folder):
             raise ConfigError(f"the certificate in {folder} is revoked; delete the folder")
         ledger.record_folder(folder)
