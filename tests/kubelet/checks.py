@@ -90,6 +90,24 @@ def assert_recovered(release: Release, before: dict[str, int]) -> None:
     assert release.kvstore("get recovered") == "recovered\nyes"
 
 
+def upgrade_when_ready(release: Release, command: str) -> None:
+    """Repeat an upgrade while the chart says to wait for a member.
+
+    After all pods are replaced at once, cached DNS can make a ready member unready for a while.
+    """
+
+    def is_accepted() -> bool:
+        try:
+            release.run(command)
+        except CommandError as error:
+            if "of 3 members are ready" not in str(error):
+                pytest.fail(str(error))
+            return False
+        return True
+
+    eventually("the chart accepts the upgrade", is_accepted)
+
+
 def assert_not_recovered_again(release: Release, before: dict[str, int]) -> None:
     release.wait_healthy()
     assert release.header()["cluster_id"] == before["cluster_id"]
@@ -249,7 +267,7 @@ class TestSecure:
         with pytest.raises(CommandError, match=r"set recovery\.id") as rejection:
             release.upgrade("logLevel=debug")
         command = re.findall("clear the values: (.*)", str(rejection.value))[0]
-        release.run(command.replace("CHART", "deploy/helm"))
+        upgrade_when_ready(release, command.replace("CHART", "deploy/helm"))
         assert release.run(MEMBER_UIDS) == pods
         assert_not_recovered_again(release, before)
 
