@@ -91,9 +91,9 @@ def assert_recovered(release: Release, before: dict[str, int]) -> None:
 
 
 def upgrade_when_ready(release: Release, command: str) -> None:
-    """Repeat an upgrade while the chart says to wait for a member.
+    """Retry an upgrade while the chart reports an unready member.
 
-    After all pods are replaced at once, cached DNS can make a ready member unready for a while.
+    After all pods are replaced together, cached DNS can make a ready member unready for a while.
     """
 
     def is_accepted() -> bool:
