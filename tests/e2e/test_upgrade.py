@@ -64,7 +64,7 @@ def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: P
     cluster, before = versions.cluster, FORMER[commit]
     first, second, last = cluster.members
     try:
-        cluster.start()
+        versions.start()
         with versions.under_load() as writes:
             writes.wait_progress()
             versions.upgrade(first)
@@ -107,7 +107,7 @@ def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_pat
     first, second, last = cluster.members
     policy = Policy(b"app/", keep_versions=2)
     try:
-        cluster.start()
+        versions.start()
         with connect(first.client_url) as db, first.client() as client:
             for number in range(10):
                 db.put("app/k", str(number))

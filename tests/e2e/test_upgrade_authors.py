@@ -57,7 +57,7 @@ def test_members_agree_on_authors_before_and_after_finalizing(tmp_path: Path) ->
     versions = Versions("3d5b0532", tmp_path, snapshot_count=5)
     with closing(versions.cluster) as cluster:
         new, other, old = cluster.members
-        cluster.start()
+        versions.start()
         versions.upgrade(new)
         versions.upgrade(other)
         with old.client(START_SECONDS) as client:

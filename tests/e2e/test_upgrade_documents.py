@@ -110,7 +110,7 @@ def test_types_survive_an_upgrade_a_rollback_and_the_removal_of_markers(tmp_path
     file, old_export, new_export = (str(tmp_path / name) for name in ("shop.json", "old", "new"))
     Path(file).write_text(json.dumps(SHOP))
     try:
-        cluster.start()
+        versions.start()
         former.kvstore("apply", "--yes", "--prefix=shop/", file)
         former.kvstore("export", "shop/", old_export)
         with versions.under_load() as writes, unchanged_document(cluster):

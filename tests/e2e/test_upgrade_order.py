@@ -114,7 +114,7 @@ def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Pa
     with ExitStack() as stack:
         stack.callback(cluster.close)
         stack.callback(backend.discard)
-        cluster.start()
+        versions.start()
         backend.start()
         frontends = [
             stack.enter_context(closing(Frontend(kind, name, ",".join(cluster.urls), tmp_path)))

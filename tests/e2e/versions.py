@@ -12,10 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.member.node.backup.file import read_backup
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import PROGRESS_WRITES, Recorder
+from wal.disk import OsDisk
 
 FORMER = {
     "ccf8c53": 2,
@@ -83,6 +85,25 @@ class Versions:
         )
         for member in self.cluster.members:
             (directory / member.name).symlink_to(self._former)
+
+    def start(self) -> None:
+        """Start a new cluster, and wait until it uses the state format of its version.
+
+        Up to 8d448ae9, a cluster starts with an older format, which the leader raises once a
+        periodic survey reaches every member. An upgrade before that would keep the older format.
+        """
+        self.cluster.start()
+        wait_for(
+            f"state format {self._format}",
+            lambda: self._saved_format() == self._format,
+            START_SECONDS,
+        )
+
+    def _saved_format(self) -> int:
+        """Read the format from a backup, because the oldest versions do not report it."""
+        path = str(self._directory / "initial.db")
+        assert "saved" in run(self.cluster.leader(), "snapshot", "save", path)
+        return read_backup(OsDisk(lambda *_: None), path).machine.agreed_format
 
     @contextmanager
     def under_load(self, writers: int = 3) -> Iterator[Recorder]:
