@@ -19,6 +19,7 @@ from kvstore.documents.planning.changes import PlannedChange, batch_of
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing, is_empty_layer, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
+from kvstore.documents.properties import dotted_key, list_name
 from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity, abort_warning
@@ -130,9 +131,10 @@ def _deletion_warnings(
     prefix: bytes, body: Body, listing: Listing, changes: Sequence[PlannedChange]
 ) -> Iterator[str]:
     """Warn if most keys are deleted, as when a file is sent to the wrong prefix."""
-    # A file that is stored whole replaces the keys of its own values.
-    kept = {prefix + leaf.name for leaf in body.leaves}
-    deleted = sum(change.value is None and change.key not in kept for change in changes)
+    # A property may move to another key: in another spelling, or in a file that is stored whole.
+    kept = {_property_of(leaf.name) for leaf in body.leaves}
+    names = (change.key.removeprefix(prefix) for change in changes if change.value is None)
+    deleted = sum(_property_of(name) not in kept for name in names)
     if deleted and 2 * deleted > (total := len(stored_layer(listing).values)):
         name = escape_bytes(prefix)
         yield (
@@ -140,6 +142,10 @@ def _deletion_warnings(
             f"revert to revision {listing.revision}: "
             f"kvstore revert --prefix {shlex.quote(name)} --to {listing.revision}"
         )
+
+
+def _property_of(name: bytes) -> str:
+    return list_name(dotted_key(name).decode(errors="surrogateescape"))
 
 
 def _conditions(

@@ -101,6 +101,30 @@ def test_line_that_deletes_keys_warns_and_names_the_revision_to_revert_to() -> N
     run_scenario(work, 1)
 
 
+@pytest.mark.parametrize(
+    ("properties", "yaml"),
+    [
+        (b"regions[0]=eu\nregions[1]=us\n", b"regions: [eu, us]\n"),
+        (b"db.hosts[0].name=a\ndb.hosts[1].name=b\n", b"db: {hosts: [{name: a}, {name: b}]}\n"),
+        (b"db.host=a\ndb.user=b\n", b"db: {host: a, user: b}\n"),
+    ],
+)
+def test_other_spelling_of_a_property_is_not_a_deletion(properties: bytes, yaml: bytes) -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+
+        async def warnings(name: str, body: bytes) -> list[str]:
+            response = await client("PUT", f"/v1/config?prefix=new/&format={name}", body)
+            return [each for each in response.json["warnings"] if "this deletes" in each]
+
+        for name, body in [("properties", properties), ("yaml", yaml), ("properties", properties)]:
+            assert await warnings(name, body) == []
+        (warning,) = await warnings("yaml", b"other: 1\n")
+        assert warning.startswith("this deletes 2 of 2 keys under new/")
+
+    run_scenario(work, 1)
+
+
 def test_line_that_may_hide_assignments_warns_under_a_new_prefix() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
