@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from kvstore.types import InstanceReport, RolloutStatusRequest, calls
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import READY_SECONDS, Program, read_url, wait_for
@@ -72,6 +74,33 @@ def test_program_outlives_a_child_that_it_did_not_start(
         assert "Traceback" not in program.output()
     finally:
         program.discard()
+
+
+@pytest.mark.parametrize("name", ["run", "render"])
+def test_first_process_reports_as_a_whole_instance(
+    shared_cluster: Cluster, tmp_path: Path, name: str
+) -> None:
+    """It is forked like a worker, whose instance would outlive it until the next worker starts."""
+    prefix = f"whole-{name}/"
+    arguments = COMMANDS[name][0].replace("first/", prefix)
+    entrypoint = f"cd {tmp_path}; exec {shlex.join(KVSTORE)} {arguments}"
+    command = ["env", f"KVSTORE_ENDPOINTS={shared_cluster.urls[0]}", "sh", "-c", entrypoint]
+    program = Program(name, [*UNSHARE, *command], tmp_path / "log")
+    with shared_cluster.client() as client:
+
+        def instances() -> list[InstanceReport]:
+            request = RolloutStatusRequest(prefix.encode())
+            return client.call(calls.ROLLOUT_STATUS, request).instances
+
+        program.start()
+        try:
+            (instance,) = wait_for("a report", instances, READY_SECONDS)
+            assert (instance.name, instance.workers) == (f"{socket.gethostname()}-1", [])
+            os.kill(children_of(program.pid)[0], signal.SIGTERM)
+            program.wait_end()
+            assert instances() == []
+        finally:
+            program.discard()
 
 
 def test_command_keeps_the_identity_of_the_first_process() -> None:

@@ -52,6 +52,7 @@ class BaseConfigFeed:
             ``SERVICE/INSTANCE``, or ``SERVICE`` if it is registered under the name ``instance``.
         format_name: The format of the document that the caller builds, if any. Reports name it,
             and views and the cache then include the ``rules``.
+        may_be_worker: Whether a forked process forms one instance with its parent's other children.
 
     Raises:
         ValueError: A prefix, the name or the TTL is invalid.
@@ -69,6 +70,7 @@ class BaseConfigFeed:
         turns: Turns | None = None,
         service: str = "",
         format_name: str = "",
+        may_be_worker: bool = True,
     ) -> None:
         self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
         if problem := self._reporter.problem():
@@ -83,6 +85,7 @@ class BaseConfigFeed:
             raise ValueError(problem)
         self._transport = transport
         self._service = service
+        self._may_be_worker = may_be_worker
         self._reporter.format = format_name
         self._ttl = ttl
         self._turns = turns
@@ -144,7 +147,8 @@ class BaseConfigFeed:
         """
         if self._stop is not None or self.closed:
             raise RuntimeError("the feed was already opened; create a new one")
-        join_program(self._reporter, sessions_in_use())
+        if self._may_be_worker:
+            join_program(self._reporter, sessions_in_use())
         reader = self._new_reader()
         cached = self._load()
         result = await (self._read_briefly(reader) if cached or is_optional else reader.read())

@@ -86,6 +86,8 @@ def open_feed(
             turns=turns,
             service=service,
             format_name=format_name,
+            # A command forks when it is a container's first process, but is still a whole instance.
+            may_be_worker=False,
         )
     except ValueError as error:
         raise ArgumentError(str(error)) from error
