@@ -60,7 +60,7 @@ class ChildProcess:
     reaped, only while a method waits.
 
     Args:
-        stop_signal: The signal that ``stop`` sends.
+        stop_signal: The signal that ``stop`` sends. Receiving it also ends this process.
         stop_seconds: How long ``stop`` waits before it kills.
         owns_descendants: Stop the command's descendants along with it.
         log: Prints a message.
@@ -220,7 +220,8 @@ class ChildProcess:
         return {} if self._tree is None else self._tree.scan()
 
     def _forward(self, number: int) -> None:
-        if number in signals.TERMINATING and not (self.survives_quit and number in signals.QUIT):
+        is_stop = number in signals.TERMINATING or number == self._stop_signal
+        if is_stop and not (self.survives_quit and number in signals.QUIT):
             self.is_ending, self._end_signal = True, number
             self.before_stop()
         if number == signal.SIGTERM and self.enforces_sigterm:

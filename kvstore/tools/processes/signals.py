@@ -19,7 +19,7 @@ def _available(*names: str) -> tuple[signal.Signals, ...]:
 
 TERMINATING: Final = frozenset(_available("SIGINT", "SIGQUIT", "SIGTERM", "SIGBREAK"))
 """Signals that ask a program to exit."""
-FORWARDED: Final = (*sorted(TERMINATING), *_available("SIGHUP", "SIGUSR1", "SIGUSR2"))
+FORWARDED: Final = (*sorted(TERMINATING), *_available("SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"))
 QUIT: Final = _available("SIGQUIT", "SIGBREAK")
 """The signal of Ctrl-Backslash, or of Ctrl-Break on Windows."""
 POLL_SECONDS: Final = 0.1

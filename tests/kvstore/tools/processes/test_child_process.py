@@ -42,11 +42,20 @@ def state(pid: int) -> str:
 needs_ps = pytest.mark.skipif(not shutil.which("ps"), reason="needs ps")
 
 
-@pytest.mark.parametrize(("number", "hook_calls"), [(signal.SIGTERM, 1), (signal.SIGUSR1, 0)])
-def test_stop_signal_runs_the_hook_before_reaching_the_command(number, hook_calls):
+@pytest.mark.parametrize(
+    ("stop_signal", "number", "hook_calls"),
+    [
+        (signal.SIGTERM, signal.SIGTERM, 1),
+        (signal.SIGTERM, signal.SIGUSR1, 0),
+        (signal.SIGTERM, signal.SIGWINCH, 0),
+        (signal.SIGWINCH, signal.SIGWINCH, 1),
+        (signal.SIGWINCH, signal.SIGTERM, 1),
+    ],
+)
+def test_stop_signal_runs_the_hook_before_reaching_the_command(stop_signal, number, hook_calls):
     script = f"trap 'exit 5' {number:d}; kill -{number:d} $PPID; while :; do sleep 0.05; done"
     was_running = []
-    with ChildProcess() as child:
+    with ChildProcess(stop_signal=stop_signal) as child:
         child.before_stop = lambda: was_running.append(child.is_running)
         child.start(["sh", "-c", script], {})
         assert child.finish() == 5
