@@ -47,7 +47,8 @@ def start(
             command = [shutil.which(command[0]) or command[0], *command[1:]]
         process = subprocess.Popen(command, shell=is_shell, env=os.environ | variables, **options)
     except OSError as error:
-        name = command if is_shell else command[0]
+        # For a shell command, it is the shell that could not be started.
+        name = (error.filename or command) if is_shell else command[0]
         raise ToolError(f"{name}: {error.strerror}") from error
     _STARTED[process.pid] = process
     return process

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import threading
 import time
@@ -11,11 +12,13 @@ from urllib.parse import SplitResult, quote, urlsplit
 
 from kvstore.client.lowlevel import describe_error, run
 from kvstore.client.recipes.probe import Probe, run_probe, send_blocking
+from kvstore.shared.runtime.portable import is_posix
 from kvstore.tools.processes.shell_command import ShellCommand
 
 ATTEMPT_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.25
 MONITOR_SECONDS: Final = 1.0
+SHELL: Final = "/bin/sh"
 FAILURES_MAX: Final = 3
 """The consecutive failures after which a program that has started is no longer ready."""
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
@@ -34,7 +37,7 @@ class Readiness:
         problem: Why the program is not ready.
 
     Raises:
-        ValueError: The target is empty or an invalid URL.
+        ValueError: The target is empty, an invalid URL, or a command on a system without a shell.
     """
 
     def __init__(self, target: str, host: str = "") -> None:
@@ -117,6 +120,11 @@ def _parse(target: str) -> SplitResult | None:
     if _ADDRESS.fullmatch(target):
         raise ValueError(f"{target!r} has no scheme; add http:// or tcp://")
     if not _URL.match(target):
+        if is_posix() and not os.path.exists(SHELL):
+            raise ValueError(
+                f"a command needs {SHELL}, which does not exist; "
+                "use http://HOST:PORT/PATH or tcp://HOST:PORT"
+            )
         return None
     url = urlsplit(target)
     has_port = url.port is not None or url.scheme != "tcp"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import stat
 from collections.abc import Callable, Iterator
@@ -10,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from kvstore import atomic_file
-from kvstore.shared.runtime.portable import set_mode
+from kvstore.shared.runtime.portable import is_posix, set_mode
 from kvstore.tools.programs.feed import Rejected
 
 
@@ -20,7 +21,11 @@ def file_errors(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise Rejected(f"cannot update {path}: {error.strerror}") from error
+        fix = ""
+        if error.errno in (errno.EACCES, errno.EROFS):
+            user = f"user {os.geteuid()}" if is_posix() else "this user"
+            fix = f"; {user} must be able to read the file and write to its folder"
+        raise Rejected(f"cannot update {path}: {error.strerror}{fix}") from error
 
 
 def replace_file(

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from kvstore import atomic_file
 from kvstore.client import Client
 from kvstore.client.recipes import config_feed, config_view
 from kvstore.errors import ErrorKind
@@ -135,6 +138,15 @@ def test_unusable_options_fail_before_the_command_runs(run, options, code, messa
     result, output, error = run(*RUN, *options, "echo", "started")
     assert (result, output) == (code, b"")
     assert message in error
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EROFS, errno.ENOSPC])
+def test_unwritable_folder_is_reported_with_its_fix(run, monkeypatch, number):
+    failure = OSError(number, os.strerror(number))
+    monkeypatch.setattr(atomic_file, "replace_file", Mock(side_effect=failure))
+    code, _, error = run(*RUN, "--file=c.json", "true")
+    assert (code, f"c.json: {failure.strerror}" in error) == (1, True)
+    assert (f"user {os.geteuid()} must be able to" in error) == (number != errno.ENOSPC)
 
 
 def test_schema_change_alone_reaches_a_running_command(client, run, monkeypatch):

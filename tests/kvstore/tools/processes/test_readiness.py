@@ -59,6 +59,13 @@ def test_command_gets_the_variables_and_has_a_time_limit(monkeypatch):
     assert problem("sleep 300") == "the --ready command did not finish within 0.01s"
 
 
+def test_without_a_shell_only_a_command_is_rejected(monkeypatch, tmp_path):
+    monkeypatch.setattr(readiness, "SHELL", str(tmp_path / "sh"))
+    with pytest.raises(ValueError, match="sh, which does not exist; use http://"):
+        Readiness("/server -check")
+    assert Readiness("tcp://127.0.0.1:1").problem == "the check has not finished"
+
+
 @pytest.mark.parametrize(
     ("target", "message"),
     [
