@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.member.api.openapi import document
 from tests.compatibility.differential.comparison import parse, shape
+from tests.e2e.processes import READY_SECONDS, wait_for
 
 OPERATIONS: Final = {
     f"{method.upper()} {path}": operation
@@ -204,12 +205,24 @@ def _text(body: object) -> str:
     return body if isinstance(body, str) else json.dumps(body)
 
 
+def _await_canaries(session: Session, target: str) -> None:
+    """Wait for the leader's first step, because the response to a retry lists its canaries."""
+
+    def has_canaries() -> bool:
+        status = json.loads(session.require("GET", target.partition("?")[0]))
+        return all(rollout["canaries"] for rollout in status["rollouts"])
+
+    wait_for("the rollout's canaries", has_canaries, READY_SECONDS)
+
+
 def record(session: Session) -> dict[str, Any]:
     """Send every request, and return the comparable part of each response."""
     results = {}
     for route in TARGETS:
         for request in requests_of(route):
             response = session.send(request)
+            if route == "POST /v1/rollouts/{prefix}":
+                _await_canaries(session, request.target)
             response["body"] = parse(response["body"])
             if request.target.startswith(_LOAD_DEPENDENT):
                 response["body"] = [dict.fromkeys(each) for each in response["body"]]
