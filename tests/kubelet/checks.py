@@ -85,7 +85,7 @@ def assert_recovered(release: Release, before: dict[str, int]) -> None:
     assert after["revision"] > before["revision"]
     assert "before-restore" in release.run("kubectl exec kvstore-2 -- ls /var/lib/kvstore")
     release.kvstore("put recovered yes")
-    release.run(f"kubectl delete pod {MEMBERS}")
+    release.delete_pods(MEMBERS)
     release.wait_healthy()
     assert release.kvstore("get recovered") == "recovered\nyes"
 
@@ -126,7 +126,7 @@ class TestDefaults:
 
     def test_lost_pod_and_lost_volume_fail_no_write(self, release: Release) -> None:
         with release.traffic():
-            release.run("kubectl delete pod kvstore-1")
+            release.delete_pods("kvstore-1")
             release.wait_healthy()
             release.lose_volumes("kvstore-0")
             release.wait_healthy()
@@ -340,5 +340,5 @@ class TestMemoryLimit:
         release.program("fill")
         assert "NOSPACE" in release.kvstore("alarm list")
         assert release.run("kubectl get pod kvstore-0 -o jsonpath={..restartCount}") == "0"
-        release.run("kubectl delete pod kvstore-0")
+        release.delete_pods("kvstore-0")
         release.wait_healthy(1)

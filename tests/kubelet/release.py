@@ -147,7 +147,17 @@ class Release:
 
     def lose_volumes(self, *pods: str) -> None:
         self.run("kubectl delete pvc --wait=false", *(f"data-{pod}" for pod in pods))
-        self.run("kubectl delete pod", *pods)
+        self.delete_pods(*pods)
+
+    def delete_pods(self, *targets: str) -> None:
+        """Delete pods, by name or selector, and wait until they are gone.
+
+        kubectl's own wait can hang if a StatefulSet has already reused the name.
+        """
+        get_uids = "kubectl get pods -o jsonpath={..metadata.uid}"
+        old = set(self.run(get_uids, *targets).split())
+        self.run("kubectl delete pod --wait=false", *targets)
+        eventually("the pods are gone", lambda: old.isdisjoint(self.run(get_uids).split()))
 
     @contextmanager
     def traffic(self) -> Iterator[None]:
