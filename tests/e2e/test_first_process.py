@@ -14,7 +14,7 @@ import pytest
 
 from kvstore.types import InstanceReport, RolloutStatusRequest, calls
 from tests.e2e.cluster import HOST, Cluster, free_ports
-from tests.e2e.commands import KVSTORE
+from tests.e2e.commands import KVSTORE, kvstore
 from tests.e2e.processes import READY_SECONDS, Program, read_url, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -101,6 +101,49 @@ def test_first_process_reports_as_a_whole_instance(
             assert instances() == []
         finally:
             program.discard()
+
+
+@pytest.mark.parametrize("name", ["run", "render"])
+def test_containers_with_one_host_name_are_separate_instances(
+    shared_cluster: Cluster, tmp_path: Path, name: str
+) -> None:
+    prefix, url = f"namesakes-{name}/", shared_cluster.urls[0]
+    arguments = COMMANDS[name][0].replace("first/", prefix).replace("run ", "run --min-uptime=0s ")
+    programs = []
+    for number in range(2):
+        (directory := tmp_path / str(number)).mkdir()
+        command = ["env", f"--chdir={directory}", f"KVSTORE_ENDPOINTS={url}", *KVSTORE]
+        command += shlex.split(arguments)
+        programs.append(Program(name, [*UNSHARE, *command], directory / "log"))
+    names = [f"{socket.gethostname()}-1", f"{socket.gethostname()}-1.2"]
+    with shared_cluster.client() as client:
+
+        def running() -> dict[str, str]:
+            status = client.call(calls.ROLLOUT_STATUS, RolloutStatusRequest(prefix.encode()))
+            return {each.name: each.id for each in status.instances if each.applied_revision}
+
+        try:
+            for count, program in enumerate(programs, 1):
+                program.start()
+                wait_for("its report", lambda n=count: len(running()) == n, READY_SECONDS)
+            before = running()
+            assert sorted(before) == names
+
+            options = ("--rollout", "--steps=1,100%", "--bake=100ms", "--timeout=2m")
+            result = kvstore("--endpoints", url, "put", f"{prefix}a", "1", *options)
+            assert result.returncode == 0, result
+
+            # After a crash, it replaces its own report, which is how a rollout sees a restart.
+            os.kill(children_of(programs[1].pid)[0], signal.SIGKILL)
+            programs[1].wait_end()
+            programs[1].start()
+            earlier = set(before.values())
+            wait_for("a new report", lambda: set(running().values()) - earlier, READY_SECONDS)
+            after = running()
+            assert (sorted(after), after[names[0]]) == (names, before[names[0]])
+        finally:
+            for program in programs:
+                program.discard()
 
 
 def test_command_keeps_the_identity_of_the_first_process() -> None:

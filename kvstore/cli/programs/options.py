@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import os
-import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 import click
 
 from kvstore.client.settings.layers import layer_prefix
-from kvstore.shared.runtime.first_process import started_pid
+from kvstore.tools.programs.default_name import default_name
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -34,8 +34,10 @@ def feed_options(command: F, *, requires_prefix: bool = True) -> F:
     )(command)
 
 
-def instance_name(instance: str | None, *, no_report: bool) -> str | None:
-    """Return the name to report under, or None to send no reports."""
+def instance_name(
+    instance: str | None, prefixes: Sequence[bytes], *, no_report: bool
+) -> AbstractContextManager[str | None]:
+    """Provide the name to report under, or None to send no reports."""
     if no_report:
-        return None
-    return f"{socket.gethostname()[:100]}-{started_pid()}" if instance is None else instance
+        return nullcontext(None)
+    return default_name(prefixes) if instance is None else nullcontext(instance)

@@ -203,8 +203,8 @@ def run(
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--ready") from error
     turns = _turns(options, max_down, readiness, registrar)
-    name = instance_name(instance, no_report=no_report)
     with (
+        instance_name(instance, prefixes, no_report=no_report) as name,
         open_feed(
             client, prefixes, name, cache=cache, turns=turns, format_name=format_name or ""
         ) as feed,

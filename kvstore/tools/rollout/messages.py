@@ -30,7 +30,9 @@ _REASONS: Final = {
     Harm.CRASHED: "{names} crashed",
     Harm.PROCESS_DIED: "a process of {names} died",
     Harm.DIED: "{all} exited or died",
-    Harm.RESTARTED: "{all} restarted, or two processes share a name",
+    Harm.RESTARTED: (
+        "{all} restarted, or two processes share a name (if so, give each its own --instance)"
+    ),
     Harm.DEREGISTERED: "{names} lost its registration without a drain, which counts as a crash",
     Harm.NOT_REGISTERED_AGAIN: "{names} lost its registration, and did not register again in time",
     Harm.NOT_CONFIRMED: "{all} did not confirm the change within {finding.seconds:g}s",

@@ -54,7 +54,9 @@ async def test_canary_must_confirm_and_stay_alive(cluster: Cluster) -> None:
         fleet.instances[name].freeze()
         previous = fleet.instances[name]
         await fleet.add(name)
-        assert (await driving).reason == f"{name} restarted, or two processes share a name"
+        assert (await driving).reason == (
+            f"{name} restarted, or two processes share a name (if so, give each its own --instance)"
+        )
         assert fleet.instances[name].seen == [b"1"]
         await previous.stop()
 

@@ -1,0 +1,57 @@
+"""The name that ``run`` and ``render`` report under if they are given none.
+
+``HOST-PID`` is not unique among containers: those with the host's network, or in one pod, share a
+host name, and each counts its processes from 1. They also share Linux's abstract socket addresses
+(unix(7)), so a process claims its name by binding one. The kernel releases the claim even after a
+crash. A restarted container therefore gets the name again, so a rollout notices the crash early.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import hashlib
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from kvstore.shared.runtime.first_process import started_pid
+from kvstore.tools.errors import ToolError
+
+NAMESAKES_MAX: Final = 10_000
+
+
+@contextlib.contextmanager
+def default_name(prefixes: Sequence[bytes]) -> Iterator[str]:
+    """Claim ``HOST-PID`` for the block, or the first free one of ``HOST-PID.2`` and so on.
+
+    Reports on different prefixes do not collide, so they may have the same name.
+
+    Raises:
+        ToolError: Every such name is in use.
+    """
+    base = f"{socket.gethostname()[:100]}-{started_pid()}"
+    with contextlib.ExitStack() as claims:
+        for number in range(1, NAMESAKES_MAX + 1):
+            name = base if number == 1 else f"{base}.{number}"
+            if _claim(name, prefixes, claims):
+                yield name
+                return
+    raise ToolError(f"{NAMESAKES_MAX} processes already report as {base}; pass --instance")
+
+
+def _claim(name: str, prefixes: Sequence[bytes], claims: contextlib.ExitStack) -> bool:
+    """Add a name to the claims, or return False if another process has it."""
+    if sys.platform != "linux":
+        return True
+    digest = hashlib.blake2b(repr((name, *prefixes)).encode(), digest_size=16).hexdigest()
+    try:
+        with contextlib.ExitStack() as attempt:
+            claim = attempt.enter_context(socket.socket(socket.AF_UNIX))
+            claim.bind(f"\0kvstore/instance/{digest}")
+            claims.push(attempt.pop_all())
+    except OSError as error:
+        # A sandbox may forbid Unix sockets, as systemd's RestrictAddressFamilies does.
+        return error.errno != errno.EADDRINUSE
+    return True
