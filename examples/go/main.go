@@ -1,18 +1,12 @@
-// A service that loads, follows and confirms its configuration, and registers itself.
-//
-//	kvstore agent &
-//	kvstore put config/shop/greeting hello
-//	go run examples/go/main.go shop-1 127.0.0.1:8080    # Go 1.22 or newer
-//
+// A service that follows and confirms its configuration, and registers itself, through `kvstore agent`.
 // KVSTORE_ENDPOINTS is the agent's URL. Without KVSTORE_TOKEN, the agent uses its default token.
+//
+//	go run examples/go/main.go shop-1 127.0.0.1:8080    # serves config/shop/greeting; needs Go 1.22
 package main
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -21,13 +15,13 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 )
 
 type Config struct{ Greeting string }
-type object = map[string]any
 
 var config atomic.Pointer[Config]
 var agent = cmp.Or(os.Getenv("KVSTORE_ENDPOINTS"), "http://127.0.0.1:8500")
@@ -50,78 +44,45 @@ func backoff(failures int) time.Duration {
 	return (500*time.Millisecond + rand.N(500*time.Millisecond)) << min(failures, 3)
 }
 
-func call(method, path, etag string, body []byte) (*http.Response, []byte, error) {
-	request, err := http.NewRequest(method, agent+path, bytes.NewReader(body))
-	if err != nil {
-		log.Fatal("KVSTORE_ENDPOINTS must be the agent's URL: ", err)
+// call sends a request, and logs a failure. A 409 with a revision is a result: the document is invalid.
+func call(method, path, etag, payload string) (response *http.Response, body []byte, ok bool) {
+	request, err := http.NewRequest(method, agent+path, strings.NewReader(payload))
+	if err == nil {
+		request.Header.Set("Authorization", "Bearer "+os.Getenv("KVSTORE_TOKEN"))
+		request.Header["If-None-Match"] = strings.Fields(etag) // An empty tag sends no header.
+		response, err = (&http.Client{Timeout: 45 * time.Second}).Do(request)
 	}
-	request.Header.Set("Authorization", "Bearer "+os.Getenv("KVSTORE_TOKEN"))
-	if etag != "" {
-		request.Header.Set("If-None-Match", etag)
+	if err == nil {
+		defer response.Body.Close()
+		body, err = io.ReadAll(response.Body)
+		isInvalid := response.StatusCode == http.StatusConflict && response.Header.Get("X-Kvstore-Revision") != ""
+		ok = err == nil && (response.StatusCode < 400 || isInvalid)
 	}
-	response, err := (&http.Client{Timeout: 45 * time.Second}).Do(request)
-	if err != nil {
-		return nil, nil, err
+	if !ok {
+		log.Printf("%s %s: %v", method, path, cmp.Or[any](err, string(body)))
 	}
-	defer response.Body.Close()
-	body, err = io.ReadAll(response.Body)
-	// A 409 with a revision describes an invalid configuration, which the caller reports.
-	if code := response.StatusCode; code >= 400 && (code != 409 || response.Header.Get("X-Kvstore-Revision") == "") {
-		err = fmt.Errorf("%s: %s", response.Status, body)
-	}
-	return response, body, err
+	return response, body, ok
 }
 
 // follow applies each change. Its first read is plain, because only that gets the agent's copy.
-func follow(name string, reports chan<- []byte) {
-	etag, poll, rejection, failures := "", "", "", 0
-	for {
-		response, body, err := call("GET", "/v1/config"+query+"&format=json&instance="+url.QueryEscape(name)+poll, etag, nil)
-		if err != nil {
-			log.Print(err)
+func follow(name string, reports chan<- string) {
+	for etag, poll, rejection, failures := "", "", "", 0; ; {
+		response, body, ok := call("GET", "/v1/config"+query+"&format=json&instance="+url.QueryEscape(name)+poll, etag, "")
+		var invalid struct{ Message string }
+		if !ok {
 			time.Sleep(backoff(failures))
 			failures++
 			continue
-		}
-		var invalid struct{ Message string }
-		if response.StatusCode == http.StatusOK {
+		} else if response.StatusCode == http.StatusOK {
 			etag, rejection = response.Header.Get("ETag"), apply(body)
 		} else if response.StatusCode == http.StatusConflict {
 			json.Unmarshal(body, &invalid)
 		}
 		revision := response.Header.Get("X-Kvstore-Revision")
 		poll, failures = "&wait=30s&revision="+revision, 0
-		report, _ := json.Marshal(object{"revision": json.Number(revision), "service": "shop", "reload": "live",
+		report, _ := json.Marshal(map[string]any{"revision": json.Number(revision), "service": "shop", "reload": "live",
 			"rollout": response.Header.Get("X-Kvstore-Rollout"), "error": cmp.Or(invalid.Message, rejection)})
-		reports <- report
-	}
-}
-
-// renew sends each report, and repeats it with the registration three times per TTL until ctx ends.
-func renew(ctx context.Context, name, address string, reports <-chan []byte) {
-	instance, service := "/v1/instances/"+url.PathEscape(name)+query, "/v1/services/shop/"+url.PathEscape(name)
-	var report []byte
-	var due <-chan time.Time
-	for failures := 0; ; {
-		select {
-		case report = <-reports:
-		case <-due:
-		case <-ctx.Done():
-			call("DELETE", instance, "", nil) // Tells a rollout that the exit is planned.
-			call("DELETE", service, "", nil)
-			return
-		}
-		var registerErr error
-		if config.Load() != nil {
-			_, _, registerErr = call("PUT", service+"?ttl=30s", "", []byte(address))
-		}
-		_, _, err := call("PUT", instance+"&ttl=30s", "", report)
-		if err = errors.Join(registerErr, err); err != nil {
-			log.Print(err)
-			due, failures = time.After(backoff(failures)), failures+1
-		} else {
-			due, failures = time.After(8*time.Second+rand.N(2*time.Second)), 0
-		}
+		reports <- string(report)
 	}
 }
 
@@ -134,14 +95,34 @@ func greet(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
+// main sends each report, and repeats it with the registration three times per TTL until a signal arrives.
 func main() {
 	if len(os.Args) != 3 {
 		log.Fatal("usage: main NAME HOST:PORT")
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	reports := make(chan []byte, 1)
-	go func() { log.Fatal(http.ListenAndServe(os.Args[2], http.HandlerFunc(greet))) }()
-	go follow(os.Args[1], reports)
-	renew(ctx, os.Args[1], os.Args[2], reports)
+	name, address, reports, stop := os.Args[1], os.Args[2], make(chan string, 1), make(chan os.Signal, 1)
+	instance, service := "/v1/instances/"+url.PathEscape(name)+query, "/v1/services/shop/"+url.PathEscape(name)
+	go func() { log.Fatal(http.ListenAndServe(address, http.HandlerFunc(greet))) }()
+	go follow(name, reports)
+	report := <-reports
+	signal.Notify(stop, os.Interrupt, syscall.SIGTERM)
+	for failures := 0; ; {
+		delay, registered := 8*time.Second+rand.N(2*time.Second), true
+		if config.Load() != nil {
+			_, _, registered = call("PUT", service+"?ttl=30s", "", address)
+		}
+		if _, _, reported := call("PUT", instance+"&ttl=30s", "", report); registered && reported {
+			failures = 0
+		} else {
+			delay, failures = backoff(failures), failures+1
+		}
+		select {
+		case report = <-reports:
+		case <-time.After(delay):
+		case <-stop:
+			call("DELETE", instance, "", "") // Tells a rollout that the exit is planned.
+			call("DELETE", service, "", "")
+			return
+		}
+	}
 }

@@ -1,25 +1,19 @@
-// A service that loads, follows and confirms its configuration, and registers itself.
-//
-//   kvstore agent &
-//   kvstore put config/shop/greeting hello
-//   node examples/typescript/service.ts shop-1 127.0.0.1:8080    # before Node.js 22.18, use tsc
-//
+// A service that follows and confirms its configuration, and registers itself, through `kvstore agent`.
 // KVSTORE_ENDPOINTS is the agent's URL. Without KVSTORE_TOKEN, the agent uses its default token.
-import { randomUUID } from "node:crypto";
+//
+//   node examples/typescript/service.ts shop-1 127.0.0.1:8080    # serves config/shop/greeting; Node.js 22.18
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-
-type Config = { greeting: string };
 
 if (process.argv.length !== 4) throw new Error("usage: service NAME HOST:PORT");
 const [name, address] = [encodeURIComponent(process.argv[2]), process.argv[3]];
 const agent = process.env.KVSTORE_ENDPOINTS || "http://127.0.0.1:8500";
-const query = `?prefix=config/base/&prefix=config/shop/&session=${randomUUID()}`;
-let config: Config | undefined;
-let [report, isStopping, pause] = ["", false, new AbortController()];
+const query = `?prefix=config/base/&prefix=config/shop/&session=${crypto.randomUUID()}`;
+let config: { greeting: string } | undefined;
+let [report, pause, stop] = ["", new AbortController(), new AbortController()];
 
 /** Validates a document and puts it into effect. Returns the reason if it is rejected. */
-function apply(next: Config): string {
+function apply(next: { greeting: string }): string {
   if (typeof next.greeting !== "string" || !next.greeting) return "greeting must not be empty";
   config = next;
   return "";
@@ -28,19 +22,16 @@ function apply(next: Config): string {
 /** Doubles up to 8 s, with jitter, so that instances do not retry together. */
 const backoffMs = (failures: number) => (500 + Math.random() * 500) * 2 ** Math.min(failures, 3);
 
-/** Sends one request. After a failure, it logs the reason and returns nothing. */
+/** Sends a request, and logs a failure. A 409 with a revision is a result: the document is invalid. */
 async function call(method: string, path: string, body?: string, etag?: string) {
-  const headers = new Headers(etag ? { "If-None-Match": etag } : {});
-  if (process.env.KVSTORE_TOKEN) headers.set("Authorization", `Bearer ${process.env.KVSTORE_TOKEN}`);
+  const headers = { Authorization: `Bearer ${process.env.KVSTORE_TOKEN ?? ""}`, ...(etag && { "If-None-Match": etag }) };
   try {
     const response = await fetch(agent + path, { method, headers, body, signal: AbortSignal.timeout(45_000) });
-    const [status, text] = [response.status, await response.text()];
-    // A 409 with a revision describes an invalid configuration, which the caller reports.
-    const isInvalid = status === 409 && response.headers.has("X-Kvstore-Revision");
-    if (status < 400 || isInvalid) return { status, headers: response.headers, text };
-    console.error(`${status}: ${text}`);
+    const result = { status: response.status, headers: response.headers, text: await response.text() };
+    if (result.status < 400 || (result.status === 409 && result.headers.has("X-Kvstore-Revision"))) return result;
+    throw new Error(result.text);
   } catch (error) {
-    console.error(`no response from the agent at ${agent}: ${error}`);
+    console.error(`${method} ${agent}${path}: ${error}`);
   }
 }
 
@@ -65,7 +56,7 @@ async function follow() {
 /** Sends each report, and repeats it with the registration three times per TTL until a signal arrives. */
 async function renew() {
   const [instance, service] = [`/v1/instances/${name}${query}`, `/v1/services/shop/${name}`];
-  for (let failures = 0; !isStopping; pause = new AbortController()) {
+  for (let failures = 0; !stop.signal.aborted; pause = new AbortController()) {
     const registered = !config || (await call("PUT", `${service}?ttl=30s`, address));
     const reported = !report || (await call("PUT", `${instance}&ttl=30s`, report));
     failures = registered && reported ? 0 : failures + 1;
@@ -77,12 +68,8 @@ async function renew() {
   process.exit(0);
 }
 
-function stop() {
-  isStopping = true;
-  pause.abort();
-}
-
-process.once("SIGINT", stop).once("SIGTERM", stop);
+stop.signal.onabort = () => pause.abort();
+for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stop.abort());
 const [host, port] = address.split(":");
 createServer((_, response) => {
   response.writeHead(config ? 200 : 503, { "Content-Type": "text/plain; charset=utf-8" });
