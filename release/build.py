@@ -28,6 +28,7 @@ CLIENT_FILES: Final = (
     "kvstore/documents/values.py",
     "kvstore/documents/variable_names.py",
     "kvstore/errors.py",
+    "kvstore/file_advice.py",
     "kvstore/py.typed",
     "kvstore/resolver.py",
     "kvstore/_lazy.py",

@@ -165,7 +165,8 @@ def test_import_contracts_cover_every_pure_package() -> None:
     layers = contracts["Products depend downward"]["layers"]
     below = re.findall(r"\b[a-z]\w+", " ".join(layers[layers.index("types") :]))
     pure = {f"kvstore.{package}" for package in ("store", *below)}
-    pure -= {"kvstore.atomic_file", "kvstore.resolver"}  # Their job is I/O.
+    # These are about files and the network.
+    pure -= {"kvstore.atomic_file", "kvstore.file_advice", "kvstore.resolver"}
     assert pure >= {"kvstore.errors", "kvstore.types", "kvstore.util"}
     assert pure - set(contracts["Pure modules do no I/O"]["source_modules"]) == set()
     assert pure - set(contracts[STATE_MACHINE]["source_modules"]) == set()

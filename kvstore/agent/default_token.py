@@ -10,6 +10,7 @@ from typing import Final
 
 from kvstore.agent.cluster import ANONYMOUS
 from kvstore.errors import ConfigError
+from kvstore.file_advice import why_unreadable
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -57,7 +58,8 @@ def read_token(path: Path) -> str:
     try:
         content = path.read_bytes().strip()
     except OSError as error:
-        raise ConfigError(f"cannot read --default-token-file {path}: {error.strerror}") from None
+        reason = why_unreadable(error)
+        raise ConfigError(f"cannot read --default-token-file {path}: {reason}") from None
     if not _TOKEN.fullmatch(content):
         raise ConfigError(f"--default-token-file {path} must contain one token and nothing else")
     return content.decode()

@@ -13,6 +13,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from kvstore.file_advice import why_unreadable
+
 CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
 FILE_BYTES_MAX: Final = 1024 * 1024
 DURATION_SECONDS_MAX: Final = 100 * 365 * 86_400.0
@@ -64,7 +66,7 @@ def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
     try:
         settings = _parse(Path(path))
     except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or error
+        reason = why_unreadable(error) if isinstance(error, OSError) else error
         raise ValueError(f"cannot read the client configuration {path}: {reason}") from None
     directory = Path(path).absolute().parent
     paths = {name: os.path.expanduser(settings[name]) for name in PATHS if name in settings}

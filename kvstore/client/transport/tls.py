@@ -8,6 +8,7 @@ from typing import TypeAlias
 import msgspec
 
 from kvstore._lazy import ssl
+from kvstore.file_advice import why_unreadable
 
 
 class TlsError(ValueError):
@@ -94,4 +95,4 @@ def _check_readable(label: str, path: str) -> None:
         with Path(path).open("rb"):
             pass
     except OSError as error:
-        raise TlsError(f"cannot read {label} {path}: {error.strerror or error}") from error
+        raise TlsError(f"cannot read {label} {path}: {why_unreadable(error)}") from error

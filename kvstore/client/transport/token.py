@@ -13,6 +13,7 @@ from typing import Any, Final
 from kvstore.client.transport.json_codec import encode
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.file_advice import why_unreadable
 from kvstore.types import (
     NO_LOGIN_HINT,
     AuthenticateRequest,
@@ -166,7 +167,7 @@ def _read(file: str) -> str:
         with Path(file).open("rb") as stream:
             data = stream.read(TOKEN_BYTES_MAX + 1)
     except OSError as error:
-        raise ValueError(f"cannot read the token file {file}: {error.strerror}") from None
+        raise ValueError(f"cannot read the token file {file}: {why_unreadable(error)}") from None
     # PowerShell's > writes UTF-16.
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     text = data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")

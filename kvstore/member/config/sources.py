@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, cast
 
 from kvstore.errors import ConfigError
+from kvstore.file_advice import why_unreadable
 from kvstore.member.config.parse import RawValue, parse
 from kvstore.member.config.server import MIB, ServerConfig, default_data_dir, rows
 from kvstore.member.config.setting import Setting, check_range, clamp
@@ -247,7 +248,7 @@ def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, RawVal
     try:
         data = read_file(path)
     except OSError as error:
-        raise ConfigError(f"--config-file {path}: {error.strerror or error}") from error
+        raise ConfigError(f"--config-file {path}: {why_unreadable(error)}") from error
     if len(data) > CONFIG_FILE_BYTES_MAX:
         raise ConfigError(f"--config-file {path}: larger than {CONFIG_FILE_BYTES_MAX} bytes")
     flag_of = {name: flag for flag in (*rows(), *UNSUPPORTED) for name in spellings(flag)}

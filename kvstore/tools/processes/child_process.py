@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import math
 import os
 import shutil
@@ -14,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from queue import Empty, SimpleQueue
 from typing import Any, Final, Self
 
+from kvstore.file_advice import this_user
 from kvstore.shared.runtime.portable import is_posix, kill_group
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.errors import ToolError
@@ -48,10 +50,32 @@ def start(
         process = subprocess.Popen(command, shell=is_shell, env=os.environ | variables, **options)
     except OSError as error:
         # For a shell command, it is the shell that could not be started.
-        name = (error.filename or command) if is_shell else command[0]
-        raise ToolError(f"{name}: {error.strerror}") from error
+        name = str(error.filename or command) if is_shell else command[0]
+        fix = _fix_for(name, error, is_shell=is_shell)
+        raise ToolError(f"{name}: {error.strerror}" + (f"; {fix}" if fix else "")) from error
     _STARTED[process.pid] = process
     return process
+
+
+def _fix_for(program: str, error: OSError, *, is_shell: bool) -> str:
+    """Return how to make a program start, or an empty string if the error has no usual fix."""
+    if error.errno == errno.EACCES:
+        return f"name a file that {this_user()} may execute, or run chmod +x on it"
+    if error.errno == errno.ENOEXEC:
+        return "build it for this system, or add a #! line if it is a script"
+    if error.errno not in (errno.ENOENT, errno.ENOTDIR):
+        return ""
+    if is_shell:
+        return "this command needs a shell, so install one"
+    if shutil.which(program):
+        # The same error stands for a missing interpreter or dynamic loader (execve(2)).
+        return (
+            "the file exists, but its interpreter does not: for a script, check its #! line and "
+            "that it has LF line endings; for a binary, build it statically or for this C library"
+        )
+    if os.sep in program:
+        return "correct the program's path, and pass its arguments as separate words"
+    return "install it in PATH or give its path, and pass its arguments as separate words"
 
 
 class ChildProcess:

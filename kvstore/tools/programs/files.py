@@ -11,7 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from kvstore import atomic_file
-from kvstore.shared.runtime.portable import is_posix, set_mode
+from kvstore.file_advice import this_user
+from kvstore.shared.runtime.portable import set_mode
 from kvstore.tools.programs.feed import Rejected
 
 
@@ -23,8 +24,7 @@ def file_errors(path: Path) -> Iterator[None]:
     except OSError as error:
         fix = ""
         if error.errno in (errno.EACCES, errno.EROFS):
-            user = f"user {os.geteuid()}" if is_posix() else "this user"
-            fix = f"; {user} must be able to read the file and write to its folder"
+            fix = f"; {this_user()} must be able to read the file and write to its folder"
         raise Rejected(f"cannot update {path}: {error.strerror}{fix}") from error
 
 

@@ -20,6 +20,7 @@ from kvstore.client import Instance, Item
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.documents.values import parse_document, without_newline
+from kvstore.file_advice import why_unreadable
 from kvstore.tools.programs.feed import Rejected, log
 from kvstore.tools.programs.host_names import HostNames
 from kvstore.types.service_health import INVALID, select_passing
@@ -92,7 +93,7 @@ class Template:
         try:
             source = path.read_bytes().decode("utf-8-sig")
         except OSError as error:
-            raise Rejected(f"cannot read {path}: {error.strerror}") from error
+            raise Rejected(f"cannot read {path}: {why_unreadable(error)}") from error
         except UnicodeDecodeError as error:
             raise Rejected(f"{path} is not UTF-8; save it as UTF-8") from error
         self._sandbox = _Sandbox(

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from kvstore.errors import ConfigError
+from kvstore.file_advice import why_unreadable
 from kvstore.shared.http.tls import hostnames, sni
 from kvstore.shared.http.tls.settings import DEFAULT_TLS12, TLS12_SUITES, VERSIONS, TlsSettings
 
@@ -222,8 +223,7 @@ def read_file(flag: str, path: str) -> bytes:
         with Path(path).open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        by_user = " by this process's user" if isinstance(error, PermissionError) else ""
-        raise ConfigError(f"{flag} {path}: cannot be read{by_user}: {error.strerror}") from error
+        raise ConfigError(f"{flag} {path}: cannot be read: {why_unreadable(error)}") from error
     if len(data) > FILE_BYTES_MAX:
         raise ConfigError(f"{flag} {path}: larger than {FILE_BYTES_MAX} bytes")
     return data

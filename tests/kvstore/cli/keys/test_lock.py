@@ -88,7 +88,7 @@ def test_lock_is_released_if_the_command_cannot_start(held, run):
 
 def test_options_may_follow_the_name_but_not_the_command(held, run):
     code, _, err = run("lock", "lock", "--ttl=5", "no-such-command", "--ttl=6")
-    assert (code, err) == (1, "Error: no-such-command: No such file or directory\n")
+    assert (code, err.partition(";")[0]) == (1, "Error: no-such-command: No such file or directory")
     assert [args for name, args, _ in held.calls[1:] if name == "acquire"] == [(b"lock", b"", 5)]
 
 

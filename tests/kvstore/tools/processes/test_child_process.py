@@ -13,7 +13,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvstore.tools.processes import process_tree
+from kvstore.tools.errors import ToolError
+from kvstore.tools.processes import child_process, process_tree
 from kvstore.tools.processes.child_process import ChildProcess
 
 WAIT_SECONDS = 60.0
@@ -132,3 +133,28 @@ def test_command_that_ignores_sigterm_is_killed_when_it_is_enforced():
         start(child, "trap '' TERM; echo $$ > pid; sleep 300")
         signal.raise_signal(signal.SIGTERM)
         assert child.finish() == 128 + signal.SIGKILL
+
+
+@pytest.mark.parametrize(
+    ("program", "content", "mode", "message"),
+    [
+        ("./srver", b"", 0o755, "No such file or directory; correct the program's path"),
+        ("./server/x", b"", 0o755, "Not a directory; correct the program's path"),
+        ("server", b"", 0o755, "No such file or directory; install it in PATH or give its path"),
+        ("sleep 1", b"", 0o755, "No such file or directory; .* arguments as separate words"),
+        ("./server", b"#!/bin/sh\n", 0o644, r"Permission denied; name a file that user \d+ may"),
+        ("./server", b"echo\n", 0o755, "Exec format error; .* add a #! line"),
+        ("./server", b"#!/no/shell\n", 0o755, "No such file or directory; the file exists, but"),
+        ("./server", b"#!/bin/sh\r\n", 0o755, "No such file or directory; .* LF line endings"),
+    ],
+)
+def test_program_that_cannot_start_gets_its_fix(program, content, mode, message):
+    Path("server").write_bytes(content)
+    Path("server").chmod(mode)
+    with pytest.raises(ToolError, match=f"^{program}: {message}"):
+        child_process.start([program], {})
+
+
+def test_missing_shell_is_named_instead_of_the_command():
+    with pytest.raises(ToolError, match=r"^/no/sh: No such .*; this command needs a shell"):
+        child_process.start("true", {}, executable="/no/sh")

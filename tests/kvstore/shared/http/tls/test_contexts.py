@@ -168,7 +168,7 @@ def test_unusable_file_error_names_its_flag(
 @pytest.mark.skipif(os.geteuid() == 0, reason="this user can read any file")
 def test_unreadable_key_error_mentions_the_user(settings: TlsSettings) -> None:
     Path(settings.key_file).chmod(0)
-    with pytest.raises(ConfigError, match="cannot be read by this process's user"):
+    with pytest.raises(ConfigError, match=r"cannot be read: .*; give user \d+ read permission"):
         server_context(settings)
 
 
