@@ -123,9 +123,10 @@ def test_containers_with_one_host_name_are_separate_instances(
             return {each.name: each.id for each in status.instances if each.applied_revision}
 
         try:
-            for count, program in enumerate(programs, 1):
-                program.start()
-                wait_for("its report", lambda n=count: len(running()) == n, READY_SECONDS)
+            programs[0].start()
+            wait_for("the first report", running, READY_SECONDS)
+            programs[1].start()
+            wait_for("the second report", lambda: len(running()) == 2, READY_SECONDS)
             before = running()
             assert sorted(before) == names
 

@@ -42,6 +42,7 @@ def test_orphaned_program_does_not_keep_the_name(base: str) -> None:
         command = ["sh", "-c", "echo started; cat"]
         program = subprocess.Popen(command, stdin=PIPE, stdout=PIPE, close_fds=False)
     with program:
+        assert program.stdout is not None
         assert program.stdout.readline() == b"started\n"
         with default_name(SHOP) as name:
             assert name == base
