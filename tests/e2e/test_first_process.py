@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -44,6 +43,19 @@ def _pid_namespaces() -> None:
         pytest.skip("cannot create a PID namespace")
 
 
+@pytest.fixture
+def host() -> str:
+    """A host name that no concurrent test has, because instance names are unique per network."""
+    return f"host{os.getpid()}"
+
+
+def container(host: str, url: str, directory: Path, arguments: str) -> Program:
+    """Return a command as the first process of a container that has this machine's network."""
+    entrypoint = f"hostname {host}; cd {directory}; exec {shlex.join(KVSTORE)} {arguments}"
+    command = ["env", f"KVSTORE_ENDPOINTS={url}", "sh", "-ec", entrypoint]
+    return Program("container", [*UNSHARE, "--uts", *command], directory / "log")
+
+
 def children_of(pid: int) -> list[int]:
     return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
@@ -78,14 +90,12 @@ def test_program_outlives_a_child_that_it_did_not_start(
 
 @pytest.mark.parametrize("name", ["run", "render"])
 def test_first_process_reports_as_a_whole_instance(
-    shared_cluster: Cluster, tmp_path: Path, name: str
+    shared_cluster: Cluster, tmp_path: Path, host: str, name: str
 ) -> None:
     """It is forked like a worker, whose instance would outlive it until the next worker starts."""
     prefix = f"whole-{name}/"
     arguments = COMMANDS[name][0].replace("first/", prefix)
-    entrypoint = f"cd {tmp_path}; exec {shlex.join(KVSTORE)} {arguments}"
-    command = ["env", f"KVSTORE_ENDPOINTS={shared_cluster.urls[0]}", "sh", "-c", entrypoint]
-    program = Program(name, [*UNSHARE, *command], tmp_path / "log")
+    program = container(host, shared_cluster.urls[0], tmp_path, arguments)
     with shared_cluster.client() as client:
 
         def instances() -> list[InstanceReport]:
@@ -95,7 +105,7 @@ def test_first_process_reports_as_a_whole_instance(
         program.start()
         try:
             (instance,) = wait_for("a report", instances, READY_SECONDS)
-            assert (instance.name, instance.workers) == (f"{socket.gethostname()}-1", [])
+            assert (instance.name, instance.workers) == (f"{host}-1", [])
             os.kill(children_of(program.pid)[0], signal.SIGTERM)
             program.wait_end()
             assert instances() == []
@@ -105,17 +115,15 @@ def test_first_process_reports_as_a_whole_instance(
 
 @pytest.mark.parametrize("name", ["run", "render"])
 def test_containers_with_one_host_name_are_separate_instances(
-    shared_cluster: Cluster, tmp_path: Path, name: str
+    shared_cluster: Cluster, tmp_path: Path, host: str, name: str
 ) -> None:
     prefix, url = f"namesakes-{name}/", shared_cluster.urls[0]
     arguments = COMMANDS[name][0].replace("first/", prefix).replace("run ", "run --min-uptime=0s ")
     programs = []
     for number in range(2):
         (directory := tmp_path / str(number)).mkdir()
-        command = ["env", f"--chdir={directory}", f"KVSTORE_ENDPOINTS={url}", *KVSTORE]
-        command += shlex.split(arguments)
-        programs.append(Program(name, [*UNSHARE, *command], directory / "log"))
-    names = [f"{socket.gethostname()}-1", f"{socket.gethostname()}-1.2"]
+        programs.append(container(host, url, directory, arguments))
+    names = [f"{host}-1", f"{host}-1.2"]
     with shared_cluster.client() as client:
 
         def running() -> dict[str, str]:

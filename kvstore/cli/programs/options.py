@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
@@ -34,10 +34,8 @@ def feed_options(command: F, *, requires_prefix: bool = True) -> F:
     )(command)
 
 
-def instance_name(
-    instance: str | None, prefixes: Sequence[bytes], *, no_report: bool
-) -> AbstractContextManager[str | None]:
+def instance_name(instance: str | None, *, no_report: bool) -> AbstractContextManager[str | None]:
     """Provide the name to report under, or None to send no reports."""
     if no_report:
         return nullcontext(None)
-    return default_name(prefixes) if instance is None else nullcontext(instance)
+    return default_name() if instance is None else nullcontext(instance)

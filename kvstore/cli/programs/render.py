@@ -166,7 +166,7 @@ def render(
     wait_seconds = 0 if once else START_SECONDS
     record = _record(destination, prefixes, once=once, has_services=bool(services))
     with (
-        instance_name(instance, prefixes + services, no_report=no_report or once) as name,
+        instance_name(instance, no_report=no_report or once) as name,
         open_feed(
             client,
             prefixes + services,

@@ -29,7 +29,7 @@ from kvstore.shared.runtime.portable import is_posix
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
-from kvstore.tools.programs.config_file import ConfigFile
+from kvstore.tools.programs.config_file import ConfigFile, claim_file
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import log, open_feed
 from kvstore.tools.programs.registrar import Registrar
@@ -204,7 +204,7 @@ def run(
         raise click.BadParameter(str(error), param_hint="--ready") from error
     turns = _turns(options, max_down, readiness, registrar)
     with (
-        instance_name(instance, prefixes, no_report=no_report) as name,
+        instance_name(instance, no_report=no_report) as name,
         open_feed(
             client, prefixes, name, cache=cache, turns=turns, format_name=format_name or ""
         ) as feed,
@@ -213,6 +213,8 @@ def run(
         ) as child,
         contextlib.ExitStack() as stack,
     ):
+        if file is not None:
+            stack.enter_context(claim_file(Path(file)))
         env_file = None
         if options.reloads and file is None:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvstore-"))

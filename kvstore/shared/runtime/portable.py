@@ -24,6 +24,18 @@ def set_mode(descriptor: int, mode: int) -> None:
         os.fchmod(descriptor, mode)
 
 
+def try_lock(descriptor: int) -> bool:
+    """Lock an open file until it is closed, or return False if it is locked. Windows is skipped."""
+    if is_posix():
+        import fcntl
+
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+    return True
+
+
 def kill_group(process: subprocess.Popen[bytes]) -> None:
     """Kill a process and wait for it, along with its process group or, on Windows, descendants."""
     # The group may have exited. macOS then reports EPERM until its processes are reaped.

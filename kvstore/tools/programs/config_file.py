@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.shared.runtime.portable import try_lock
 from kvstore.tools.programs.document import document_of
-from kvstore.tools.programs.feed import Rejected, merged_keys
+from kvstore.tools.programs.feed import Rejected, log, merged_keys
 from kvstore.tools.programs.files import file_errors, replace_file
 
 
@@ -61,3 +63,22 @@ class ConfigFile:
                 if path.read_bytes() == self.content:
                     return
         replace_file(path, self.content, is_private=self.has_secrets)
+
+
+@contextlib.contextmanager
+def claim_file(path: Path) -> Iterator[None]:
+    """Mark a file as this instance's for the block, or warn if another instance has done so."""
+    target = Path(os.path.realpath(path))
+    with contextlib.ExitStack() as stack:
+        # `install` explains an unusable folder, and some file systems have no locks.
+        with contextlib.suppress(OSError):
+            target.parent.mkdir(parents=True, exist_ok=True)
+            # The file itself is replaced, and would lose its lock.
+            lock = os.open(target.parent / f".{target.name}.lock", os.O_RDWR | os.O_CREAT, 0o600)
+            stack.callback(os.close, lock)
+            if not try_lock(lock):
+                log(
+                    f"warning: another 'kvstore run' also writes {path}, so a canary's values can "
+                    "reach both programs; give each instance its own --file"
+                )
+        yield

@@ -3,7 +3,7 @@
 ``HOST-PID`` is not unique among containers: those with the host's network, or in one pod, share a
 host name, and each counts its processes from 1. They also share Linux's abstract socket addresses
 (unix(7)), so a process claims its name by binding one. The kernel releases the claim even after a
-crash. A restarted container therefore gets the name again, so a rollout notices the crash early.
+crash. A restarted container therefore usually gets its name again, and replaces its old report.
 """
 
 from __future__ import annotations
@@ -11,22 +11,22 @@ from __future__ import annotations
 import contextlib
 import errno
 import hashlib
+import os
 import socket
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from kvstore.shared.runtime.first_process import started_pid
 from kvstore.tools.errors import ToolError
+from kvstore.tools.programs.feed import log
 
 NAMESAKES_MAX: Final = 10_000
 
 
 @contextlib.contextmanager
-def default_name(prefixes: Sequence[bytes]) -> Iterator[str]:
+def default_name() -> Iterator[str]:
     """Claim ``HOST-PID`` for the block, or the first free one of ``HOST-PID.2`` and so on.
-
-    Reports on different prefixes do not collide, so they may have the same name.
 
     Raises:
         ToolError: Every such name is in use.
@@ -35,17 +35,20 @@ def default_name(prefixes: Sequence[bytes]) -> Iterator[str]:
     with contextlib.ExitStack() as claims:
         for number in range(1, NAMESAKES_MAX + 1):
             name = base if number == 1 else f"{base}.{number}"
-            if _claim(name, prefixes, claims):
+            if _claim(name, claims):
+                if name != base:
+                    log(f"reporting as {name}, because another process is {base}")
                 yield name
                 return
     raise ToolError(f"{NAMESAKES_MAX} processes already report as {base}; pass --instance")
 
 
-def _claim(name: str, prefixes: Sequence[bytes], claims: contextlib.ExitStack) -> bool:
+def _claim(name: str, claims: contextlib.ExitStack) -> bool:
     """Add a name to the claims, or return False if another process has it."""
     if sys.platform != "linux":
         return True
-    digest = hashlib.blake2b(repr((name, *prefixes)).encode(), digest_size=16).hexdigest()
+    # An address has at most 108 bytes.
+    digest = hashlib.blake2b(os.fsencode(name), digest_size=16).hexdigest()
     try:
         with contextlib.ExitStack() as attempt:
             claim = attempt.enter_context(socket.socket(socket.AF_UNIX))

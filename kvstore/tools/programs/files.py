@@ -23,7 +23,9 @@ def file_errors(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         fix = ""
-        if error.errno in (errno.EACCES, errno.EROFS):
+        if error.errno == errno.EROFS:
+            fix = "; choose a writable folder, or mount a volume there"
+        elif error.errno == errno.EACCES:
             fix = f"; {this_user()} must be able to read the file and write to its folder"
         raise Rejected(f"cannot update {path}: {error.strerror}{fix}") from error
 

@@ -14,6 +14,7 @@ from kvstore import atomic_file
 from kvstore.client import Client
 from kvstore.client.recipes import config_feed, config_view
 from kvstore.errors import ErrorKind
+from kvstore.tools.programs.config_file import claim_file
 from kvstore.tools.programs.feed import Feed
 from kvstore.types import Policy, calls
 
@@ -146,7 +147,28 @@ def test_unwritable_folder_is_reported_with_its_fix(run, monkeypatch, number):
     monkeypatch.setattr(atomic_file, "replace_file", Mock(side_effect=failure))
     code, _, error = run(*RUN, "--file=c.json", "true")
     assert (code, f"c.json: {failure.strerror}" in error) == (1, True)
-    assert (f"user {os.geteuid()} must be able to" in error) == (number != errno.ENOSPC)
+    assert (f"user {os.geteuid()} must be able to" in error) == (number == errno.EACCES)
+    assert ("mount a volume" in error) == (number == errno.EROFS)
+
+
+@pytest.mark.parametrize(
+    ("file", "is_shared"), [("new/c.json", True), ("link.json", True), ("new/d.json", False)]
+)
+def test_file_of_another_instance_gets_a_warning(run, file, is_shared):
+    Path("link.json").symlink_to("new/c.json")
+    with claim_file(Path("new/c.json")):
+        code, _, error = run(*RUN, f"--file={file}", "true")
+    assert (code, "give each instance its own --file" in error) == (0, is_shared)
+    assert "warning" not in run(*RUN, f"--file={file}", "true")[2]
+
+
+def test_daemon_that_outlives_run_does_not_keep_the_file(run):
+    os.mkfifo("stop")
+    run(*RUN, "--file=c.json", "sh", "-c", "cat stop >/dev/null 2>&1 &")
+    try:
+        assert "warning" not in run(*RUN, "--file=c.json", "true")[2]
+    finally:
+        Path("stop").write_text("")
 
 
 def test_schema_change_alone_reaches_a_running_command(client, run, monkeypatch):
