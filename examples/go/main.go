@@ -25,6 +25,7 @@ type Config struct{ Greeting string }
 
 var config atomic.Pointer[Config]
 var agent = cmp.Or(os.Getenv("KVSTORE_ENDPOINTS"), "http://127.0.0.1:8500")
+var timeouts = map[string]time.Duration{"GET": 45 * time.Second, "PUT": 5 * time.Second, "DELETE": 5 * time.Second}
 var query = fmt.Sprintf("?prefix=config/base/&prefix=config/shop/&session=%x", rand.Uint64())
 
 // apply validates a document and puts it into effect. It returns the reason if it is rejected.
@@ -44,19 +45,19 @@ func backoff(failures int) time.Duration {
 	return (500*time.Millisecond + rand.N(500*time.Millisecond)) << min(failures, 3)
 }
 
-// call sends a request, and logs a failure. A 409 with a revision is a result: the document is invalid.
+// call sends a request, and logs a failure. A GET must return a revision, and its 409 is an invalid document.
 func call(method, path, etag, payload string) (response *http.Response, body []byte, ok bool) {
 	request, err := http.NewRequest(method, agent+path, strings.NewReader(payload))
 	if err == nil {
 		request.Header.Set("Authorization", "Bearer "+os.Getenv("KVSTORE_TOKEN"))
 		request.Header["If-None-Match"] = strings.Fields(etag) // An empty tag sends no header.
-		response, err = (&http.Client{Timeout: 45 * time.Second}).Do(request)
+		response, err = (&http.Client{Timeout: timeouts[method]}).Do(request)
 	}
 	if err == nil {
 		defer response.Body.Close()
 		body, err = io.ReadAll(response.Body)
-		isInvalid := response.StatusCode == http.StatusConflict && response.Header.Get("X-Kvstore-Revision") != ""
-		ok = err == nil && (response.StatusCode < 400 || isInvalid)
+		isDocument := response.Header.Get("X-Kvstore-Revision") != "" && (response.StatusCode < 400 || response.StatusCode == 409)
+		ok = err == nil && (isDocument || (method != "GET" && response.StatusCode < 400))
 	}
 	if !ok {
 		log.Printf("%s %s: %v", method, path, cmp.Or[any](err, string(body)))
@@ -64,7 +65,7 @@ func call(method, path, etag, payload string) (response *http.Response, body []b
 	return response, body, ok
 }
 
-// follow applies each change. Its first read is plain, because only that gets the agent's copy.
+// follow applies each change. Its first read does not wait, so in an outage it gets the agent's copy.
 func follow(name string, reports chan<- string) {
 	for etag, poll, rejection, failures := "", "", "", 0; ; {
 		response, body, ok := call("GET", "/v1/config"+query+"&format=json&instance="+url.QueryEscape(name)+poll, etag, "")
@@ -75,8 +76,9 @@ func follow(name string, reports chan<- string) {
 			continue
 		} else if response.StatusCode == http.StatusOK {
 			etag, rejection = response.Header.Get("ETag"), apply(body)
-		} else if response.StatusCode == http.StatusConflict {
-			json.Unmarshal(body, &invalid)
+			log.Print("new configuration: ", cmp.Or(rejection, "applied"))
+		} else if response.StatusCode == http.StatusConflict && json.Unmarshal(body, &invalid) == nil {
+			log.Print("invalid configuration: ", invalid.Message)
 		}
 		revision := response.Header.Get("X-Kvstore-Revision")
 		poll, failures = "&wait=30s&revision="+revision, 0

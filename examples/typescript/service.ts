@@ -14,7 +14,7 @@ let [report, pause, stop] = ["", new AbortController(), new AbortController()];
 
 /** Validates a document and puts it into effect. Returns the reason if it is rejected. */
 function apply(next: { greeting: string }): string {
-  if (typeof next.greeting !== "string" || !next.greeting) return "greeting must not be empty";
+  if (typeof next.greeting !== "string" || !next.greeting) return "greeting must not be empty, and must be text";
   config = next;
   return "";
 }
@@ -22,20 +22,22 @@ function apply(next: { greeting: string }): string {
 /** Doubles up to 8 s, with jitter, so that instances do not retry together. */
 const backoffMs = (failures: number) => (500 + Math.random() * 500) * 2 ** Math.min(failures, 3);
 
-/** Sends a request, and logs a failure. A 409 with a revision is a result: the document is invalid. */
+/** Sends a request, and logs a failure. A GET must return a revision, and its 409 is an invalid document. */
 async function call(method: string, path: string, body?: string, etag?: string) {
   const headers = { Authorization: `Bearer ${process.env.KVSTORE_TOKEN ?? ""}`, ...(etag && { "If-None-Match": etag }) };
+  const timeoutMs = method === "GET" ? 45_000 : 5000;
   try {
-    const response = await fetch(agent + path, { method, headers, body, signal: AbortSignal.timeout(45_000) });
+    const response = await fetch(agent + path, { method, headers, body, signal: AbortSignal.timeout(timeoutMs) });
     const result = { status: response.status, headers: response.headers, text: await response.text() };
-    if (result.status < 400 || (result.status === 409 && result.headers.has("X-Kvstore-Revision"))) return result;
+    const isDocument = result.headers.has("X-Kvstore-Revision") && [200, 304, 409].includes(result.status);
+    if (method === "GET" ? isDocument : response.ok) return result;
     throw new Error(result.text);
-  } catch (error) {
-    console.error(`${method} ${agent}${path}: ${error}`);
+  } catch (error: any) {
+    console.error(`${method} ${agent}${path}: ${error.cause ?? error}`);
   }
 }
 
-/** Applies each change. The first read is plain, because only that gets the agent's copy. */
+/** Applies each change. The first read does not wait, so in an outage it gets the agent's copy. */
 async function follow() {
   for (let etag = "", poll = "", rejection = "", failures = 0; ; ) {
     const response = await call("GET", `/v1/config${query}&format=json&instance=${name}${poll}`, undefined, etag);
@@ -47,9 +49,10 @@ async function follow() {
     if (status === 200) [etag, rejection] = [headers.get("ETag")!, apply(JSON.parse(text))];
     const [revision, rollout] = [Number(headers.get("X-Kvstore-Revision")), headers.get("X-Kvstore-Rollout") ?? ""];
     const error = status === 409 ? JSON.parse(text).message : rejection;
+    if (status !== 304) console.log(`new configuration: ${error || "applied"}`);
     report = JSON.stringify({ revision, rollout, error, service: "shop", reload: "live" });
     [poll, failures] = [`&wait=30s&revision=${revision}`, 0];
-    pause.abort();
+    pause.abort(); // Wakes `renew`, which sends the report.
   }
 }
 
@@ -70,7 +73,7 @@ async function renew() {
 
 stop.signal.onabort = () => pause.abort();
 for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stop.abort());
-const [host, port] = address.split(":");
+const [, host, port] = address.match(/^\[?(.*?)\]?:(\d+)$/) ?? [];
 createServer((_, response) => {
   response.writeHead(config ? 200 : 503, { "Content-Type": "text/plain; charset=utf-8" });
   response.end(config?.greeting ?? "no configuration yet");

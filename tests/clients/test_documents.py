@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+import sys
 import urllib.request
 from collections.abc import Iterator
 from contextlib import suppress
@@ -192,6 +193,7 @@ def test_example_follows_confirms_and_registers(language: str, url: str, tmp_pat
             assert rejected.returncode == 1
             assert b"greeting must not be empty" in rejected.stdout + rejected.stderr
             wait_for("the rollback", lambda: errors() == [""], SECONDS)
+            assert "new configuration: greeting must not be empty" in program.output()
 
             db.put("config/base/broken.json", '{"a": ')
             wait_for("the rejection", lambda: "invalid JSON" in "".join(errors()), SECONDS)
@@ -209,3 +211,24 @@ def test_example_follows_confirms_and_registers(language: str, url: str, tmp_pat
         finally:
             for each in (program, agent, cut_off):
                 each.discard()
+
+
+@pytest.mark.parametrize("language", [pytest.param("go", marks=NEEDS_GO), "typescript"])
+def test_example_rejects_a_response_of_another_server(language: str, tmp_path: Path) -> None:
+    other_port, port = free_ports(2)
+    (tmp_path / "v1").mkdir()
+    (tmp_path / "v1/config").write_text("<html>not an agent</html>")
+    serve = [sys.executable, "-m", "http.server", f"--bind={HOST}", f"--directory={tmp_path}"]
+    other = Program("other", [*serve, str(other_port)], tmp_path / "other.log")
+    variables = ["env", f"KVSTORE_ENDPOINTS=http://{HOST}:{other_port}", "KVSTORE_TOKEN="]
+    command = [*variables, *build(language, tmp_path), language, f"{HOST}:{port}"]
+    program = Program(language, command, tmp_path / "log")
+    try:
+        other.start()
+        program.start()
+        program.wait_output("<html>not an agent</html>", SECONDS)
+        assert "new configuration" not in program.output()
+        assert program.is_running
+    finally:
+        for each in (program, other):
+            each.discard()
