@@ -17,5 +17,5 @@ def why_unreadable(error: OSError) -> str:
     if error.errno in (errno.ENOENT, errno.ENOTDIR):
         return f"{reason}; correct the path, or create or mount the file"
     if error.errno == errno.EISDIR:
-        return f"{reason}; name a file instead"
+        return f"{reason}; name a file, or correct the source of its mount"
     return reason

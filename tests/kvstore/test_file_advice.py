@@ -41,7 +41,7 @@ def test_missing_file(reader: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("reader", READERS)
 def test_folder(reader: str, tmp_path: Path) -> None:
-    assert error_of(reader, tmp_path).endswith("Is a directory; name a file instead")
+    assert "Is a directory; name a file, or correct the source" in error_of(reader, tmp_path)
 
 
 @pytest.mark.parametrize("reader", READERS)

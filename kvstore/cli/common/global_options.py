@@ -447,7 +447,10 @@ def _config_hint(failure: str) -> str:
     uses_tls = _HTTPS_REQUIRED in failure or any("https://" in it for it in options.endpoints)
     if not uses_tls and options.endpoints != (DEFAULT_ENDPOINT,):
         return ""
-    return "for a cluster from 'kvstore init DIR', first run: export KVSTORE_CONFIG=DIR/admin.yaml"
+    return (
+        "for a cluster from 'kvstore init DIR', first run: export KVSTORE_CONFIG=DIR/admin.yaml "
+        "(for a service, use its own client.yaml instead)"
+    )
 
 
 def connect(options: GlobalOptions) -> Client:

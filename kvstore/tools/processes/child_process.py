@@ -60,7 +60,7 @@ def start(
 def _fix_for(program: str, error: OSError, *, is_shell: bool) -> str:
     """Return how to make a program start, or an empty string if the error has no usual fix."""
     if error.errno == errno.EACCES:
-        return f"name a file that {this_user()} may execute, or run chmod +x on it"
+        return f"name a file, and give {this_user()} execute permission on it and its folders"
     if error.errno == errno.ENOEXEC:
         return "build it for this system, or add a #! line if it is a script"
     if error.errno not in (errno.ENOENT, errno.ENOTDIR):
@@ -70,8 +70,8 @@ def _fix_for(program: str, error: OSError, *, is_shell: bool) -> str:
     if shutil.which(program):
         # The same error stands for a missing interpreter or dynamic loader (execve(2)).
         return (
-            "the file exists, but its interpreter does not: for a script, check its #! line and "
-            "that it has LF line endings; for a binary, build it statically or for this C library"
+            "the file exists, but its interpreter does not: a script needs LF line endings and the "
+            "program in its #! line; build a binary statically, or for this system's C library"
         )
     if os.sep in program:
         return "correct the program's path, and pass its arguments as separate words"

@@ -140,6 +140,7 @@ def test_forgotten_configuration_is_suggested(
     code, _, err = run(*command.split(), *options.split())
     assert code != 0
     assert ("export KVSTORE_CONFIG=DIR/admin.yaml" in err) == has_hint
+    assert ("for a service, use its own client.yaml" in err) == has_hint
 
 
 def test_health_reports_that_the_advertised_addresses_do_not_resolve(run, monkeypatch):

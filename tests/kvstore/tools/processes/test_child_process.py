@@ -142,7 +142,7 @@ def test_command_that_ignores_sigterm_is_killed_when_it_is_enforced():
         ("./server/x", b"", 0o755, "Not a directory; correct the program's path"),
         ("server", b"", 0o755, "No such file or directory; install it in PATH or give its path"),
         ("sleep 1", b"", 0o755, "No such file or directory; .* arguments as separate words"),
-        ("./server", b"#!/bin/sh\n", 0o644, r"Permission denied; name a file that user \d+ may"),
+        ("./server", b"#!/bin/sh\n", 0o644, r"Permission denied; .* give user \d+ execute"),
         ("./server", b"echo\n", 0o755, "Exec format error; .* add a #! line"),
         ("./server", b"#!/no/shell\n", 0o755, "No such file or directory; the file exists, but"),
         ("./server", b"#!/bin/sh\r\n", 0o755, "No such file or directory; .* LF line endings"),
