@@ -4,6 +4,7 @@ As with rate limits, the workers of a gateway count together, and each gateway u
 worker has a row of counters in shared memory, which only it writes::
 
     cell 0           1 while it has requests in a queue
+    4,096 cells      how many milliseconds its oldest request has waited, by the request's lane
     the other cells  its requests in flight, by a hash of the instance
 
 An instance's count is the sum of a column, so a worker that replaces a crashed one just clears its
@@ -13,16 +14,19 @@ collision does no harm. Two workers that take the last slot simultaneously admit
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 from mmap import mmap
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.shared_memory import REQUESTS_ROW_BYTES
 from kvstore.types.load_options import max_requests
 
 _COLUMNS: Final = REQUESTS_ROW_BYTES // 4
+_LANES: Final = 4096
+_FIRST_COUNT: Final = 1 + _LANES
 
 
 class RequestLimit(NamedTuple):
@@ -38,8 +42,16 @@ def limit_of(instance: ServiceInstance) -> RequestLimit | None:
     if requests is None:
         return None
     digest = blake2b(repr(instance_id(instance)).encode(), digest_size=8).digest()
-    first, second = (1 + int.from_bytes(half) % (_COLUMNS - 1) for half in (digest[:4], digest[4:]))
+    first, second = (
+        _FIRST_COUNT + int.from_bytes(half) % (_COLUMNS - _FIRST_COUNT)
+        for half in (digest[:4], digest[4:])
+    )
     return RequestLimit(requests, (first, second))
+
+
+def lane_of(instances: Sequence[ServiceInstance], retries: int) -> int:
+    """Return a column that all workers give to the requests that wait for the same instances."""
+    return 1 + crc32(repr((instance_id(instances[0]), len(instances), retries)).encode()) % _LANES
 
 
 class RequestCounts:
@@ -61,6 +73,7 @@ class RequestCounts:
             memory[start : start + REQUESTS_ROW_BYTES] = bytes(REQUESTS_ROW_BYTES)
         self._cells = memoryview(memory).cast("i")
         self._row = self._cells[worker * _COLUMNS : (worker + 1) * _COLUMNS]
+        self._waits: Mapping[int, float] = {}
         self.gateways = 1
 
     def has_room(self, limit: RequestLimit | None) -> bool:
@@ -80,6 +93,16 @@ class RequestCounts:
     def are_others_waiting(self) -> bool:
         """Whether another worker has requests in a queue."""
         return self._sum(0) > self._row[0]
+
+    def set_waits(self, waits: Mapping[int, float]) -> None:
+        """Tell all workers how many seconds this one's oldest request in each lane has waited."""
+        for lane in self._waits.keys() | waits.keys():
+            self._row[lane] = int(1000 * waits.get(lane, 0))
+        self._waits = waits
+
+    def longest_wait(self, lane: int) -> float:
+        """Return how many seconds the oldest request of all workers in a lane has waited."""
+        return max(self._cells[lane::_COLUMNS]) / 1000
 
     def _sum(self, column: int) -> int:
         return sum(self._cells[column::_COLUMNS])

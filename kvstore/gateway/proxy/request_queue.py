@@ -7,6 +7,10 @@ batch job's 32 threads and four slots, keeps its order, so that no request starv
 
 Workers cannot wake each other, so a worker polls while it has waiting requests. It reuses a slot
 that it has released immediately only if no other worker is waiting, which would otherwise starve.
+
+A free slot goes to whoever looks first, which is usually the next request of the client that has
+just released it. To keep the order across workers, each publishes its longest wait per *lane*: the
+requests that want the same instances. A request yields to one that has waited much longer.
 """
 
 from __future__ import annotations
@@ -27,6 +31,8 @@ OVERLOAD_SECONDS: Final = 4.0
 WAITING_MAX: Final = 256
 """The limit on a worker's waiting requests for one service."""
 POLL_SECONDS: Final = 0.002
+YIELD_POLLS: Final = 10
+"""One in this many polls does not yield, because a worker may hang, and two lanes may collide."""
 
 
 @dataclass(slots=True, eq=False)
@@ -36,6 +42,7 @@ class Waiter:
     Attributes:
         since: When it began to wait, on the loop's clock.
         wants: Equal for requests that can use the same instances.
+        lane: Like ``wants``, but equal in all workers.
         resume: Sends the request if an instance has room.
         shed: Rejects the request.
     """
@@ -43,6 +50,7 @@ class Waiter:
     service: str
     since: float
     wants: Hashable
+    lane: int
     resume: Callable[[], None]
     shed: Callable[[], None]
 
@@ -60,11 +68,8 @@ class _Queue:
     sent: int = 0
     overloaded_until: float = 0.0
 
-    def in_serving_order(self, now: float) -> list[Waiter]:
-        waiters = list(self.waiters)
-        if waiters[0].since + SLOW_QUEUE_SECONDS <= now < self.overloaded_until:
-            waiters.reverse()
-        return waiters
+    def serves_newest_first(self, now: float) -> bool:
+        return next(iter(self.waiters)).since + SLOW_QUEUE_SECONDS <= now < self.overloaded_until
 
     def remove(self, waiter: Waiter, now: float, *, is_sent: bool) -> None:
         sent_since = self.sent - self.waiters.pop(waiter)
@@ -90,6 +95,7 @@ class RequestQueues:
         self._queues: dict[str, _Queue] = {}
         """The queues that are not empty, by service."""
         self._is_polling = self._is_woken = False
+        self._polls = 0
 
     def __len__(self) -> int:
         return sum(len(queue.waiters) for queue in self._queues.values())
@@ -97,6 +103,10 @@ class RequestQueues:
     def take_slot(self, limit: RequestLimit) -> Slot:
         """Count a request to an instance that has room."""
         return Slot(self.counts, limit, self._on_released)
+
+    def must_yield(self, lane: int, waited_seconds: float = 0.0) -> bool:
+        """Return whether a request must leave the free slots to a much older one."""
+        return self.counts.longest_wait(lane) >= waited_seconds + SLOW_QUEUE_SECONDS
 
     def add(self, waiter: Waiter) -> None:
         """Queue a request, or shed it if its service's queue is full."""
@@ -137,21 +147,37 @@ class RequestQueues:
 
     def _poll(self) -> None:
         self._is_polling = bool(self._queues)
+        self._polls += 1
         if self._is_polling:
             self._loop.call_later(POLL_SECONDS, self._poll)
-            self._serve()
+        self._serve()
 
     def _serve(self) -> None:
         self._is_woken, now = False, self._loop.time()
-        for waiters in [queue.in_serving_order(now) for queue in self._queues.values()]:
-            unavailable: set[Hashable] = set()
-            for each in filter(self._has, waiters):
-                if now >= each.since + WAIT_SECONDS:
-                    each.shed()
-                elif each.wants not in unavailable:
+        waits: dict[int, float] = {}
+        for queue in list(self._queues.values()):
+            if not queue.waiters:
+                continue
+            if queue.serves_newest_first(now):
+                self._send(list(reversed(queue.waiters)), now, may_yield=False)
+            else:
+                may_yield = self._polls % YIELD_POLLS != 0
+                for each in self._send(list(queue.waiters), now, may_yield=may_yield):
+                    waits.setdefault(each.lane, now - each.since)
+        self.counts.set_waits(waits)
+
+    def _send(self, waiters: list[Waiter], now: float, *, may_yield: bool) -> list[Waiter]:
+        """Send or shed requests in order, and return the first that remains of each kind."""
+        blocked: dict[Hashable, Waiter] = {}
+        for each in filter(self._has, waiters):
+            if now >= each.since + WAIT_SECONDS:
+                each.shed()
+            elif each.wants not in blocked:
+                if not (may_yield and self.must_yield(each.lane, now - each.since)):
                     each.resume()
-                    if self._has(each):
-                        unavailable.add(each.wants)
+                if self._has(each):
+                    blocked[each.wants] = each
+        return list(blocked.values())
 
 
 def overload_error(service: str) -> GatewayError:

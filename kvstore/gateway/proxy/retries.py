@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.request_limit import lane_of
 from kvstore.gateway.proxy.request_queue import Waiter, overload_error
 from kvstore.gateway.telemetry.request_record import FailedAttempt, is_failure
 from kvstore.gateway.telemetry.waits import SLOW_SECONDS
@@ -126,12 +127,24 @@ class Attempts:
         """Apply ``max_requests`` to the choice of an instance."""
         dispatcher = self._dispatcher
         state = chosen and dispatcher.with_room(chosen, decision, self._tried)
+        if state is not None and self._would_overtake(state, decision):
+            state = None
         self._full = chosen if state is None else None
         if state is not None:
             self._stop_waiting(is_sent=True)
             if state.limit is not None:
                 self.slot = dispatcher.queues.take_slot(state.limit)
         return state
+
+    def _would_overtake(self, state: InstanceState, decision: Decision) -> bool:
+        """Return whether a new request would take the slot that a slow queue is waiting for."""
+        if state.limit is None or self._waiter is not None:
+            return False
+        return self._dispatcher.queues.must_yield(self._lane(state, decision))
+
+    def _lane(self, chosen: InstanceState, decision: Decision) -> int:
+        instances = decision.instances if decision.affinity is None else (chosen.instance,)
+        return lane_of(instances, len(self._tried))
 
     def wait_for_room(
         self, decision: Decision, resume: Callable[[], None], reject: Callable[[GatewayError], None]
@@ -146,6 +159,7 @@ class Attempts:
                 decision.service,
                 self._dispatcher.now(),
                 (id(decision.instances), only, self._tried),
+                self._lane(self._full, decision),
                 resume,
                 partial(self._shed, reject),
             )

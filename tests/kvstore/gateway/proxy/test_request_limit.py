@@ -35,6 +35,7 @@ class Request:
     def __init__(self, service: Service, worker: int, seconds: float | None, **fields: Any) -> None:
         self.attempts = Attempts(service.workers[worker])
         self.status, self.began, self.seconds = 0, service.timers.now, 0.0
+        self.on_finished: Callable[[], object] = lambda: None
         self._service, self._duration = service, seconds
         self._send(Decision("", "web", service.instances, b"/", Policy(), **fields))
 
@@ -55,6 +56,7 @@ class Request:
     def finish(self, status: int = 200) -> None:
         self.status, self.seconds = status, self._service.timers.now - self.began
         self.attempts.complete(status)
+        self.on_finished()
 
 
 class Service:
@@ -203,6 +205,53 @@ async def test_workers_share_the_limit_and_none_starves() -> None:
     assert sent(busy + other) == {"a": 2}
     service.wait(WAIT_SECONDS)
     assert [each.status for each in other] == [200] * 3
+
+
+@pytest.mark.parametrize("affinity", [None, 7])
+@pytest.mark.parametrize("threads", [(16, 16), (28, 4), (4, 28)])
+async def test_batch_job_keeps_its_order_across_workers(
+    threads: tuple[int, int], affinity: int | None
+) -> None:
+    """Each thread keeps its connection, and sends its next request before any worker polls."""
+    service = Service(2, a="4")
+    requests: list[Request] = []
+
+    def send(worker: int) -> None:
+        [request] = service.send(worker=worker, seconds=0.5001, affinity=affinity)
+        request.on_finished = partial(service.timers.call_later, 0.0001, partial(send, worker))
+        requests.append(request)
+
+    for worker, count in enumerate(threads):
+        for _ in range(count):
+            send(worker)
+            service.wait(0.0007)
+    service.wait(15)
+    assert {each.status for each in requests} == {0, 200}
+    # In exact order, each takes 32 / 4 * 0.5 s.
+    assert max(each.seconds for each in requests) < 5.5
+
+
+async def test_slow_queue_of_a_sticky_client_delays_no_other_on_any_worker() -> None:
+    service = Service(2, a="2", b="2")
+    service.send(3, affinity=7)
+    service.wait(1)
+    assert sent(service.send(worker=0) + service.send(worker=1)).total() == 2
+
+
+async def test_frozen_worker_does_not_block_the_others() -> None:
+    service = Service(2, a="1")
+    [holder], _ = service.send(worker=0), service.send(worker=1)
+    service.wait(1)
+    # Its polls no longer reach the shared memory, which keeps their last result.
+    frozen = service.workers[1].queues.counts = RequestCounts()
+    assert holder.attempts.state is not None
+    assert holder.attempts.state.limit is not None
+    frozen.add(holder.attempts.state.limit, 1)
+    holder.finish()
+    later = service.send(worker=0)
+    assert not sent(later)
+    service.wait(0.1)
+    assert sent(later) == {"a": 1}
 
 
 async def test_replacing_a_crashed_worker_frees_its_slots() -> None:
