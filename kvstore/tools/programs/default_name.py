@@ -45,7 +45,7 @@ def default_name() -> Iterator[str]:
 
 def _claim(name: str, claims: contextlib.ExitStack) -> bool:
     """Add a name to the claims, or return False if another process has it."""
-    if sys.platform != "linux":
+    if sys.platform != "linux" or not hasattr(socket, "AF_UNIX"):
         return True
     # An address has at most 108 bytes.
     digest = hashlib.blake2b(os.fsencode(name), digest_size=16).hexdigest()
