@@ -32,29 +32,28 @@ def default_name() -> Iterator[str]:
         ToolError: Every such name is in use.
     """
     base = f"{socket.gethostname()[:100]}-{started_pid()}"
-    with contextlib.ExitStack() as claims:
-        for number in range(1, NAMESAKES_MAX + 1):
-            name = base if number == 1 else f"{base}.{number}"
-            if _claim(name, claims):
-                if name != base:
-                    log(f"reporting as {name}, because another process is {base}")
-                yield name
-                return
-    raise ToolError(f"{NAMESAKES_MAX} processes already report as {base}; pass --instance")
+    with contextlib.ExitStack() as stack:
+        name = base
+        if sys.platform == "linux" and hasattr(socket, "AF_UNIX"):
+            # A sandbox may forbid Unix sockets, as systemd's RestrictAddressFamilies does.
+            with contextlib.suppress(OSError):
+                name = _bind_free_name(stack.enter_context(socket.socket(socket.AF_UNIX)), base)
+        if name != base:
+            log(f"reporting as {name}, because another process is {base}")
+        yield name
 
 
-def _claim(name: str, claims: contextlib.ExitStack) -> bool:
-    """Add a name to the claims, or return False if another process has it."""
-    if sys.platform != "linux" or not hasattr(socket, "AF_UNIX"):
-        return True
-    # An address has at most 108 bytes.
-    digest = hashlib.blake2b(os.fsencode(name), digest_size=16).hexdigest()
-    try:
-        with contextlib.ExitStack() as attempt:
-            claim = attempt.enter_context(socket.socket(socket.AF_UNIX))
+def _bind_free_name(claim: socket.socket, base: str) -> str:
+    """Bind a socket to the address of the first name that no other process has, and return it."""
+    for number in range(1, NAMESAKES_MAX + 1):
+        name = base if number == 1 else f"{base}.{number}"
+        # An address has at most 108 bytes.
+        digest = hashlib.blake2b(os.fsencode(name), digest_size=16).hexdigest()
+        try:
             claim.bind(f"\0kvstore/instance/{digest}")
-            claims.push(attempt.pop_all())
-    except OSError as error:
-        # A sandbox may forbid Unix sockets, as systemd's RestrictAddressFamilies does.
-        return error.errno != errno.EADDRINUSE
-    return True
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+        else:
+            return name
+    raise ToolError(f"{NAMESAKES_MAX} processes already report as {base}; pass --instance")
