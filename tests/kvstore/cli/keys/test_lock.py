@@ -88,7 +88,8 @@ def test_lock_is_released_if_the_command_cannot_start(held, run):
 
 def test_options_may_follow_the_name_but_not_the_command(held, run):
     code, _, err = run("lock", "lock", "--ttl=5", "no-such-command", "--ttl=6")
-    assert (code, err.partition(";")[0]) == (1, "Error: no-such-command: No such file or directory")
+    fix = "install it in PATH or give its path, and pass its arguments as separate words"
+    assert (code, err) == (1, f"Error: no-such-command: No such file or directory; {fix}\n")
     assert [args for name, args, _ in held.calls[1:] if name == "acquire"] == [(b"lock", b"", 5)]
 
 
