@@ -173,6 +173,30 @@ def test_service_is_registered_only_while_ready_and_starts_without_the_store(
     assert wait_for("the instance is registered", registered, WAIT_SECONDS) == [(address, ["a"])]
 
 
+def test_manual_drain_outlasts_a_restart_and_a_rejected_change(
+    cluster: Cluster, db: Store, start: Start
+) -> None:
+    drain = (f"--endpoints={cluster.urls[0]}", "service", "drain", "web", "a")
+    script = 'test "$MODE" != bad && exec sleep 600'
+    first = db.put("app/mode", "one")
+    start(
+        *("run", "--prefix=app/", "--min-uptime=0", '--ready=test "$MODE" != bad', "--instance=a"),
+        *("--service=web", f"--address={HOST}:1", "sh", "-c", script),
+    )
+    assert verdict(db, first) == ""
+
+    def statuses() -> list[str]:
+        return [each.status for each in db.instances("web")]
+
+    kvstore(*drain)
+    assert (verdict(db, db.put("app/mode", "two")), statuses()) == ("", ["draining"])
+    assert "exited with code 1" in verdict(db, db.put("app/mode", "bad"))
+    assert (verdict(db, db.put("app/mode", "three")), statuses()) == ("", ["draining"])
+    kvstore(*drain, "--undo")
+    assert verdict(db, db.put("app/mode", "four")) == ""
+    assert [each.draining for each in db.instances("web")] == [False]
+
+
 def children_of(pid: int) -> list[str]:
     command = ["ps", "-o", "pid=", "--ppid", str(pid)]
     return subprocess.run(command, capture_output=True, text=True).stdout.split()

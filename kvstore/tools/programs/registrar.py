@@ -12,13 +12,14 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.client import Client, Registration, Store
+from kvstore.client import Client
 from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.common.retry import may_repeat, print_status
 from kvstore.tools.errors import ArgumentError
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.failure_report import FailureReport
+from kvstore.tools.programs.program_registration import ProgramRegistration
 from kvstore.tools.programs.registration import report_busy, without_ipv4_brackets, without_wildcard
 from kvstore.types.service_instance import parse_instance
 
@@ -35,7 +36,7 @@ class _Period:
 
     ended: threading.Event = field(default_factory=threading.Event)
     deregistered: threading.Event = field(default_factory=threading.Event)
-    registration: Registration | None = None
+    registration: ProgramRegistration | None = None
     error: KvError | None = None
     drain_seconds: float | None = None
 
@@ -75,6 +76,7 @@ class Registrar:
         self._notifies = notifies
         self._details = details
         self._period: _Period | None = None
+        self._latest: ProgramRegistration | None = None
         self._report: FailureReport | None = None
         self._min_drain_seconds = min_drain
         self.drain_seconds = max(drain_timeout, min_drain)
@@ -93,6 +95,11 @@ class Registrar:
     def is_registered(self) -> bool:
         """Whether the store has accepted the current registration."""
         return self._period is not None and self._period.registration is not None
+
+    @property
+    def has_manual_drain(self) -> bool:
+        """Whether ``service drain`` is in effect, so that the next registration is drained too."""
+        return self._latest is not None and self._latest.has_manual_drain
 
     @property
     def error(self) -> KvError | None:
@@ -209,6 +216,8 @@ class Registrar:
                     if period.error is not None:
                         self._log(f"registered {registration.key}")
                         sd_notify.notify(sd_notify.CLEAR_STATUS)
+                    if registration.has_manual_drain:
+                        self._log(f"{self.name} stays drained until 'kvstore service drain --undo'")
                     period.error, period.registration = None, registration
                     self._mark(is_ready=not period.ended.is_set())
                     period.ended.wait()
@@ -234,23 +243,29 @@ class Registrar:
             return error.message
         return f"{error.message}; grant readwrite on the prefix services/{self._service}/"
 
-    def _leave(self, registration: Registration, seconds: float | None) -> None:
+    def _leave(self, registration: ProgramRegistration, seconds: float | None) -> None:
+        if registration.lost:
+            return
+        registration.read_drain()
         # Even a drain that does not wait notifies a rollout that the stop is planned.
-        if seconds is not None and not registration.lost:
+        if seconds is not None:
             try:
                 pending = registration.leave(seconds, min_drain=self._min_drain_seconds)
                 report_busy(pending if seconds else [])
+                registration.read_drain()
             except KvError as error:
                 self._log(f"the instance may still have requests in flight: {error.message}")
 
-    def _new_registration(self) -> Registration:
+    def _new_registration(self) -> ProgramRegistration:
         transport, details = self._transport, self._details
         self._address, details["health"] = without_wildcard(
             transport, self._address, details["health"]
         )
         self._is_resolved = True
         given = self._options | {name: each for name, each in details.items() if each or each == 0}
-        registration = Store(transport).register(self._service, self._address, **given)
+        registration = ProgramRegistration(transport, self._service, self._address, **given)
+        registration.has_manual_drain = self.has_manual_drain
+        self._latest = registration
         self.name = registration.key.partition("/")[2]
         return registration
 
