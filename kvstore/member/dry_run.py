@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 
 import msgspec
@@ -24,7 +25,7 @@ from kvstore.member.node.node import Environment
 from kvstore.member.node.overridden_data import check_overridden_data
 from kvstore.member.node.storage.bootstrap import check_no_partial_restore, check_owner, layout
 from kvstore.member.node.storage.data_dir import has_log
-from kvstore.shared.http.addresses import host_and_port, socket_path
+from kvstore.shared.http.addresses import host_and_port, is_ip_address, socket_path
 from kvstore.shared.runtime.file_checks import FileCheck, check_writable
 from kvstore.shared.runtime.json_log import STANDARD_OUTPUT
 from wal.errors import error_message
@@ -55,16 +56,26 @@ async def startup_errors(config: ServerConfig, data_directories: Mapping[str, st
 
 
 def _check_peer_ports(config: ServerConfig) -> None:
-    """Reject a peer address that one of the member's other listeners also names."""
+    """Reject a peer address that one of the member's other listeners also uses."""
     others = _fixed_addresses(
         [*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls]
     )
     for host, port in _fixed_addresses(config.listen_peer_urls):
-        if (host, port) in others:
+        if any(port == other_port and _overlap(host, other) for other, other_port in others):
             raise ConfigError(
                 f"--listen-peer-urls: port {port} of {host} is also set for clients or metrics; "
                 "use different ports"
             )
+
+
+def _overlap(host: str, other: str) -> bool:
+    """Return whether two hosts are equal, or one is the wildcard of the other's IP version."""
+    hosts = ["127.0.0.1" if each == "localhost" else each for each in (host, other)]
+    if not all(map(is_ip_address, hosts)):
+        return host == other
+    first, second = map(ip_address, hosts)
+    has_wildcard = first.is_unspecified or second.is_unspecified
+    return first == second or (has_wildcard and first.version == second.version)
 
 
 def _fixed_addresses(urls: Iterable[str]) -> list[tuple[str, int]]:

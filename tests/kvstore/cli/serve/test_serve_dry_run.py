@@ -74,6 +74,23 @@ def test_mistake_is_reported(check: Run, flags: str, message: str) -> None:
     assert message in err
 
 
+@pytest.mark.parametrize(
+    ("peer", "metrics", "overlaps"),
+    [
+        ("0.0.0.0:1", "127.0.0.1:1", True),
+        ("[::1]:1", "[::]:1", True),
+        ("localhost:1", "127.0.0.1:1", True),
+        ("127.0.0.2:1", "127.0.0.1:1", False),
+        ("0.0.0.0:1", "[::1]:1", False),
+        ("0.0.0.0:1", "127.0.0.1:2", False),
+    ],
+)
+def test_addresses_must_not_overlap(check: Run, peer: str, metrics: str, overlaps: bool) -> None:
+    flags = f"--listen-peer-urls=http://{peer}", f"--listen-metrics-urls=http://{metrics}"
+    code, _, err = check(*flags)
+    assert (bool(code), "also set" in err) == (overlaps, overlaps), err
+
+
 def test_certificate_must_work(check: Run, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
 
