@@ -63,6 +63,8 @@ PRINTED: Final = {
     "See what uses the space (disk usage)": r"node3 .*shop/",
     "Take a backup": r"Snapshot saved at friday.backup",
     "Restore a prefix from a backup": r"added shop/prod/db/host\n\+db2\n1 added",
-    "Create a production cluster with TLS": r"Created prod.*prod/n3/kvstore.yaml",
+    "Create a production cluster with TLS, and install it under systemd": (
+        r"Created prod.*prod/n3/kvstore.yaml.*install.sh --member n3"
+    ),
 }
 """A regular expression for each heading, in which a dot also matches a line break."""

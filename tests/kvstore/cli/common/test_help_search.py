@@ -89,6 +89,7 @@ def test_search_with_or_without_results_names_the_recipes(task, run):
         ("wait healthy service", "until kvstore service list"),
         ("external database", "kvstore put services/"),
         ("whoami", "kvstore auth status"),
+        ("install systemd", "kvstore init"),
     ],
 )
 def test_search_prints_the_commands_of_a_task(
