@@ -263,6 +263,7 @@ class InstanceHealth(StoredRecord):
         is_sticky: Whether its service has canaries, and clients that stay with one instance.
         last_traffic: Its requests and failures in the last 10, 20, 40 and 80 seconds before the
             rollout. Empty if a gateway or the member is older than version 0.7.0.
+        is_drained: Whether it is draining or has no weight. Members before 0.10.0 do not set it.
     """
 
     state: str = ""
@@ -277,6 +278,7 @@ class InstanceHealth(StoredRecord):
     source: Int64 = 0
     is_sticky: bool = False
     last_traffic: list[Traffic] = []
+    is_drained: bool = False
 
     @property
     def has_gateway(self) -> bool:
@@ -378,6 +380,11 @@ class InstanceReport(StoredRecord):
     def is_failing(self) -> bool:
         """Whether it is no longer ready, fails its health check, or is ejected."""
         return bool(self.unready) or (self.health is not None and self.health.is_failing)
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether it is registered, but gets neither requests nor health checks."""
+        return self.health is not None and self.health.is_drained
 
     @property
     def lacks_registration(self) -> bool:

@@ -30,6 +30,7 @@ from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.types.health_rule import GATEWAYS
+from kvstore.types.service_health import DRAINING, registered_status
 from kvstore.util.time_slicing import Budget, Sliced
 
 _STEP: Final = 32
@@ -197,6 +198,7 @@ class StatusReader:
             if (item := store.get(each.registration.encode())) is not None:
                 [state] = self._states([item])
                 each.health = self._gateways.health_of(store, each.registration, state)
+                each.health.is_drained = registered_status(item.key, item.value) == DRAINING
                 if not (request.own_checks or each.health.has_gateway):
                     each.health.state = ""
             else:

@@ -135,16 +135,18 @@ def _preference(
 ) -> tuple[bool, bool, bool, float, bytes]:
     """Return an instance's sort key.
 
-    Healthy instances come first, so that a failure can be attributed to the change. The order is
-    otherwise random for each rollout, so that one instance does not always take the risk.
+    Healthy instances that get requests come first, so that a failure shows, and can be attributed
+    to the change. The order is otherwise random for each rollout, so that one instance does not
+    always take the risk.
     """
     health = instance.health
+    lacks_requests = instance.lacks_registration or instance.is_drained
     is_starting = not instance.revision or instance.recycling
     is_unsettled = is_starting or bool(instance.error or instance.rollout)
     is_unhealthy = health is not None and health.state != t.HEALTH_PASSING
     failure_rate = health.failures / max(health.requests, 1) if health else 0
     tiebreaker = hashlib.blake2b(f"{rollout.id} {instance.id}".encode()).digest()
-    return instance.lacks_registration, is_unsettled, is_unhealthy, failure_rate, tiebreaker
+    return lacks_requests, is_unsettled, is_unhealthy, failure_rate, tiebreaker
 
 
 def _group_ids(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> dict[str, str]:

@@ -149,15 +149,17 @@ class State:
             canaries[_service_of(canary.report)].append(canary)
         for key in members | canaries:
             instances = members[key]
+            # A drained instance always looks healthy, so it is no evidence.
+            serving = [each for each in instances if not each.is_drained]
             if key not in self.services:
                 untouched = [
                     each
-                    for each in instances
+                    for each in serving
                     if not selection.was_exposed(each, tick.rollout, status, selection.LEFTOVER_MS)
                 ]
                 name = key if isinstance(key, str) else ""
                 self.services[key] = ServiceEvidence(name, untouched, tick.now)
-            stable = list(filter(self._is_stable, instances))
+            stable = list(filter(self._is_stable, serving))
             self.services[key].observe(instances, stable, tick.now)
             yield from self.services[key].judge(canaries[key], tick, is_final=is_final)
 

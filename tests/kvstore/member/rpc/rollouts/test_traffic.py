@@ -85,6 +85,19 @@ async def test_counts_are_summed_over_all_processes_unless_one_is_old(cluster: C
 
 
 @scenario(size=1)
+async def test_listing_shows_which_instances_get_no_requests(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await report(host, service="shop")
+    for field, is_drained in (
+        ('"draining":true', True),
+        ('"weight":0', True),
+        ('"weight":1', False),
+    ):
+        await host.put(KEY.encode(), b'{"address":"host:80",%b}' % field.encode())
+        assert (await status(host)).instances[0].is_drained == is_drained
+
+
+@scenario(size=1)
 async def test_record_warns_before_the_commit_unless_traffic_is_required(cluster: Cluster) -> None:
     async with running(cluster, 2) as fleet:
         host, driving = cluster[0], await fleet.begin(b"2")

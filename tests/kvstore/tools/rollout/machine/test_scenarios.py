@@ -69,6 +69,27 @@ def test_fix_gets_through_while_stable_instances_fail_their_checks() -> None:
     assert script.run(usual=IDLE, a=SLOW) == "committed"
 
 
+def drained() -> t.InstanceHealth:
+    return t.InstanceHealth(t.HEALTH_PASSING, True, traffic=IDLE, is_drained=True)
+
+
+def test_drained_instance_does_not_hide_a_shared_failure() -> None:
+    script = Script(states={"c": drained()}, bake_ms=60_000)
+    assert not script.run(3, c=IDLE)
+    script.health["a"].state = script.health["b"].state = t.HEALTH_FAILING
+    assert not script.run(30, IDLE)
+    script.health["a"].state = script.health["b"].state = t.HEALTH_PASSING
+    assert script.run(c=IDLE) == "committed"
+
+
+@pytest.mark.parametrize(("traffic", "ending"), [(GOOD, "committed"), (FAILING, "--ignore errors")])
+def test_canary_is_judged_although_its_only_peer_is_drained(
+    traffic: t.Traffic, ending: str
+) -> None:
+    script = Script("ab", states={"b": drained()}, steps=TWO_STEPS, require_traffic=True)
+    assert ending in script.run(a=traffic, b=IDLE)
+
+
 def test_outage_from_before_the_rollout_needs_no_new_evidence() -> None:
     ejected = {name: t.InstanceHealth(t.HEALTH_EJECTED, True, traffic=IDLE) for name in "bc"}
     assert Script(states=ejected).run(usual=IDLE, a=SLOW) == "committed"
