@@ -58,6 +58,7 @@ class Site:
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self._directory, self._stack = directory, stack
         self.port, self._other_port = free_ports(2)
+        self._programs: list[Program] = []
 
     def serve(self, tls: ssl.SSLContext | None = None) -> int:
         server = self._stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
@@ -74,17 +75,20 @@ class Site:
         program = Program(name, command, self._directory / f"{name}.log")
         self._stack.callback(program.discard)
         program.start()
+        self._programs.append(program)
         return program
 
     def start_rendered(self, proxy: str, instances: list[Mapping[str, object]]) -> None:
         directory = self._directory
-        (path := directory / "config").write_text(blocks(proxy)[0])
+        # Before rendering, because an instance's random port may contain the same digits.
+        template = blocks(proxy)[0].replace(":8099", f":{self._other_port}")
+        (path := directory / "config").write_text(template)
         values = {
             b"services/web/%d" % n: json.dumps(each).encode() for n, each in enumerate(instances)
         }
         text = Template(path).render({b"port": b"127.0.0.1:%d" % self.port}, values).decode()
         if proxy == "HAProxy":
-            path.write_text(text.replace("bind :", "bind ").replace("8099", str(self._other_port)))
+            path.write_text(text.replace("bind :", "bind "))
             self.start("haproxy", "-db", "-f", str(path))
             return
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
@@ -105,6 +109,14 @@ class Site:
             *(sys.executable, "-m", "kvstore", f"--endpoints={cluster.urls[0]}", "agent"),
             f"--listen={agent}",
         )
+
+    def wait_serving(self) -> None:
+        def poll() -> dict[str, Any]:
+            for each in self._programs:
+                assert each.is_running, f"{each.name} exited:\n{each.log()}"
+            return self.get()
+
+        wait_for("the proxy serves requests", poll, READY_SECONDS)
 
     def connect(self) -> closing[HTTPConnection]:
         return closing(HTTPConnection("127.0.0.1", self.port, timeout=READY_SECONDS))
@@ -145,7 +157,7 @@ def test_proxy_keeps_weights_headers_and_websockets(
         site.start_traefik(cluster)
     else:
         site.start_rendered(proxy, instances)
-    wait_for("the proxy serves requests", site.get, READY_SECONDS)
+    site.wait_serving()
 
     received = [site.get() for _ in range(100)]
     assert Counter(each["port"] for each in received)[heavy] == pytest.approx(80, abs=3)
@@ -172,6 +184,6 @@ def test_instances_with_tls_fail_no_request(
     context.load_cert_chain(*Authority(tmp_path).pair("server"))
     ports = {"https": site.serve(context)} | ({"http": site.serve()} if is_mixed else {})
     site.start_rendered(proxy, [{"address": f"{k}://127.0.0.1:{v}"} for k, v in ports.items()])
-    wait_for("the proxy serves requests", site.get, READY_SECONDS)
+    site.wait_serving()
     expected = {ports["http"]} if is_mixed and proxy == "nginx" else set(ports.values())
     assert {site.get()["port"] for _ in range(10)} == expected
