@@ -398,6 +398,13 @@ def _open(
     return log, persisted
 
 
+@pytest.fixture
+def frozen_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the log on AIO, which it leaves after a pause or a slow write."""
+    monkeypatch.setattr(wal.io_thread, "monotonic", lambda: 0.0)
+
+
+@pytest.mark.usefixtures("frozen_clock")
 def test_failed_aio_sync_stops_the_log(tmp_path: Path) -> None:
     loop = ManualLoop()
     calls = _Calls()
@@ -414,6 +421,7 @@ def test_failed_aio_sync_stops_the_log(tmp_path: Path) -> None:
     loop.close()
 
 
+@pytest.mark.usefixtures("frozen_clock")
 def test_close_syncs_queued_writes_before_the_clean_marker(
     tmp_path: Path,
 ) -> None:
