@@ -284,14 +284,18 @@ def _rate(before: Sample, after: Sample, first: int, last: int) -> float:
 def quantile(counts: Sequence[int], fraction: float) -> float | None:
     """Return a quantile of the sync durations, or None if there are none.
 
+    The slowest of several syncs never determines the result. Otherwise it would be the 99th
+    percentile of a member with fewer than 100 syncs, and one delay would look like a slow disk.
+
     Args:
         counts: The count in each bucket of ``SYNC_SECONDS_BOUNDS``. Values within a bucket are
             interpolated linearly, as in Prometheus.
         fraction: The quantile, between 0 and 1.
     """
-    left: float = fraction * sum(counts)
-    if not left:
+    total = sum(counts)
+    if not total:
         return None
+    left: float = min(fraction * total, max(total - 1, 1))
     lower: float = 0.0
     for count, upper in zip(counts, SYNC_SECONDS_BOUNDS, strict=False):
         if count and left <= count:

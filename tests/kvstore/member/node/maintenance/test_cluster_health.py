@@ -15,6 +15,7 @@ from kvstore.member.node.maintenance.member_health import (
     ClientStats,
     quantile,
 )
+from kvstore.tools.doctor.member_checks import SYNCS_MIN
 from kvstore.tools.doctor.models import Certificate, ClusterHealth, MemberHealth
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.tools.upgrade import stop_obstacle
@@ -318,9 +319,29 @@ async def test_connection_error_reaches_the_report(cluster: Cluster) -> None:
     await rejected.start()
 
 
+@scenario(1, 2)
+async def test_disk_is_slow_only_after_its_second_slow_sync(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    slow, _ = await cluster.followers()
+    for _ in range(2 * SYNCS_MIN):
+        await leader.put(b"k", b"v")
+        await asyncio.sleep(0.1)
+    usual = slow.disk_seconds
+    for expected in ([], ["disk-slow"]):
+        slow.disk_seconds = (0.4, 0.5)
+        await leader.put(b"k", b"v")
+        await asyncio.sleep(0.2)
+        slow.disk_seconds = usual
+        await asyncio.sleep(1.0)
+        assert (await members(leader))[slow.config.name].syncs in range(SYNCS_MIN, 100)
+        assert ids(await ask(leader)) == expected
+
+
 def test_sync_quantiles_come_from_the_buckets() -> None:
     counts = [0] * (len(SYNC_SECONDS_BOUNDS) + 1)
     assert quantile(counts, 0.5) is None
+    counts[1] = 1
+    assert quantile(counts, 0.5) == pytest.approx(0.0015)
     counts[1] = 98  # From 1 to 2 ms.
     counts[9] = 2  # From 256 to 512 ms.
     assert quantile(counts, 0.5) == pytest.approx(0.0015, abs=0.0001)
