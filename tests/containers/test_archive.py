@@ -17,12 +17,15 @@ from tests.containers.machines import (
     BARE,
     FORMER_COMMIT,
     MEMBERS,
+    WAIT_SECONDS,
     WITH_CLONE,
     Machines,
     build_images,
 )
 from tests.containers.project import Project
+from tests.e2e.busy_host import is_healthy
 from tests.e2e.drills.operator import blocks
+from tests.e2e.processes import wait_for
 from tests.support.tools import needs
 
 pytestmark = [
@@ -89,6 +92,14 @@ def check_encrypted_backup(machines: Machines, directory: str) -> None:
     machines.run("kvstore snapshot status latest --identity .ssh/id_ed25519")
 
 
+def wait_healthy(machines: Machines, doctor: str) -> None:
+    def poll() -> bool:
+        done = machines.attempt(doctor)
+        return is_healthy(done.returncode, done.stdout)
+
+    wait_for(doctor, poll, WAIT_SECONDS, interval=1.0)
+
+
 def running_release(machines: Machines, member: str) -> str:
     command = "xargs -0 </proc/$(systemctl show --value --property=MainPID kvstore)/cmdline"
     return machines.run(command, on=member).split("/")[4]
@@ -115,7 +126,7 @@ def test_guide_installs_a_secure_cluster_on_bare_machines(machines: Machines) ->
     state = "systemctl show --value --property=ActiveState,UnitFileState kvstore"
     assert machines.run(state, on="n1").split() == ["inactive", "disabled"]
     machines.follow(installation[-3:])
-    machines.wait(doctor)
+    wait_healthy(machines, doctor)
 
     fingerprint = "systemctl show -p MainPID kvstore; sha256sum /etc/kvstore/* /etc/default/kvstore"
     before = machines.run(fingerprint, on="n1")

@@ -11,6 +11,7 @@ import pytest
 
 from tests.containers import podman, service_images
 from tests.containers.project import WAIT_SECONDS, Project, documented, has_docker
+from tests.e2e.busy_host import check_healthy
 from tests.support.tools import needs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400)]
@@ -111,14 +112,14 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
     up, doctor, *_ = documented("deployment.md", "Docker Compose")
     project.run(up)
     project.wait_healthy(*MEMBERS)
-    assert "backup --to backups" in project.run(doctor)
+    assert "backup --to backups" in check_healthy(*project.attempt(doctor))
     project.run(
         f"{ADMIN} put config/shop/greeting hello",
         "docker compose exec -T secure1 test ! -e /etc/kvstore/ca-key.pem",
         *documented("compose.md", "Configure a client"),
         *documented("compose.md", "Back up"),
     )
-    assert "backup --to" not in project.run(doctor)
+    assert "backup --to" not in check_healthy(*project.attempt(doctor))
     token = project.run("cat shop/token").strip()
     read = (
         f"{CURL} --cacert shop/ca.pem -H 'Authorization: Bearer {token}' "

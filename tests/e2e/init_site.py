@@ -12,6 +12,7 @@ from functools import partial
 from http.client import HTTPSConnection
 from pathlib import Path
 
+from tests.e2e.busy_host import check_healthy
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import Foreground, kvstore
 from tests.e2e.processes import READY_SECONDS, wait_for, wait_settled
@@ -38,6 +39,11 @@ class Site:
         done = kvstore(*arguments, environ={"KVSTORE_CONFIG": str(self.admin)}, stdin=stdin)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout.decode()
+
+    def doctor(self, *options: str) -> str:
+        """Run ``doctor``, which must find no problem, and return its output."""
+        done = kvstore("doctor", *options, environ={"KVSTORE_CONFIG": str(self.admin)})
+        return check_healthy(done.returncode, (done.stdout + done.stderr).decode())
 
     def spawn(self, name: str, config: Path, *arguments: str) -> Foreground:
         log = self.directory / f"{name}.log"

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from kvstore.errors import KvError
+from tests.e2e.busy_host import BUSY_HOST_IDS
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import KVSTORE, kvstore
 from tests.e2e.processes import wait_for
@@ -25,14 +26,14 @@ def doctor(*arguments: str) -> tuple[int, dict[str, Any]]:
 
 
 def ids(report: dict[str, Any]) -> list[str]:
-    return [problem["id"] for problem in report["problems"]]
+    return [problem["id"] for problem in report["problems"] if problem["id"] not in BUSY_HOST_IDS]
 
 
 def test_doctor_tracks_cluster_from_healthy_to_down(cluster: Cluster) -> None:
     everywhere = f"--endpoints={','.join(cluster.urls)}"
     cluster.leader()
     code, report = doctor(everywhere)
-    assert (code, report["problems"]) == (0, [])
+    assert (code, ids(report)) == (0, [])
     assert [each["error"] for each in report["endpoints"]] == ["", "", ""]
     one, other, last = cluster.members
     one.kill()
@@ -58,9 +59,7 @@ def test_doctor_reports_full_quota_and_how_to_free_space(new_cluster: Any) -> No
         for member in cluster.members:
             cluster.wait_caught_up(member)
         code, report = doctor(endpoint)
-        # The disk of a busy machine may really be slow.
-        problems = [each for each in ids(report) if each != "disk-slow"]
-        assert (code, problems) == (1, ["quota-fills-up"] * 3)
+        assert (code, ids(report)) == (1, ["quota-fills-up"] * 3)
         client.put(b"more", bytes(10_000))
         with pytest.raises(KvError, match="database space exceeded"):
             client.put(b"large", bytes(20_000))

@@ -9,6 +9,7 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.types import PermissionType
+from tests.e2e.busy_host import check_healthy
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import wait_for
@@ -27,6 +28,8 @@ def test_credentials_without_the_root_role(new_cluster: ClusterMaker, tmp_path: 
     def run(login: dict[str, str], command: str, code: int = 0, stdin: bytes = b"") -> str:
         environ = login | {"KVSTORE_ENDPOINTS": cluster.urls[0]}
         done = kvstore(*command.split(), environ=environ, stdin=stdin)
+        if (command, code) == ("doctor", 0):
+            return check_healthy(done.returncode, (done.stdout + done.stderr).decode())
         assert done.returncode == code, done.stdout + done.stderr
         return (done.stderr if code and not done.stdout else done.stdout).decode().strip()
 

@@ -37,7 +37,7 @@ def rotate_under_load(site: Site) -> None:
             db.put(f"after/{name}", MARKER)
             file.write_bytes(base64.b64encode(key))
             site.members[name].wait_output("all log segments and snapshots are encrypted")
-    wait_for("doctor", lambda: site.run("doctor").count("(key ") == 3, READY_SECONDS)
+    wait_for("doctor", lambda: site.doctor().count("(key ") == 3, READY_SECONDS)
 
 
 def replace_and_copy_the_key_late(site: Site) -> None:

@@ -44,6 +44,9 @@ node() {
     --{listen,initial-advertise}-peer-urls=http://$2:2380 "${@:3}" &>$1.log &
   eventually "grep -q 'ready to serve' $1.log"
 }
+# Other tests can make the disk slow, and doctor would then exit with 1.
+mkdir data
+mount -t tmpfs data data
 kvstore cluster &>cluster.log &
 eventually 'grep -q "ready; try" cluster.log'
 """

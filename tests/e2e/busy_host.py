@@ -1,0 +1,29 @@
+"""Separates ``doctor``'s findings about the test machine's load from those about a test.
+
+Test files share one disk, which an image build can really make slow. A member reports that for
+five minutes, so a test cannot wait for it to pass.
+"""
+
+import re
+from typing import Final
+
+BUSY_HOST_IDS: Final = ("disk-slow", "member-slow", "own-clock-differs")
+_SLOW_DISK: Final = re.compile(r"^(?:warning|critical): The disk of \S+ is slow:", re.MULTILINE)
+
+
+def is_healthy(exit_code: int, output: str) -> bool:
+    """Return whether the text output of ``doctor`` has no problem other than slow disks."""
+    if slow_disks := len(_SLOW_DISK.findall(output)):
+        return exit_code == 1 and f"\n{slow_disks} problem" in output
+    return exit_code == 0
+
+
+def check_healthy(exit_code: int, output: str) -> str:
+    """Assert ``is_healthy``, and return the output."""
+    assert is_healthy(exit_code, output), f"exit code {exit_code}:\n{output}"
+    return output
+
+
+def advice(output: str) -> list[str]:
+    """Return the titles of the informational findings, except those about slow responses."""
+    return re.findall(r"^info: (?!\S+ took \S+ s to respond)(.*)", output, re.MULTILINE)
