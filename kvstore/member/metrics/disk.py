@@ -63,7 +63,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     ),
     counter(
         "kvstore_wal_slow_disk_total",
-        "Times that the disk stalled for an election timeout",
+        "Times that the disk stalled for an election timeout; keeps rising during a long stall",
         lambda parts: parts.disk_monitor.slow_disks_total,
         alert="any",
     ),

@@ -1,5 +1,6 @@
 """Samples this member's health statistics and keeps a few minutes of history."""
 
+import bisect
 import itertools
 import math
 from collections import deque
@@ -27,6 +28,7 @@ from kvstore.tools.doctor.models import (
     SettingValue,
     TokenExpiry,
 )
+from kvstore.tools.doctor.readiness import DISK_WAITS_SECONDS
 from kvstore.tools.doctor.setup_warnings import RETENTION_FLAG
 from kvstore.tools.doctor.token_checks import TOKENS_REPORTED_MAX
 from kvstore.version import KVSTORE_VERSION
@@ -41,6 +43,8 @@ RATE_SECONDS: Final = 2.0
 """The minimum window for a current rate."""
 FREE_SPACE_SECONDS: Final = 30.0
 """The interval between checks of the volume's free space."""
+_FIRST_STALL_BUCKET: Final = bisect.bisect_left(SYNC_SECONDS_BOUNDS, DISK_WAITS_SECONDS) + 1
+"""From this bucket on, a sync took long enough for the disk to be reported as unresponsive."""
 _SHARED_FLAGS: Final = (
     "heartbeat-interval",
     "election-timeout",
@@ -284,8 +288,8 @@ def _rate(before: Sample, after: Sample, first: int, last: int) -> float:
 def quantile(counts: Sequence[int], fraction: float) -> float | None:
     """Return a quantile of the sync durations, or None if there are none.
 
-    The slowest of several syncs never determines the result. Otherwise it would be the 99th
-    percentile of a member with fewer than 100 syncs, and one delay would look like a slow disk.
+    Among fewer than 100 syncs, the 99th percentile is the slowest one, so one delay would look like
+    a slow disk. The slowest therefore determines the result only if the disk stalled.
 
     Args:
         counts: The count in each bucket of ``SYNC_SECONDS_BOUNDS``. Values within a bucket are
@@ -295,7 +299,9 @@ def quantile(counts: Sequence[int], fraction: float) -> float | None:
     total = sum(counts)
     if not total:
         return None
-    left: float = min(fraction * total, max(total - 1, 1))
+    left: float = fraction * total
+    if total > 1 and not any(counts[_FIRST_STALL_BUCKET:]):
+        left = min(left, total - 1)
     lower: float = 0.0
     for count, upper in zip(counts, SYNC_SECONDS_BOUNDS, strict=False):
         if count and left <= count:

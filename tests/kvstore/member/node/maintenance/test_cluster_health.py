@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import bisect
 from typing import Any
 
 import pytest
@@ -335,6 +336,16 @@ async def test_disk_is_slow_only_after_its_second_slow_sync(cluster: Cluster) ->
         await asyncio.sleep(1.0)
         assert (await members(leader))[slow.config.name].syncs in range(SYNCS_MIN, 100)
         assert ids(await ask(leader)) == expected
+
+
+@pytest.mark.parametrize(
+    ("seconds", "expected"), [(0.5, 0.002), (1.0, 0.002), (1.1, 1.536), (41.0, 8.192)]
+)
+def test_slowest_of_few_syncs_counts_only_as_a_stall(seconds: float, expected: float) -> None:
+    counts = [0] * (len(SYNC_SECONDS_BOUNDS) + 1)
+    counts[1] = 49
+    counts[bisect.bisect_left(SYNC_SECONDS_BOUNDS, seconds)] = 1
+    assert quantile(counts, 0.99) == pytest.approx(expected)
 
 
 def test_sync_quantiles_come_from_the_buckets() -> None:
