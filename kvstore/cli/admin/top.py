@@ -151,8 +151,9 @@ def _print_once(source: FiguresReader, reader: UsageReader) -> int:
     write_table(HEADS, [row(member) for member in health.members])
     for table in tables(usage):
         write_table(*table)
-    if missing := notes(usage, len(health.members)):
-        write_lines(*map(escape_text, missing), stream=sys.stderr)
+    problems = [f"{each.severity}: {each.title}" for each in health.problems]
+    if lines := [*problems, *notes(usage, len(health.members))]:
+        write_lines(*map(escape_text, lines), stream=sys.stderr)
     return 0
 
 

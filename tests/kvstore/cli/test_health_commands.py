@@ -195,6 +195,14 @@ def test_top_prints_one_table_without_a_terminal(reports, run):
     assert len(json.loads(out)["members"]) == 3
 
 
+def test_top_without_a_terminal_prints_problems_to_stderr(reports, run):
+    problem = Problem(id="disk-hangs", severity="warning", title="The disk of n1 is unresponsive")
+    reports["http://127.0.0.1:2379"] = health(member(1, role="leader"), problems=(problem,))
+    code, out, err = run("top")
+    assert (code, err) == (0, "warning: The disk of n1 is unresponsive\n")
+    assert b"unresponsive" not in out
+
+
 def test_top_fails_over_and_reports_when_no_endpoint_is_left(reports, run):
     reports["http://b:2"] = HEALTHY
     assert run("top", "--endpoints=a:1,b:2")[0] == 0
