@@ -17,12 +17,11 @@ from tests.containers.machines import (
     BARE,
     FORMER_COMMIT,
     MEMBERS,
-    WAIT_SECONDS,
     WITH_CLONE,
     Machines,
     build_images,
 )
-from tests.containers.project import Project
+from tests.containers.project import WAIT_SECONDS, Project
 from tests.e2e.busy_host import is_healthy
 from tests.e2e.drills.operator import blocks
 from tests.e2e.processes import wait_for

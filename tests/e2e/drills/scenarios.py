@@ -436,7 +436,8 @@ def upgrade(site: Site) -> None:
     with site.in_production(site.directory / "former"):
         prepare, restart = blocks(UPGRADES, "Rolling upgrade")
         assert site.first_advice("client-version-differs").endswith("$ kvstore upgrade status")
-        site.operator.run(prepare)
+        assert site.run_doctor(prepare[0]) == [("client-version-differs", "info")]
+        site.operator.run(prepare[1:])
 
         def next_step() -> str:
             step = site.operator.run(prepare[-1:]).partition("Next: ")[2]

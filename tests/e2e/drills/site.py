@@ -102,7 +102,7 @@ class Site:
 
     def run_doctor(self, line: str) -> list[tuple[str, str]]:
         """Run a runbook's ``doctor``, check its exit code, and return the IDs and severities."""
-        output = self.operator.run([f"{line} -w json > doctor.json; echo exit code $?"])
+        output = self.operator.run([f"set +e; {line} -w json > doctor.json; echo exit code $?"])
         report = msgspec.json.decode((self.directory / "doctor.json").read_bytes(), type=Report)
         is_healthy = all(each.severity == "info" for each in report.problems)
         assert f"exit code {0 if is_healthy else 1}" in output.splitlines(), output

@@ -166,7 +166,7 @@ def review_who_changed_what(team: Team) -> None:
 
 
 def check_doctor(team: Team) -> None:
-    assert (findings := team.site.run_doctor("set +e; kvstore doctor")) == [], findings
+    assert (findings := team.site.run_doctor("kvstore doctor")) == [], findings
 
 
 def check_alerts(team: Team) -> None:
