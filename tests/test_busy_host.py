@@ -7,7 +7,7 @@ import pytest
 from kvstore.cli.admin import doctor
 from kvstore.tools.doctor.diagnose import Diagnosis
 from kvstore.tools.doctor.member_checks import check_member
-from tests.e2e.busy_host import advice, is_healthy
+from tests.e2e.busy_host import is_healthy, reports_nothing
 from tests.kvstore.tools.doctor.support import a_cluster, a_member
 
 
@@ -24,4 +24,5 @@ def test_only_findings_about_load_are_tolerated(
     doctor._show(diagnosis)
     output = capsys.readouterr().out
     assert is_healthy(0 if diagnosis.is_healthy else 1, output) == expected
-    assert advice(output) == []
+    if expected:
+        assert reports_nothing(output) == (not figures)

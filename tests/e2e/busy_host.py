@@ -7,7 +7,7 @@ five minutes, so a test cannot wait for it to pass.
 import re
 from typing import Final
 
-BUSY_HOST_IDS: Final = ("disk-slow", "member-slow", "own-clock-differs")
+SLOW_DISK_ID: Final = "disk-slow"
 _SLOW_DISK: Final = re.compile(r"^(?:warning|critical): The disk of \S+ is slow:", re.MULTILINE)
 
 
@@ -24,6 +24,8 @@ def check_healthy(exit_code: int, output: str) -> str:
     return output
 
 
-def advice(output: str) -> list[str]:
-    """Return the titles of the informational findings, except those about slow responses."""
-    return re.findall(r"^info: (?!\S+ took \S+ s to respond)(.*)", output, re.MULTILINE)
+def reports_nothing(output: str) -> bool:
+    """Return whether a healthy report has no informational finding either."""
+    if _SLOW_DISK.search(output):
+        return "\ninfo: " not in output
+    return "no problems found" in output

@@ -14,7 +14,7 @@ import pytest
 
 from kvstore import connect
 from kvstore.errors import KvError
-from tests.e2e.busy_host import advice
+from tests.e2e.busy_host import reports_nothing
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.init_site import NAMES, Site, repeating
@@ -151,7 +151,7 @@ def test_secure_cluster_from_creation_to_new_addresses(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path / "prod", stack, "--client-certs")
         site.start(*NAMES)
-        assert not advice(site.doctor("--cluster"))
+        assert reports_nothing(site.doctor("--cluster"))
         site.run("put", "a", "1")
         renew_under_load(site)
         serve_gateway(site)
@@ -169,5 +169,5 @@ def test_secure_cluster_from_creation_to_new_addresses(tmp_path: Path) -> None:
             moved.run("recover", *old, "--bump-revision=0", "--yes", option)
         moved.start(*NAMES)
         assert moved.run("history", "a") == history
-        assert not advice(moved.doctor("--cluster"))
+        assert reports_nothing(moved.doctor("--cluster"))
         add_member(moved)
