@@ -151,7 +151,7 @@ def test_alertmanager_example_is_valid() -> None:
 
 def test_every_alert_has_an_end_to_end_test() -> None:
     provoked = "".join(
-        (ROOT / "tests" / "e2e" / name).read_text()
+        (ROOT / "tests" / "e2e" / "monitoring" / name).read_text()
         for name in ("test_prometheus.py", "test_each_alert.py")
     )
     names = {rule["alert"] for path in ALERTS for rule in _alerts(path)}

@@ -1,4 +1,4 @@
-"""Static checks of the container files. ``tests/e2e/test_containers.py`` runs them."""
+"""Static checks of the container files. ``tests/e2e/deployment/test_containers.py`` runs them."""
 
 from __future__ import annotations
 

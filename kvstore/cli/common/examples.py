@@ -136,7 +136,7 @@ EXAMPLES: Final = {
     "completion": "source <(kvstore completion bash)",
     "help": "kvstore help rollout start\nkvstore help renew certificates",
 }
-"""A group shows its first example. ``tests/e2e/test_help_examples.py`` runs all, in this order."""
+"""A group shows its first example. ``test_help_examples.py`` runs all, in this order."""
 
 
 def example_section(ctx: click.Context) -> str:

@@ -7,7 +7,7 @@ import pytest
 
 from kvstore.cli.common.help_search import RESULTS_MAX, search_tasks
 from kvstore.cli.common.pflag import summary_of
-from tests.e2e.how_do_i import PRINTED
+from tests.e2e.manual.how_do_i import PRINTED
 from tests.kvstore.cli.support import COMMANDS
 
 

@@ -1,0 +1,1 @@
+"""End-to-end tests of the ways to deploy a cluster."""

@@ -1,0 +1,15 @@
+"""The code blocks of the guide that configures DNS resolvers."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+GUIDE: Final = (Path(__file__).parents[3] / "docs/guides/dns.md").read_text("utf-8")
+
+
+def block_with(text: str) -> str:
+    """Return the guide's code block that contains a string."""
+    (block,) = (each for each in re.findall(r"(?s)```\w+\n(.*?)```", GUIDE) if text in each)
+    return str(block)

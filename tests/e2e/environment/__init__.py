@@ -1,0 +1,1 @@
+"""End-to-end tests of processes on other platforms, and in surroundings that fail."""

@@ -1,0 +1,1 @@
+"""End-to-end tests of programs under ``run`` and ``render``."""

@@ -1,0 +1,1 @@
+"""End-to-end tests of TLS, credentials, encryption and auditing."""

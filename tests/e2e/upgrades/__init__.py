@@ -1,0 +1,1 @@
+"""End-to-end tests of upgrades, rollbacks and released formats."""
