@@ -107,7 +107,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         is_suite = item.path.name.endswith("_suite.py")
         if is_suite or _part(item.path.relative_to(TESTS.parent)) == "e2e":
             item.add_marker("e2e")
-        if is_suite or item.get_closest_marker("search"):
+        if is_suite or item.get_closest_marker("search") or item.get_closest_marker("release"):
             item.add_marker("long")
     items.sort(key=lambda item: item.get_closest_marker("e2e") is not None)
 

@@ -17,7 +17,7 @@ import pytest
 _LONG_RUNS: Final = ("long", "long and not search", "search")
 _SHORT_RUNS: Final = ("not long", "e2e and not long", "not e2e and not long")
 _SOME_LONG: Final = re.compile(
-    r"mark\.(long|search|both_loops)|only_(long|search)|scenario\(|RestClient|rest\.conftest"
+    r"mark\.(long|search|release|both_loops)|only_(long|search)|scenario\(|RestClient|rest\.conftest"
 )
 """Matches the marks, and the helpers that add long variants: seeds, loops and HTTP versions."""
 _ALL_LONG: Final = re.compile(r"^pytestmark = (\[[^]]*)?pytest\.mark\.long\b", re.MULTILINE)
