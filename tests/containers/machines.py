@@ -25,8 +25,7 @@ MEMBERS: Final = ("n1", "n2", "n3")
 OPERATOR: Final = "n9"
 
 _PACKAGES: Final = "systemd,systemd-sysv,dbus,openssh-server,sudo,ca-certificates"
-_FORMER_INSTALLATION: Final = f"""
-FROM {BARE}
+_FORMER_INSTALLATION: Final = """
 RUN apt-get update && apt-get install -y --no-install-recommends git python3-venv
 COPY clone /srv/kvstore
 WORKDIR /srv/kvstore
@@ -38,18 +37,19 @@ RUN useradd --system --user-group --home-dir /var/lib/kvstore --shell /usr/sbin/
 """
 
 
-def build_images(podman: Podman, context: Path) -> None:
-    """Build a bare machine, and one on which the former release installed itself from a clone."""
-    if not podman.has_image(BARE):
-        podman.add_debian(BARE, "bookworm", _PACKAGES)
-    if not podman.has_image(WITH_CLONE):
-        clone = (
-            f'git init -q clone && cd clone && commit=$(git -C "$0" rev-parse {FORMER_COMMIT}) '
-            '&& git fetch -q --depth=1 "$0" "$commit" && git checkout -q FETCH_HEAD'
-        )
-        subprocess.run(["sh", "-c", clone, ROOT], cwd=context, check=True)
-        (context / "Dockerfile").write_text(_FORMER_INSTALLATION)
-        podman.build(context, [WITH_CLONE])
+def build_bare_image(podman: Podman) -> None:
+    """Build a machine without kvstore or Python."""
+    podman.add_debian(BARE, "bookworm", _PACKAGES)
+
+
+def build_image_with_clone(podman: Podman, context: Path) -> None:
+    """Build a machine on which the former release installed itself from a clone."""
+    clone = (
+        f'git init -q clone && cd clone && commit=$(git -C "$0" rev-parse {FORMER_COMMIT}) '
+        '&& git fetch -q --depth=1 "$0" "$commit" && git checkout -q FETCH_HEAD'
+    )
+    subprocess.run(["sh", "-c", clone, ROOT], cwd=context, check=True)
+    podman.add_derived(WITH_CLONE, BARE, _FORMER_INSTALLATION, context)
 
 
 class Machines:

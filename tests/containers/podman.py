@@ -7,6 +7,7 @@ the host, so bridges, firewall rules and published ports stay inside it.
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import io
 import os
 import resource
@@ -20,8 +21,10 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-STORAGE: Final = ROOT / ".make" / "containers"
-"""Keeps the base image and the build cache between runs."""
+STORAGE: Final = Path(
+    os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvstore-test-images"
+)
+"""Keeps the base images and the build cache for all clones. It is safe to delete."""
 BASE_IMAGE: Final = "python:3.13-slim"
 REGISTRY_VARIABLE: Final = "BASE_IMAGE_REGISTRY"
 """Names a registry and namespace that has the official base image."""
@@ -30,6 +33,8 @@ BUILD_SECONDS: Final = 900.0
 BUILD_OPTIONS: Final = ("--format=docker", "--network=host")
 """Only builds use the machine's network."""
 
+_INPUTS_LABEL: Final = "kvstore.test.inputs"
+"""Holds the digest of everything that a base image was made from."""
 _BASE_PACKAGES: Final = (
     "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase,passwd"
 )
@@ -99,7 +104,7 @@ class Podman:
 
     def __init__(self) -> None:
         # Podman records this path in its storage, and it holds sockets, so it is fixed and short.
-        self._run = Path("/run") / f"kvstore-podman-{ROOT.stat().st_ino:x}"
+        self._run = Path("/run") / f"kvstore-podman-{_digest(STORAGE)}"
         self._namespace = self._run.name
         self.variables = os.environ | {
             "PATH": f"{self._run}/bin:{os.environ['PATH']}",
@@ -114,11 +119,12 @@ class Podman:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Create the host's network. Test files take turns, and share the build cache."""
+        """Create the host's network. Test files and clones take turns, and share the build cache."""
         STORAGE.mkdir(parents=True, exist_ok=True)
         with (STORAGE / "tests.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            self._prepare()
+            self._configure()
+            self._add_base_image()
             self.stop()
             try:
                 self._call("ip", "netns", "add", self._namespace)
@@ -127,23 +133,31 @@ class Podman:
             finally:
                 self.stop()
 
-    def has_image(self, name: str) -> bool:
-        """Return whether an earlier run has built an image."""
-        return bool(self._call("podman", "images", "--quiet", name))
-
     def add_debian(self, name: str, suite: str, packages: str) -> None:
-        """Build a minimal Debian image with these packages."""
-        archive = STORAGE / "base.tar"
-        options = ("--quiet", "--variant=apt", f"--include={packages}")
-        self._call("mmdebstrap", *options, suite, str(archive))
-        _trust_machine_authorities(archive)
+        """Build a minimal Debian image with these packages, unless the cache has it."""
+        options = ("--quiet", "--variant=apt", f"--include={packages}", suite)
+        files = _machine_authorities()
         path = "ENV PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin"
-        self._call("podman", "import", "--quiet", "--change", path, str(archive), name)
+        label = f"{_INPUTS_LABEL}={_digest(options, files, path)}"
+        if self._has_image(name, label):
+            return
+        archive = STORAGE / "base.tar"
+        self._call("mmdebstrap", *options, str(archive))
+        _append(archive, files)
+        changes = (f"--change={path}", f"--change=LABEL {label}")
+        self._call("podman", "import", "--quiet", *changes, str(archive), name)
         archive.unlink()
+
+    def add_derived(self, name: str, base: str, steps: str, context: Path) -> None:
+        """Build an image, unless the cache has it. The name must identify the context's files."""
+        base_id = self._call("podman", "image", "inspect", "--format={{.Id}}", base)
+        label = f"{_INPUTS_LABEL}={_digest(base_id, steps)}"
+        if not self._has_image(name, label):
+            (context / "Dockerfile").write_text(f"FROM {base}\n{steps}\nLABEL {label}\n")
+            self.build(context, [name])
 
     def build(self, context: Path, tags: Iterable[str]) -> None:
         """Build the image with these tags."""
-        self._prepare()
         self._call("podman", "image", "prune", "--force", "--filter=until=24h")
         names = (f"--tag={tag}" for tag in tags)
         self._call("podman", "build", *BUILD_OPTIONS, *names, str(context))
@@ -160,10 +174,10 @@ class Podman:
             self._call(*self.on_host, "podman", "network", "prune", "--force")
             self._call("ip", "netns", "delete", self._namespace)
 
-    def _prepare(self) -> None:
-        self._configure()
-        if not self.has_image(BASE_IMAGE):
-            self._add_base_image()
+    def _has_image(self, name: str, label: str) -> bool:
+        listing = ("podman", "images", "--format={{.Repository}}:{{.Tag}}")
+        names = self._call(*listing, f"--filter=label={label}").split()
+        return name in names or f"{name}:latest" in names
 
     def _configure(self) -> None:
         settings = _SETTINGS.format(
@@ -209,13 +223,22 @@ class Podman:
         return result.stdout
 
 
-def _trust_machine_authorities(archive: Path) -> None:
-    """Let pip in the image reach its index through the same proxies as this machine."""
-    if bundle := ssl.get_default_verify_paths().cafile:
-        settings = b"[global]\ncert = /etc/machine-ca.crt\ntimeout = 180\n"
-        files = {"./etc/machine-ca.crt": Path(bundle).read_bytes(), "./etc/pip.conf": settings}
-        with tarfile.open(archive, "a") as tar:
-            for name, content in files.items():
-                entry = tarfile.TarInfo(name)
-                entry.size = len(content)
-                tar.addfile(entry, io.BytesIO(content))
+def _digest(*inputs: object) -> str:
+    return hashlib.sha256(repr(inputs).encode()).hexdigest()[:8]
+
+
+def _machine_authorities() -> dict[str, bytes]:
+    """Return the files with which pip reaches its index through this machine's proxies."""
+    bundle = ssl.get_default_verify_paths().cafile
+    if not bundle:
+        return {}
+    settings = b"[global]\ncert = /etc/machine-ca.crt\ntimeout = 180\n"
+    return {"./etc/machine-ca.crt": Path(bundle).read_bytes(), "./etc/pip.conf": settings}
+
+
+def _append(archive: Path, files: dict[str, bytes]) -> None:
+    with tarfile.open(archive, "a") as tar:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))

@@ -19,7 +19,8 @@ from tests.containers.machines import (
     MEMBERS,
     WITH_CLONE,
     Machines,
-    build_images,
+    build_bare_image,
+    build_image_with_clone,
 )
 from tests.containers.project import WAIT_SECONDS, Project
 from tests.e2e.busy_host import is_healthy
@@ -50,12 +51,12 @@ print(count)
 
 
 @pytest.fixture(scope="module")
-def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[podman.Podman]:
+def engine() -> Iterator[podman.Podman]:
     if podman.problem():
         pytest.skip("needs root for Podman")
     installation = podman.Podman()
     with installation.running():
-        build_images(installation, tmp_path_factory.mktemp("machine"))
+        build_bare_image(installation)
         yield installation
 
 
@@ -140,7 +141,11 @@ def test_guide_installs_a_secure_cluster_on_bare_machines(machines: Machines) ->
     machines.run("test -s /opt/kvstore/releases/*/python/licenses/common-licenses/LGPL-2.1")
 
 
-def test_cluster_from_a_clone_upgrades_and_rolls_back_under_a_writer(machines: Machines) -> None:
+@pytest.mark.release
+def test_cluster_from_a_clone_upgrades_and_rolls_back_under_a_writer(
+    engine: podman.Podman, machines: Machines, tmp_path: Path
+) -> None:
+    build_image_with_clone(engine, tmp_path)
     machines.boot(WITH_CLONE)
     unpack, install, init, *_ = blocks(DEPLOYMENT, "systemd")[0]
     machines.follow([unpack, install, f"/opt/kvstore/bin/{init} --encrypt # on n1"])

@@ -54,7 +54,7 @@ def build_images() -> None:
     podman = Podman()
     shutil.rmtree(WORK / "images", ignore_errors=True)
     (WORK / "images").mkdir()
-    with tempfile.TemporaryDirectory() as pause:
+    with podman.running(), tempfile.TemporaryDirectory() as pause:
         shutil.copy(str(shutil.which("catatonit")), pause)
         Path(pause, "Dockerfile").write_text(PAUSE_DOCKERFILE)
         for context, tag in ((ROOT, IMAGE), (Path(pause), "localhost/pause:1")):
