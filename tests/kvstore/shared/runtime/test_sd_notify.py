@@ -3,6 +3,7 @@
 import logging
 import socket
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -35,4 +36,8 @@ def test_missing_socket_logs_a_warning(
 
 def test_nothing_is_sent_without_a_service_manager(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    notify(READY)
+    new_socket = MagicMock()
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", new_socket)
+        notify(READY)
+    new_socket.assert_not_called()
