@@ -32,8 +32,10 @@ FORMER = {
     "3d5b0532": 7,
     "aaf8a96c": 8,
     "461ea0cd": 8,
+    "9f9a255b": 8,
 }
-"""The commits to upgrade from, and their state formats."""
+"""The commits to upgrade from, oldest first, and their state formats."""
+*OLDER_RELEASES, PREVIOUS_RELEASE = FORMER
 ROOT = Path(__file__).resolve().parents[2]
 CHECKOUTS = ROOT / ".make" / "versions"
 """Keeps the compiled source of earlier versions, for all tests and later runs."""

@@ -46,4 +46,5 @@ INTENDED: Final[dict[str, list[Intended]]] = {
         ),
     ],
     "461ea0cd": [],
+    "9f9a255b": [],
 }

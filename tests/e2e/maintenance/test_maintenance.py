@@ -11,11 +11,9 @@ from tests.e2e.drills.machine import ROOT
 from tests.e2e.maintenance import runbooks
 from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
-from tests.e2e.versions import source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
-
-PREVIOUS_RELEASE = "461ea0cd"
 
 
 def test_clients_keep_running_through_every_runbook(tmp_path: Path) -> None:

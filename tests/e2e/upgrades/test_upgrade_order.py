@@ -18,11 +18,10 @@ from kvstore import connect
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import Member, Program, read_url, wait_for
 from tests.e2e.recorder import check_everywhere
-from tests.e2e.versions import START_SECONDS, Versions
+from tests.e2e.versions import PREVIOUS_RELEASE, START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-PREVIOUS_RELEASE: Final = "461ea0cd"
 PAUSE_SECONDS: Final = 0.05
 SERVICE: Final = "/v1/health/service/web?passing"
 DATABASE: Final = {"hosts": ["a", "b"]}
