@@ -119,7 +119,7 @@ class Podman:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Create the host's network. Test files and clones take turns, and share the build cache."""
+        """Create the host's network. Test files and clones take turns with the storage."""
         STORAGE.mkdir(parents=True, exist_ok=True)
         with (STORAGE / "tests.lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
