@@ -1,0 +1,19 @@
+"""Detection of PEM private keys, which are confidential even without a secret policy."""
+
+import re
+
+# A label (RFC 7468 §2), such as "RSA PRIVATE KEY", and then base64 or a header of an encrypted or
+# OpenPGP key. In a quoted string, the line break between them is escaped.
+_PRIVATE_KEY = re.compile(
+    rb"-----BEGIN [A-Z0-9 ]{0,32}PRIVATE KEY(?: BLOCK)?-----"
+    rb"(?:\s|\\[rn]?){0,256}+"
+    rb"(?:[A-Za-z0-9+/]{16}|Proc-Type:|Version:|Comment:)"
+)
+
+
+def contains_private_key(value: bytes) -> bool:
+    """Return whether a value has a PEM private key anywhere, such as after a certificate.
+
+    A comment that only mentions a key's first line does not count.
+    """
+    return _PRIVATE_KEY.search(value) is not None
