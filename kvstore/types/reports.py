@@ -16,6 +16,9 @@ REPORT_TTL_SECONDS_MAX: Final = 300
 TURN_SECONDS: Final = 120
 TURN_SECONDS_MAX: Final = 3600
 MAX_DOWN: Final = "25%"
+FILES_FORMAT: Final = "files"
+"""The format of an instance that reads each key as a file, which a later layer replaces whole.
+Members before version 0.11.0 store it, but check writes as if the instance had named none."""
 
 RELOAD_RESTART: Final = "restart"
 RELOAD_LIVE: Final = "live"
@@ -74,7 +77,7 @@ class Reporter(Record):
         main_name: For a worker, the name of its program's main process, if that reports too.
         main_session: For a worker, the session that identifies its program. A worker's own name
             ends in a hyphen and its process ID.
-        format: The format of the document that it builds from the layers, if any.
+        format: The format of the document that it builds from the layers, or ``FILES_FORMAT``.
     """
 
     prefixes: list[bytes] = []
@@ -353,6 +356,11 @@ class InstanceReport(StoredRecord):
         return self.registration.partition("/")[2].partition("/")[0]
 
     @property
+    def reads_files(self) -> bool:
+        """Whether it reads each key as a file. Instances before version 0.11.0 do not say."""
+        return self.format == FILES_FORMAT
+
+    @property
     def display_name(self) -> str:
         """Its name in messages, with its registration."""
         return with_registration(self.name, self.registration)
@@ -437,4 +445,5 @@ class InstanceReport(StoredRecord):
             "unready": self.unready,
             "requests": traffic.requests,
             "failures": traffic.failures,
+            "format": self.format,
         }

@@ -41,6 +41,7 @@ from kvstore.tools.programs.feed import Feed, log, open_feed
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.start_file import StartFile
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor, Values
+from kvstore.types import FILES_FORMAT
 
 if TYPE_CHECKING:
     from kvstore.tools.programs.probes import Probes
@@ -244,7 +245,7 @@ def run(
             name,
             cache=cache,
             turns=turns,
-            format_name=format_name or "",
+            format_name=FILES_FORMAT if directory else format_name or "",
             with_rules=files is not None,
         ) as feed,
         ChildProcess(

@@ -63,6 +63,8 @@ def write_instances(status: t.RolloutStatusResponse) -> None:
         if each.rollout and any(is_returning(each, rollout) for rollout in status.rollouts):
             state += " (still has the candidates)"
         state += "".join(f" ({note})" for note in each.notes())
+        if each.reads_files and sys.stdout.isatty():
+            state += " (reads files)"
         registration = escape_text(each.registration.partition("/")[2])
         prefixes = ",".join(map(escape_bytes, each.prefixes))
         rows.append([escape_text(each.name), registration, prefixes, state])

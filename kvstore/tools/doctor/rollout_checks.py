@@ -28,6 +28,11 @@ def check_rollouts(status: RolloutStatusResponse, unix_seconds: float = 0.0) -> 
             yield _paused(rollout)
         elif rollout.state is RolloutState.ROLLED_BACK and is_recent:
             yield _rolled_back(rollout)
+    yield from check_rejections(status)
+
+
+def check_rejections(status: RolloutStatusResponse) -> Iterator[Problem]:
+    """Report the instances that rejected values, for ``doctor`` and the console's overview."""
     if rejecting := [each for each in status.instances if each.error]:
         yield _rejecting(rejecting)
 

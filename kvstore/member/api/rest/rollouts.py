@@ -224,6 +224,7 @@ class ReportedInstance(msgspec.Struct):
     unready: str
     requests: int
     failures: int
+    format: Maybe[str] = UNSET
 
 
 class _Canary(msgspec.Struct):
