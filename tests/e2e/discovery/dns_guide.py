@@ -6,7 +6,8 @@ import re
 from pathlib import Path
 from typing import Final
 
-GUIDE: Final = (Path(__file__).parents[3] / "docs/guides/dns.md").read_text("utf-8")
+_PAGE: Final = Path(__file__).parents[3] / "docs/guides/service-discovery.md"
+GUIDE: Final = _PAGE.read_text("utf-8").partition("\n## DNS\n")[2]
 
 
 def block_with(text: str) -> str:

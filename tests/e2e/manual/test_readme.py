@@ -38,9 +38,9 @@ SHOWN: Final = {
     ),
     "docs/reference/api.md": ('"value":"Yg=="',),
     "docs/reference/cli.md": ("-hello\n+bonjour\n", "| 10.0.0.7:8080 | 10.0.0.7:8080 | b    |"),
-    "docs/reference/console.md": ('"authentication":false',),
+    "docs/guides/console.md": ('"authentication":false',),
     "docs/guides/migrating.md": ("10.0.0.7:8080",),
-    "docs/reference/python-low-level.md": ("['PUT', 'DELETE'] True\nTrue\n",),
+    "docs/reference/python-client.md": ("['PUT', 'DELETE'] True\nTrue\n",),
     "docs/reference/rest.md": ("host=db1", "event: put", "localhost"),
     "docs/operations/space.md": ("compacted revision",),
     "docs/operations/users.md": (
@@ -187,8 +187,13 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
 
 
 def shell_blocks(page: str) -> list[tuple[str, str]]:
-    """Return a page's shell blocks that need a running cluster, with their documented output."""
-    blocks = BLOCK.findall((ROOT / page).read_text())
+    """Return a page's shell blocks that need a running cluster, with their documented output.
+
+    ``PATH#HEADING`` selects the blocks from that heading on.
+    """
+    path, _, heading = page.partition("#")
+    text = (ROOT / path).read_text()
+    blocks = BLOCK.findall(text[text.index(f"# {heading}") :])
     return [(block, shown) for block, shown in blocks if not INSTALLS_OR_STARTS.search(block)]
 
 
@@ -235,7 +240,8 @@ def test_quickstart_runs_in_one_terminal(network: Network) -> None:
 
 @pytest.mark.long
 def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) -> None:
-    pages = [f"docs/guides/{name}.md" for name in ("languages", "safe-changes", "promotion")]
+    names = ("languages.md", "rollouts.md", "gitops.md#Promote staging to production")
+    pages = [f"docs/guides/{name}" for name in names]
     try:
         run_in_one_terminal(network, *pages, setup=f"export TMPDIR={tmp_path}")
     finally:
