@@ -24,7 +24,7 @@ WITH_CLONE: Final = f"{BARE}-{FORMER_COMMIT}"
 MEMBERS: Final = ("n1", "n2", "n3")
 OPERATOR: Final = "n9"
 
-_PACKAGES: Final = "systemd,systemd-sysv,dbus,openssh-server,sudo,ca-certificates"
+_PACKAGES: Final = "systemd,systemd-sysv,dbus,openssh-server,sudo,ca-certificates,rsync"
 _FORMER_INSTALLATION: Final = """
 RUN apt-get update && apt-get install -y --no-install-recommends git python3-venv
 COPY clone /srv/kvstore
