@@ -1,4 +1,4 @@
-"""The check that decides when a program has started."""
+"""The check that decides when a program has started, and whether it still responds."""
 
 from __future__ import annotations
 
@@ -18,6 +18,9 @@ from kvstore.tools.processes.shell_command import ShellCommand
 ATTEMPT_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.25
 MONITOR_SECONDS: Final = 1.0
+LIVENESS_PATH: Final = "/kvstore-livez"
+"""A path that no program handles, so that its response waits for no database."""
+LIVENESS_SECONDS: Final = 3.0
 SHELL: Final = "/bin/sh"
 FAILURES_MAX: Final = 3
 """The consecutive failures after which a program that has started is no longer ready."""
@@ -36,7 +39,7 @@ class Readiness:
     Attributes:
         problem: Why the program is not ready.
         is_passing: Whether the last attempt passed.
-        is_responding: Whether it got a response: any HTTP status, or any exit code of a command.
+        is_http: Whether the target is an ``http`` or ``https`` URL.
 
     Raises:
         ValueError: The target is empty, an invalid URL, or a command on a system without a shell.
@@ -49,7 +52,11 @@ class Readiness:
         self._attempt: ShellCommand | _Request | None = None
         self._next_at = 0.0
         self.problem = ""
-        self.is_passing = self.is_responding = False
+        self.is_passing = False
+        self.is_http = self._url is not None and self._url.scheme != "tcp"
+        self._is_responding = True
+        self._needs_liveness_request = False
+        self._liveness_request: _Request | None = None
         self._failures = 0
         self.reset()
 
@@ -61,14 +68,16 @@ class Readiness:
             if self._url is None:
                 self._attempt = ShellCommand(self._target, variables, ATTEMPT_SECONDS)
             else:
-                self._attempt = _Request(self._url, self._host)
+                self._attempt = _Request(self._url, self._host, ATTEMPT_SECONDS)
         if (problem := self._attempt.poll()) is None:
             return False
         self.is_passing = not problem
         if isinstance(self._attempt, ShellCommand):
-            self.is_responding = not self._attempt.has_timed_out
+            self._set_liveness(is_responding=not self._attempt.has_timed_out)
+        elif self.is_http and not self._attempt.has_status:
+            self._needs_liveness_request = True
         else:
-            self.is_responding = self.is_passing or self._attempt.has_status
+            self._set_liveness(is_responding=self.is_passing or self._attempt.has_status)
         self._attempt, self._next_at = None, time.monotonic() + pause_seconds
         self.problem = f"the --ready command {problem}" if self._url is None else problem
         self._failures = self._failures + 1 if problem else 0
@@ -79,18 +88,38 @@ class Readiness:
         self.poll(variables, MONITOR_SECONDS)
         return self.problem if self._failures >= FAILURES_MAX else ""
 
+    def poll_liveness(self) -> bool:
+        """Return False once the program gives no HTTP status, connection or exit code.
+
+        This follows the attempts of ``poll``. A readiness URL may wait for a database, as with
+        HikariCP's defaults, so an attempt without a status is followed by one on another path.
+        """
+        if (request := self._liveness_request) is not None:
+            if request.poll() is not None:
+                self._set_liveness(is_responding=request.has_status)
+        elif self._needs_liveness_request and self._url is not None:
+            url = self._url._replace(path=LIVENESS_PATH, query="")
+            self._liveness_request = _Request(url, self._host, LIVENESS_SECONDS)
+        return self._is_responding
+
+    def _set_liveness(self, *, is_responding: bool) -> None:
+        self._is_responding = is_responding
+        self._needs_liveness_request, self._liveness_request = False, None
+
     def reset(self) -> None:
         """Abandon the attempt in progress, whose result would describe an earlier program."""
         if isinstance(self._attempt, ShellCommand):
             self._attempt.cancel()
         self._attempt, self._next_at, self._failures = None, 0.0, 0
         self.problem = "the check has not finished"
+        self._set_liveness(is_responding=True)
 
 
 class _Request:
     """One attempt to reach a URL, on its own thread."""
 
-    def __init__(self, url: SplitResult, host: str) -> None:
+    def __init__(self, url: SplitResult, host: str, seconds: float) -> None:
+        self._seconds = seconds
         self._host = host
         self._url = url
         self._problem: str | None = None
@@ -102,7 +131,7 @@ class _Request:
 
     def _send(self) -> None:
         try:
-            result = _request(self._url, self._host)
+            result = _request(self._url, self._host, self._seconds)
             self.has_status = bool(result.status)
             problem = f"status {result.status}" if result.fault and result.status else result.fault
         except OSError as error:
@@ -110,9 +139,9 @@ class _Request:
         self._problem = problem and f"{self._url._replace(query='').geturl()}: {problem}"
 
 
-def _request(url: SplitResult, host: str) -> ProbeResult:
+def _request(url: SplitResult, host: str, seconds: float) -> ProbeResult:
     is_secure = url.scheme == "https"
-    probe = Probe(url.hostname or "", url.port or (443 if is_secure else 80), ATTEMPT_SECONDS)
+    probe = Probe(url.hostname or "", url.port or (443 if is_secure else 80), seconds)
     if url.scheme != "tcp":
         path = (url.path or "/") + (f"?{url.query}" if url.query else "")
         probe = probe._replace(

@@ -16,10 +16,9 @@ from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
-from kvstore.tools.processes.shell_command import ShellCommand
 from kvstore.tools.processes.signals import QUIT
-from kvstore.tools.programs.check_command import CheckCommand
-from kvstore.tools.programs.delivery.checking import check_files
+from kvstore.tools.programs.check_command import CheckCommand, RunningCheck
+from kvstore.tools.programs.delivery.checking import checked_path
 from kvstore.tools.programs.delivery.folder import Files, Folder
 from kvstore.tools.programs.feed import Feed, Rejected, describe, log
 from kvstore.tools.programs.files import replace_file
@@ -120,13 +119,15 @@ class Supervisor:
         self._start_file = start_file
         self._is_in_service = False
         """Whether the command has been ready since it started, and is not about to be stopped."""
-        self._was_registered = False
+        self._service = ""
+        """The registration that reports name, once the first attempt has ended."""
+        self._running_check: RunningCheck | None = None
         self._error = ""
         """Why the last effect failed, for the next observation."""
         self._cached: Version | None = None
         """The result of ``LoadCache``, for the next observation."""
         child.enforces_sigterm = True
-        child.before_stop = self._before_stop
+        child.before_stop = self._drain
 
     def run(self, view: ConfigView) -> int:
         """Run the command until it exits for a reason other than a change, and return its code.
@@ -141,10 +142,10 @@ class Supervisor:
             while machine.state.phase is not Phase.ENDED:
                 self._advance(machine)
         finally:
-            self._leave_service()
-            self._perform(Action.RESET_READINESS)
-            if self._registrar is not None:
-                self._registrar.deregister()
+            self._act(Action.RESET_READINESS)
+            self._act(Action.DEREGISTER)
+            if self._running_check is not None:
+                self._running_check.cancel()
         if machine.state.error:
             raise Rejected(machine.state.error)
         if code := child.finish():
@@ -167,6 +168,7 @@ class Supervisor:
             has_check=bool(options.check),
             start_file="" if self._start_file is None else str(self._start_file.path),
             has_readiness=self._readiness is not None,
+            has_http_readiness=self._readiness is not None and self._readiness.is_http,
             min_uptime_seconds=options.min_uptime_seconds,
             ready_seconds=options.ready_seconds,
         )
@@ -177,11 +179,9 @@ class Supervisor:
         effects: list[Effect] = []
 
         def has_advanced() -> bool:
-            effects.extend(machine.step(self._observe(state)))
-            self._update_probes(state)
-            if state.is_between_attempts:
-                service = "" if self._registrar is None else self._registrar.name
-                self._feed.source.describe(service, state.unready)
+            seen = self._observe(state)
+            effects.extend(machine.step(seen))
+            self._publish(machine, seen)
             return bool(effects) or state.phase is not phase
 
         child.survives_quit = state.is_between_attempts and self._options.stop_signal not in QUIT
@@ -190,9 +190,19 @@ class Supervisor:
         self._error, self._cached = "", None
         try:
             for effect in effects:
-                self._perform(effect)
+                self._perform(effect, state)
         except Rejected as error:
             self._error = error.message
+
+    def _publish(self, machine: Machine, seen: Observation) -> None:
+        """Update the probes and the report, which is sent only if it has changed."""
+        state = machine.state
+        if self._probes is not None:
+            self._probes.is_ready = machine.accepts_traffic(seen)
+            self._probes.is_alive = not state.is_hung
+        if state.is_between_attempts and self._registrar is not None:
+            self._service = self._registrar.name
+        self._feed.source.describe(self._service, _masked(state.reported_problem, state))
 
     # --- Observations ---
 
@@ -205,7 +215,9 @@ class Supervisor:
             has_candidates=feed.source.has_candidates,
             is_running=child.is_running,
             is_ending=child.is_ending,
+            is_in_service=self._is_in_service,
         )
+        self._observe_check(seen)
         if state.current is not None and not seen.is_running:
             seen.exit_code = child.exit_code
         if seen.has_ended and not state.is_pending:
@@ -219,21 +231,41 @@ class Supervisor:
             seen.has_turn = feed.turns.request(failing=not state.is_ready)
             if seen.has_turn and not feed.turns.is_paced:
                 seen.splay_seconds = random.Random().random() * self._options.splay_seconds
-        if state.phase is Phase.REGISTERING and (registrar := self._registrar) is not None:
-            seen.is_registering = not (registrar.is_registered or registrar.error)
-            seen.registration_error = registrar.rejection
+        self._observe_registration(seen)
         return seen
 
+    def _observe_check(self, seen: Observation) -> None:
+        if self._running_check is None:
+            return
+        try:
+            seen.is_checking = not self._running_check.poll()
+        except Rejected as error:
+            seen.error = error.message
+        if not seen.is_checking:
+            self._running_check = None
+
+    def _observe_registration(self, seen: Observation) -> None:
+        if (registrar := self._registrar) is None:
+            seen.is_registered = True
+            return
+        has_failed = registrar.error is not None
+        seen.is_registered = registrar.is_registered
+        seen.is_registering = not (seen.is_registered or has_failed)
+        seen.has_store_error = has_failed or self._feed.source.error is not None
+        seen.registration_error = registrar.rejection
+
     def _observe_readiness(self, state: State, seen: Observation) -> None:
-        readiness = self._readiness
-        variables = {} if state.current is None else self._variables(state.current)
-        if readiness is None:
+        if (readiness := self._readiness) is None:
             seen.is_ready = True
-        elif state.awaits_readiness:
+            return
+        variables = {} if state.current is None else self._variables(state.current)
+        if state.awaits_readiness:
             seen.is_ready = readiness.poll(variables)
-            seen.problem = readiness.problem
         elif self._is_monitored(state, seen):
-            seen.problem = readiness.monitor(variables)
+            seen.keeps_failing = bool(readiness.monitor(variables))
+        seen.problem, seen.is_passing = readiness.problem, readiness.is_passing
+        if self._probes is not None and state.should_respond(seen.now):
+            seen.is_responding = readiness.poll_liveness()
 
     def _is_monitored(self, state: State, seen: Observation) -> bool:
         """Return whether probes or a rollout follow the readiness of a program that has started."""
@@ -249,37 +281,9 @@ class Supervisor:
         digest = "" if view.is_cached or self._start_file is None else digest_of_view(view)
         return Version(view, values, describe(view), view.rollout, problem, digest)
 
-    # --- Probes ---
-
-    def _update_probes(self, state: State) -> None:
-        probes, readiness = self._probes, self._readiness
-        if probes is None or readiness is None or not self._is_in_service:
-            return
-        probes.is_ready = readiness.is_passing and self._is_admitted()
-        was_alive, probes.is_alive = (
-            probes.is_alive,
-            readiness.is_responding or not state.should_respond,
-        )
-        if was_alive and not probes.is_alive:
-            problem = state.good.view.redact(readiness.problem)
-            log(f"{self._options.command[0]} does not respond, so /livez fails: {problem}")
-
-    def _is_admitted(self) -> bool:
-        """Return whether the store has ever accepted the instance, or is unavailable."""
-        if (registrar := self._registrar) is None:
-            return True
-        self._was_registered |= registrar.is_registered
-        has_failed = registrar.error is not None or self._feed.source.error is not None
-        return self._was_registered or (has_failed and not registrar.rejection)
-
-    def _leave_service(self) -> None:
-        self._is_in_service = False
-        if self._probes is not None:
-            self._probes.is_ready, self._probes.is_alive = False, True
-
     # --- Effects ---
 
-    def _perform(self, effect: Effect) -> None:
+    def _perform(self, effect: Effect, state: State) -> None:
         feed = self._feed
         match effect:
             case Check(version):
@@ -303,8 +307,8 @@ class Supervisor:
                     self._registrar.fail(reason)
             case SaveStarts(starts, is_starting) if self._start_file is not None:
                 self._start_file.save(starts, is_starting=is_starting)
-            case Log(message):
-                log(message)
+            case Log(message, problem):
+                log(f"{message}: {_masked(problem, state)}" if problem else message)
             case Action():
                 self._act(effect)
 
@@ -314,6 +318,12 @@ class Supervisor:
                 self._is_in_service = True
                 if self._registrar is not None:
                     self._registrar.register()
+            case Action.DRAIN:
+                self._drain()
+            case Action.DEREGISTER:
+                self._leave_service()
+                if self._registrar is not None:
+                    self._registrar.deregister()
             case Action.RELEASE_TURN:
                 self._feed.turns.release()
             case Action.RESET_READINESS if self._readiness is not None:
@@ -325,14 +335,8 @@ class Supervisor:
             check = CheckCommand(
                 self._options.check, self._options.ready_seconds, "--ready-timeout"
             )
-            check_files(check, self._folder, version.values, self._await)
-
-    def _await(self, command: ShellCommand) -> str:
-        """Handle signals until a shell command ends, and return how it failed."""
-        self._child.wait(lambda: self._child.is_ending or command.poll() is not None)
-        problem = command.poll()
-        command.cancel()
-        return "was interrupted" if problem is None else problem
+            path = checked_path(self._folder, version.values, is_in_place=check.is_in_place)
+            self._running_check = RunningCheck(check, path)
 
     def _reload(self, version: Version) -> None:
         self._write(version)
@@ -343,7 +347,13 @@ class Supervisor:
             log(f"sending {signal.Signals(number).name} for {version.label}")
             self._child.send(number)
 
-    def _before_stop(self) -> None:
+    def _leave_service(self) -> None:
+        """Update the probes immediately, because the machine takes no step during a stop."""
+        self._is_in_service = False
+        if self._probes is not None:
+            self._probes.is_ready, self._probes.is_alive = False, True
+
+    def _drain(self) -> None:
         """Drain the instance, and give the service manager time to notice that it is not ready."""
         is_probed = self._probes is not None and self._is_in_service
         drained_at = self._clock() + self._options.min_drain
@@ -361,9 +371,7 @@ class Supervisor:
         """
         self._feed.turns.take()
         if not self._child.is_running:
-            self._leave_service()
-            if self._registrar is not None:
-                self._registrar.deregister()
+            self._act(Action.DEREGISTER)
         self._child.stop()
         self._write(version)
         extra = {} if self._env_file is None else {ENV_FILE_VARIABLE: str(self._env_file)}
@@ -382,3 +390,10 @@ class Supervisor:
 
     def _variables(self, version: Version) -> Mapping[str, str]:
         return version.values if self._folder is None else {}
+
+
+def _masked(problem: str, state: State) -> str:
+    """Mask the secret values that a check's output may quote."""
+    if not problem:
+        return ""
+    return state.good.view.redact((state.current or state.good).view.redact(problem))

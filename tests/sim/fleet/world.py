@@ -166,7 +166,7 @@ class World:
     def _patched(self) -> Iterator[None]:
         """Replace the clock, network and randomness that the supervisor's parts use directly."""
 
-        def request(url: Any, _host: str) -> Any:
+        def request(url: Any, _host: str, _seconds: float) -> Any:
             return SimpleNamespace(poll=self.instances[url.hostname].probe, has_status=False)
 
         with (

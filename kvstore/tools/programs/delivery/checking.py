@@ -7,13 +7,11 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from kvstore.shared.runtime.portable import try_lock
-from kvstore.tools.processes.shell_command import ShellCommand
-from kvstore.tools.programs.check_command import CheckCommand
 from kvstore.tools.programs.delivery.folder import Files, Folder
 from kvstore.tools.programs.delivery.names import folders_of
 from kvstore.tools.programs.feed import Rejected
@@ -24,23 +22,22 @@ USER_FILE_BYTES_MAX: Final = 1 << 20
 """A larger file of the user is data, and is not searched for includes."""
 
 
-def check_files(
-    check: CheckCommand, folder: Folder, files: Files, wait: Callable[[ShellCommand], str]
-) -> None:
-    """Run a check on a version. Files that pass a check in place stay installed.
+@contextlib.contextmanager
+def checked_path(folder: Folder, files: Files, *, is_in_place: bool) -> Iterator[Path]:
+    """Provide the path at which to check a version. Files that pass in place stay installed.
 
     Raises:
-        Rejected: The check failed. The folder has its previous files.
+        Rejected: The block raised it. The folder has its previous files.
     """
     files = folder.locate(files)
-    if not check.is_in_place:
+    if not is_in_place:
         with file_errors(folder.root / folder.only), _staged(folder, files) as staged:
-            check.run(staged / folder.only, wait)
+            yield staged / folder.only
         return
     previous = folder.installed()
     folder.install(files)
     try:
-        check.run(folder.root / folder.only, wait)
+        yield folder.root / folder.only
     except Rejected:
         folder.install(previous)
         raise

@@ -27,9 +27,16 @@ class Observation(msgspec.Struct, kw_only=True):
         exit_code: The code of a program that was started and has exited.
         is_ending: Whether ``run`` was asked to exit.
         is_ready: Whether a program that was not ready has just passed its check.
-        problem: Why the program is not ready yet, or keeps failing its check since.
+        problem: Why the latest readiness check failed.
+        keeps_failing: Whether a program that was ready has failed several checks in a row.
+        is_passing: Whether its latest readiness check passed.
+        is_responding: False if probes are served, and the program is known not to respond.
+        is_in_service: Whether ``REGISTER`` is in effect. A withdrawal or any stop ends that.
+        is_checking: Whether ``--check`` is still running.
         has_turn: Whether the requested turn has come.
         splay_seconds: The delay that replaces a turn if the cluster grants none.
+        is_registered: Whether the store has accepted the registration, or none is needed.
+        has_store_error: Whether the registration or the feed has failed.
         is_registering: Whether the first attempt to register is still in flight.
         registration_error: Why the store rejects the registration. An outage is not a rejection.
     """
@@ -44,8 +51,15 @@ class Observation(msgspec.Struct, kw_only=True):
     is_ending: bool = False
     is_ready: bool = False
     problem: str = ""
+    keeps_failing: bool = False
+    is_passing: bool = False
+    is_responding: bool = True
+    is_in_service: bool = False
+    is_checking: bool = False
     has_turn: bool = False
     splay_seconds: float = 0.0
+    is_registered: bool = False
+    has_store_error: bool = False
     is_registering: bool = False
     registration_error: str = ""
 
@@ -61,7 +75,7 @@ class Observation(msgspec.Struct, kw_only=True):
 
 
 class Check(msgspec.Struct, frozen=True):
-    """Run ``--check`` on a version, unless the cache shows that it has worked. This can fail."""
+    """Start ``--check``, unless the cache shows that the version has worked. This can fail."""
 
     version: Version
 
@@ -117,15 +131,18 @@ class SaveStarts(msgspec.Struct, frozen=True):
 
 
 class Log(msgspec.Struct, frozen=True):
-    """Print a message."""
+    """Print a message, and then a problem, in which secret values are masked."""
 
     message: str
+    problem: str = ""
 
 
 class Action(enum.Enum):
     """The effects without arguments."""
 
     REGISTER = enum.auto()
+    DRAIN = enum.auto()
+    DEREGISTER = enum.auto()
     RELEASE_TURN = enum.auto()
     RESET_READINESS = enum.auto()
 

@@ -1,17 +1,41 @@
 """The phases of ``kvstore run``, and what it remembers between them.
 
-Each *attempt* gives one version to the program, and passes through the phases on the right::
+Each *attempt* gives one version to the program. ``TRANSITIONS`` enforces this table::
 
-     NEW ──────────────────────────────────▶ CHECKING ──▶ SIGNALING
-                                             ▲   │            │
-     IDLE ──▶ AWAITING_TURN ──▶ SPLAYING ────┘   ▼            ▼
-     │  ▲           │                        LAUNCHING    RELOADING
-     │  │           ▼                            ▼            │
-     │  ├────── REFRESHING                    STARTING ◀──────┘
-     ▼  │                                        ▼
-  ENDED └───────────────── REGISTERING ◀───── SETTLING
+    phase           event                               next phase
+    ─────────────   ─────────────────────────────────   ──────────────────────────────────
+    NEW             the first values are valid          CHECKING or LAUNCHING
+    IDLE            new values arrive                   AWAITING_TURN
+    AWAITING_TURN   the turn comes                      SPLAYING
+    SPLAYING        the delay ends                      CHECKING, LAUNCHING or SIGNALING
+    these three     the current values arrive again     REFRESHING, and then IDLE
+                    a late program becomes ready        IDLE
+                    a crash that other values may fix   CHECKING or LAUNCHING
+    CHECKING        --check passes                      LAUNCHING or SIGNALING
+    LAUNCHING       the program runs                    STARTING
+    SIGNALING       the program has the new files       RELOADING
+    RELOADING       --min-uptime passes                 STARTING
+    STARTING        the program is ready                SETTLING
+                    the change is undone                IDLE
+    SETTLING        --min-uptime passes                 REGISTERING
+    REGISTERING     the store responds, or is down      IDLE
+    any attempt     the first start fails               LOADING_CACHE
+                    a change fails                      LAUNCHING, or IDLE if undisturbed
+                    a recovery fails                    IDLE
+    LOADING_CACHE   there are values to try             CHECKING or LAUNCHING
+                    there are none, but a program runs  IDLE
+    any phase       a stop, or nothing is left to run   ENDED
 
-An attempt can fail in any of its phases. Its ``Purpose`` decides what follows.
+The generated tests check these invariants:
+
+- Values are reported as applied only while the program serves them, and otherwise as rejected.
+- Values that fail ``--check`` never reach the program, and stop nothing.
+- A serving program is stopped only in its turn, and a registered one only after a drain.
+- A program that has exited is neither registered nor ready, in any phase.
+- ``/livez`` fails only for a program that does not respond, and never during a start or reload.
+  With an HTTP check, a start ends at ``--ready-timeout`` if no other values are left to try.
+- A slow start says which check fails, and a program that serves reports no such problem.
+- After any bad values, crashes and kills, the program serves again.
 """
 
 from __future__ import annotations
@@ -27,6 +51,8 @@ if TYPE_CHECKING:
 
 UNFINISHED_STARTS_MAX: Final = 2
 """The unfinished starts after which values are abandoned. One may have been a reboot."""
+EXPLAIN_SECONDS: Final = 3.0
+"""How long a start may take before its failing check is shown, and how often that is updated."""
 
 
 class Phase(enum.Enum):
@@ -46,6 +72,32 @@ class Phase(enum.Enum):
     SPLAYING = "a random delay, in place of a turn"
     REFRESHING = "the result of rewriting unchanged values, which may have become secret"
     ENDED = "nothing"
+
+
+_AFTER_FAILURE: Final = {Phase.LOADING_CACHE, Phase.LAUNCHING, Phase.IDLE}
+_AFTER_CHANGE: Final = {
+    Phase.CHECKING,
+    Phase.LAUNCHING,
+    Phase.SIGNALING,
+    Phase.REFRESHING,
+    Phase.IDLE,
+}
+TRANSITIONS: Final = {
+    Phase.NEW: {Phase.CHECKING, Phase.LAUNCHING, Phase.LOADING_CACHE},
+    Phase.IDLE: {Phase.AWAITING_TURN, *_AFTER_CHANGE},
+    Phase.AWAITING_TURN: {Phase.SPLAYING, *_AFTER_CHANGE},
+    Phase.SPLAYING: _AFTER_CHANGE,
+    Phase.REFRESHING: {Phase.IDLE, Phase.LAUNCHING},
+    Phase.CHECKING: {Phase.LAUNCHING, Phase.SIGNALING, *_AFTER_FAILURE},
+    Phase.LAUNCHING: {Phase.STARTING, *_AFTER_FAILURE},
+    Phase.SIGNALING: {Phase.RELOADING, *_AFTER_FAILURE},
+    Phase.RELOADING: {Phase.STARTING, *_AFTER_FAILURE},
+    Phase.STARTING: {Phase.SETTLING, *_AFTER_FAILURE},
+    Phase.SETTLING: {Phase.REGISTERING, *_AFTER_FAILURE},
+    Phase.REGISTERING: {Phase.IDLE, *_AFTER_FAILURE},
+    Phase.LOADING_CACHE: {Phase.CHECKING, *_AFTER_FAILURE},
+}
+"""The phases that can follow each phase, in addition to ENDED."""
 
 
 class Purpose(enum.Enum):
@@ -82,6 +134,11 @@ class Version(msgspec.Struct, frozen=True):
         """Return whether the program would read the same values from both versions."""
         return other is not None and (self is other or self.values == other.values)
 
+    @property
+    def rollout_ids(self) -> set[str]:
+        """The IDs in ``rollout``."""
+        return set(self.rollout.split(",")) - {""}
+
 
 class Starts(msgspec.Struct, frozen=True, omit_defaults=True):
     """The record of a command line that has been ready, which outlasts a kill of ``run``.
@@ -103,6 +160,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         reloads: Whether the program loads a change without a restart.
         has_files: Whether it reads files instead of variables.
         has_readiness: Whether it has a readiness check. Otherwise it is ready once it runs.
+        has_http_readiness: Whether that check is an HTTP request.
         has_check: Whether new files must pass ``--check``.
         start_file: The file of ``Starts``, for messages.
     """
@@ -111,6 +169,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     reloads: bool
     has_files: bool
     has_readiness: bool
+    has_http_readiness: bool
     has_check: bool
     start_file: str
     min_uptime_seconds: float
@@ -123,12 +182,16 @@ class Attempt(msgspec.Struct):
     Attributes:
         is_reload: Whether the running program has received the version without a restart.
         failure: Why a first start has failed, while the cache is loaded.
+        problem: The failing readiness check, as it was last shown.
+        explain_at: When a different problem may be shown.
     """
 
     version: Version
     purpose: Purpose
     is_reload: bool = False
     failure: str = ""
+    problem: str = ""
+    explain_at: float = math.inf
 
 
 class State(msgspec.Struct, kw_only=True):
@@ -144,6 +207,9 @@ class State(msgspec.Struct, kw_only=True):
             until then the first one.
         stable: The files that were good before those candidates, until their rollouts end.
         is_ready: Whether the program has been ready since it was given ``current``.
+        respond_by: When it must respond, even if it has not been ready.
+        is_hung: Whether ``/livez`` fails.
+        was_registered: Whether the store has ever accepted the instance.
         unready: Why a canary is no longer ready. It is kept until its rollout ends.
         starts: The saved record, or None if the command line has never been ready.
         abandoned: The digest of values whose starts have killed earlier processes, until another
@@ -160,6 +226,9 @@ class State(msgspec.Struct, kw_only=True):
     good: Version
     stable: Version | None = None
     is_ready: bool = False
+    respond_by: float = math.inf
+    is_hung: bool = False
+    was_registered: bool = False
     unready: str = ""
     starts: Starts | None = None
     abandoned: str = ""
@@ -180,10 +249,22 @@ class State(msgspec.Struct, kw_only=True):
         """Whether the machine needs to know when the program is ready."""
         return not self.is_ready and (self.phase is Phase.STARTING or self.is_between_attempts)
 
+    def should_respond(self, now: float) -> bool:
+        """Return whether a program that does not respond is hung, and not starting or reloading."""
+        if self.is_ready:
+            return self.phase not in (Phase.SIGNALING, Phase.RELOADING)
+        has_nothing_to_try = self.phase is Phase.IDLE and not self.is_pending
+        return has_nothing_to_try and now >= self.respond_by
+
     @property
-    def should_respond(self) -> bool:
-        """Whether a program that does not respond is hung, and not starting or reloading."""
-        return self.is_ready and self.phase not in (Phase.SIGNALING, Phase.RELOADING)
+    def reported_problem(self) -> str:
+        """The failing check that a canary reports to its rollout."""
+        if self.phase is not Phase.STARTING:
+            return self.unready
+        # A rollout that the instance has already confirmed would take a slow reload for harm.
+        rollouts = self.attempt.version.rollout_ids
+        is_new = self.attempt.purpose is Purpose.FIRST or rollouts.isdisjoint(self.good.rollout_ids)
+        return self.attempt.problem if rollouts and is_new else ""
 
     @property
     def runs_newest(self) -> bool:

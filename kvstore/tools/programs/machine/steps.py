@@ -20,6 +20,8 @@ from kvstore.tools.programs.machine.effects import (
     Write,
 )
 from kvstore.tools.programs.machine.state import (
+    EXPLAIN_SECONDS,
+    TRANSITIONS,
     UNFINISHED_STARTS_MAX,
     Attempt,
     Phase,
@@ -51,13 +53,18 @@ class Machine:
             state.newest, state.is_pending = seen.change, True
             if seen.change.digest != state.abandoned:
                 state.abandoned = ""
-        match state.phase:
+        state.was_registered |= seen.is_registered
+        effects = self._transition(seen)
+        return [*self._judge_liveness(seen), *effects]
+
+    def _transition(self, seen: Observation) -> list[Effect]:
+        match self.state.phase:
             case Phase.NEW:
                 return self._begin(seen)
             case Phase.LOADING_CACHE:
                 return self._fall_back(seen)
             case Phase.CHECKING:
-                return self._checked(seen)
+                return self._checking(seen)
             case Phase.LAUNCHING | Phase.SIGNALING:
                 return self._delivered(seen)
             case Phase.RELOADING | Phase.STARTING | Phase.SETTLING | Phase.REGISTERING:
@@ -72,7 +79,23 @@ class Machine:
                 return []
 
     def _enter(self, phase: Phase, deadline: float = math.inf) -> None:
-        self.state.phase, self.state.deadline = phase, deadline
+        state = self.state
+        assert phase is Phase.ENDED or phase in TRANSITIONS[state.phase], (state.phase, phase)
+        state.phase, state.deadline = phase, deadline
+
+    # --- Probes ---
+
+    def accepts_traffic(self, seen: Observation) -> bool:
+        """Return the result of ``/readyz``. A new instance must register, except in an outage."""
+        is_outage = seen.has_store_error and not seen.registration_error
+        return seen.is_in_service and seen.is_passing and (self.state.was_registered or is_outage)
+
+    def _judge_liveness(self, seen: Observation) -> list[Effect]:
+        state, was_hung = self.state, self.state.is_hung
+        state.is_hung = state.should_respond(seen.now) and not seen.is_responding
+        if state.is_hung and not was_hung:
+            return [Log(f"{self._settings.name} does not respond, so /livez fails", seen.problem)]
+        return []
 
     # --- Between attempts ---
 
@@ -88,9 +111,9 @@ class Machine:
             state.is_pending |= state.newest.matches(state.current)
             self._enter(Phase.IDLE)  # A turn that it had as a failing instance is void.
             return [Action.REGISTER, Log(f"{name} is ready"), Action.RELEASE_TURN]
-        if seen.has_candidates and seen.problem and state.runs_newest and not state.unready:
+        if seen.has_candidates and seen.keeps_failing and state.runs_newest and not state.unready:
             state.unready = seen.problem
-            return [Log(f"{name} is no longer ready: {seen.problem}")]
+            return [Log(f"{name} is no longer ready", seen.problem)]
         return []
 
     def _schedule(self, seen: Observation) -> list[Effect]:
@@ -129,7 +152,7 @@ class Machine:
             return self._end()
         if not seen.has_crashed:
             return self._finished()
-        reason = f"{self._settings.name} exited with code {seen.exit_code}"
+        reason = self._exit_reason(seen)
         withdrawal = Withdraw(reason)
         if state.is_pending and self._has_new_values():
             return [withdrawal, *self._change(seen)]  # It is down already, so it needs no turn.
@@ -137,6 +160,9 @@ class Machine:
             state.good = state.stable
             return [withdrawal, Reject(state.newest, reason), *self._return_to_good()]
         return [withdrawal, *self._end()]
+
+    def _exit_reason(self, seen: Observation) -> str:
+        return f"{self._settings.name} exited with code {seen.exit_code}"
 
     def _finished(self) -> list[Effect]:
         """End after a job. Without a readiness check, it only seemed ready by taking long."""
@@ -180,9 +206,16 @@ class Machine:
         self._enter(Phase.CHECKING)
         return [Check(self.state.attempt.version)]
 
-    def _checked(self, seen: Observation) -> list[Effect]:
+    def _checking(self, seen: Observation) -> list[Effect]:
+        """Wait for the check. If the program exits, the result decides which values restart it."""
         if seen.is_ending:
             return self._end()
+        effects: list[Effect] = []
+        if seen.is_in_service and not seen.is_running:
+            effects = [Withdraw(self._exit_reason(seen)) if seen.has_crashed else Action.DEREGISTER]
+        return effects if seen.is_checking else [*effects, *self._checked(seen)]
+
+    def _checked(self, seen: Observation) -> list[Effect]:
         return self._failed(seen, seen.error) if seen.error else self._deliver(seen)
 
     def _deliver(self, seen: Observation) -> list[Effect]:
@@ -249,13 +282,20 @@ class Machine:
             state.attempt.is_reload = True
             self._enter(Phase.RELOADING, seen.now + settings.min_uptime_seconds)
         else:
-            self._enter(Phase.STARTING, seen.now + settings.ready_seconds)
+            self._await_readiness(seen)
         return []
+
+    def _await_readiness(self, seen: Observation) -> None:
+        state = self.state
+        self._enter(Phase.STARTING, seen.now + self._settings.ready_seconds)
+        state.attempt.explain_at = seen.now + EXPLAIN_SECONDS
+        if self._settings.has_http_readiness:
+            state.respond_by = state.deadline
 
     def _coming_up(self, seen: Observation) -> list[Effect]:
         phase, is_due = self.state.phase, seen.now >= self.state.deadline
         if phase is Phase.RELOADING and is_due:
-            self._enter(Phase.STARTING, seen.now + self._settings.ready_seconds)
+            self._await_readiness(seen)
             return [self._forget_readiness()]
         if phase is Phase.STARTING:
             return self._starting(seen)
@@ -275,10 +315,25 @@ class Machine:
         if state.is_on_trial and state.is_pending and state.newest.matches(state.good):
             return self._rest()  # The change was undone, so its result no longer matters.
         if seen.now < state.deadline:
-            return []
+            return self._explain(seen)
         limit = f"{settings.ready_seconds:g}s (--ready-timeout)"
         reason = f"{settings.name} was not ready within {limit}"
-        return [Withdraw(reason), *self._failed(seen, f"{reason}: {seen.problem}")]
+        details = f"{reason}: {seen.problem}"
+        if state.attempt.is_reload:
+            # The program still has callers. The rejection goes first, because a rollout would take
+            # the drain for a planned stop, and give the change to another instance.
+            rejection = Reject(state.attempt.version, details)
+            return [rejection, Action.DRAIN, Withdraw(reason), *self._return_to_good()]
+        return [Withdraw(reason), *self._failed(seen, details)]
+
+    def _explain(self, seen: Observation) -> list[Effect]:
+        """Show which check a slow start or reload is waiting for."""
+        attempt, settings = self.state.attempt, self._settings
+        if seen.now < attempt.explain_at or seen.problem == attempt.problem:
+            return []
+        attempt.problem, attempt.explain_at = seen.problem, seen.now + EXPLAIN_SECONDS
+        limit = f"{settings.ready_seconds:g}s (--ready-timeout)"
+        return [Log(f"waiting up to {limit} for {settings.name} to be ready", seen.problem)]
 
     def _interrupted(self, seen: Observation) -> list[Effect]:
         """Judge a program that has exited during an attempt."""
@@ -299,7 +354,7 @@ class Machine:
         else:
             since = "the change" if purpose is Purpose.CHANGE else "starting"
             when = f"within {settings.min_uptime_seconds:g}s of {since}"
-        reason = f"{settings.name} exited with code {seen.exit_code} {when}"
+        reason = f"{self._exit_reason(seen)} {when}"
         return [Withdraw(reason), *self._failed(seen, reason)]
 
     # --- The end of an attempt ---
@@ -338,7 +393,7 @@ class Machine:
             return [LoadCache(attempt.version)]
         if attempt.purpose is Purpose.RECOVERY:
             self._enter(Phase.IDLE)
-            return [Log(reason)]
+            return [Log("the last good values failed too", reason)]
         is_undisturbed = seen.is_running and state.good.matches(state.current)
         if is_undisturbed and not attempt.is_reload:
             return [Reject(attempt.version, reason), *self._rest()]

@@ -55,6 +55,7 @@ class Scene:
 
     problem, failure, error, is_paced, is_registered = "status 503", "", None, True, False
     rejection, name, has_candidates = "", "shop/1", False
+    is_http = is_passing = False
 
     def __init__(self, env_file):
         self.env_file = env_file
@@ -215,6 +216,12 @@ def test_command_that_is_never_ready_is_rejected_within_one_turn(scene):
         *("take", "drain", TERM, "start hang", reason),
         *("take", TERM, "start a", "ready", "register", "release"),
     ]
+
+
+def test_late_reload_is_rejected_and_then_drained(scene: Scene) -> None:
+    scene.run("a", "hang", reload_signal=HUP, is_service=True)
+    reason = "rejected: server was not ready within 0s (--ready-timeout): status 503"
+    assert scene.log[6:12] == [HUP, reason, "drain", "take", TERM, "start a"]
 
 
 def test_rollback_does_not_wait_for_the_ready_timeout(scene):

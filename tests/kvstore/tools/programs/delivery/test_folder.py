@@ -18,9 +18,8 @@ from hypothesis import strategies as st
 
 from kvstore import atomic_file
 from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.tools.processes.shell_command import ShellCommand
 from kvstore.tools.programs.check_command import CheckCommand
-from kvstore.tools.programs.delivery.checking import check_files
+from kvstore.tools.programs.delivery.checking import checked_path
 from kvstore.tools.programs.delivery.file_sets import FILES_MAX, KeyFiles
 from kvstore.tools.programs.delivery.folder import File, Folder
 from kvstore.tools.programs.feed import Rejected
@@ -40,7 +39,9 @@ def deliver(root: Path, values: dict[str, str], check: str = "") -> None:
     layer = {os.fsencode(key): value.encode() for key, value in values.items()}
     files = source.convert(ConfigView(1, (layer,)))
     if check:
-        check_files(CheckCommand(check, 60, ""), source.folder, files, ShellCommand.wait)
+        command = CheckCommand(check, 60, "")
+        with checked_path(source.folder, files, is_in_place=command.is_in_place) as path:
+            command.run(path)
     source.folder.install(files)
 
 
@@ -261,12 +262,9 @@ def test_check_removes_abandoned_stages_but_not_one_in_use(root: Path) -> None:
     abandoned.mkdir()
     (abandoned / "link").symlink_to(root)
 
-    def check_concurrently(command: ShellCommand) -> str:
+    with checked_path(Folder(root), {"a": File(b"")}, is_in_place=False):
         deliver(root, {"b": "1"}, "true {}")
         assert len(list(root.parent.glob(".kvstore-stage-*/a"))) == 1
-        return command.wait()
-
-    check_files(CheckCommand("true {}", 60, ""), Folder(root), {"a": File(b"")}, check_concurrently)
     assert list(root.parent.iterdir()) == [root]
     assert visible(root) == {"mine": "original", "b": "1"}
 

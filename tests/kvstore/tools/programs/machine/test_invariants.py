@@ -46,13 +46,31 @@ def fail_and_withdraw(self: Machine, seen: Observation) -> list[Effect]:
     )
 
 
+def require_readiness(self: Machine, seen: Observation) -> list[Effect]:
+    self.state.is_hung = self.state.should_respond(seen.now) and not seen.is_passing
+    return []
+
+
+def only_once_ready(self: State, _: float) -> bool:
+    return self.is_ready and self.is_between_attempts
+
+
+def only_await_the_check(self: Machine, seen: Observation) -> list[Effect]:
+    return [] if seen.is_checking else self._checked(seen)
+
+
 BUGS = {
     "accepts before readiness": ("evidence", Machine, "_starting", Machine._came_up),
     "ignores the check": ("check", Machine, "_checked", Machine._deliver),
     "takes no turn": ("turn", Machine, "_schedule", change_immediately),
     "keeps its turn": ("turn", Machine, "step", step_without(Action.RELEASE_TURN)),
-    "stays ready in a restart": ("probes", Supervisor, "_before_stop", lambda _: None),
-    "takes a reload for a hang": ("probes", State, "should_respond", True),
+    "stays ready in a restart": ("probes", Supervisor, "_drain", lambda _: None),
+    "takes a reload for a hang": ("liveness", State, "should_respond", lambda *_: True),
+    "takes an error for a hang": ("liveness", Machine, "_judge_liveness", require_readiness),
+    "lets a start hang": ("recovery", State, "should_respond", only_once_ready),
+    "does not drain a late reload": ("drain", Machine, "step", step_without(Action.DRAIN)),
+    "misses a crash during a check": ("exit", Machine, "_checking", only_await_the_check),
+    "waits silently": ("reason", Machine, "_explain", lambda *_: []),
     "counts no starts": ("recovery", Machine, "_count_start", lambda _: []),
     "never recovers": ("recovery", Machine, "_return_to_good", Machine._rest),
     "gives up after one reboot": ("convergence", steps, "UNFINISHED_STARTS_MAX", 1),

@@ -20,6 +20,7 @@ def started_values(*steps: str, cache: str = "ok-0", has_been_ready: bool = True
     """Store each value for 12 seconds. The step ``outage`` also restarts the container."""
     world = World(0)
     world.mode, world.cache, world.stored = "restart", cache, steps[0]
+    world.has_check = False
     world.starts = Starts() if has_been_ready else None
 
     def script() -> Iterator[int]:
@@ -56,6 +57,15 @@ def test_killed_job_never_gets_old_values() -> None:
 
 def test_values_that_equal_the_cache_are_always_started() -> None:
     assert started_values("oom-1", cache="oom-1")[:4] == ["oom-1"] * 4
+
+
+@pytest.mark.parametrize(("is_http", "starts"), [(True, 2), (False, 1)])
+def test_hung_start_fails_liveness_only_with_an_http_check(is_http: bool, starts: int) -> None:
+    world = World(0)
+    world.is_http, world.hung_starts, world.cache = is_http, 1, "ok-0"
+    world._script = iter(range(60))
+    world.run()
+    assert world.trace.count("start ok-0") == starts
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ A value is ``KIND-NUMBER``. Its kind is its effect on the program:
     ok       nothing                  invalid  it cannot be converted
     crash    it exits with 1          bad      it fails the check and a start, but not a reload
     zero     it exits with 0          oom      its container is killed, including ``run``
-    hang     it is never ready
+    hang     it is never ready        sick     it responds, but only with errors
 """
 
 from __future__ import annotations
@@ -22,20 +22,26 @@ from unittest import mock
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.programs import supervisor
 from kvstore.tools.programs.feed import Rejected
-from kvstore.tools.programs.machine.state import Starts
+from kvstore.tools.programs.machine.state import EXPLAIN_SECONDS, Starts
 from kvstore.tools.programs.probes import Probes
 
 INVARIANTS = {
     "evidence": "values are reported as applied only while the program serves them",
     "check": "values that fail the check never reach the program, and stop nothing",
     "turn": "a serving program is stopped only in its turn, and the turn ends",
-    "probes": "a serving program is ready, one that is stopped is not, and a start is not a hang",
+    "probes": "a serving program is ready, and one that is stopped is not",
+    "liveness": "a program that responds, or is within its time to start or reload, is alive",
+    "fallback": "values that hang a start fail no liveness probe while others remain",
+    "drain": "a registered program that still runs is drained before it is deregistered",
+    "exit": "a program that has exited is neither registered nor ready, even during a check",
+    "reason": "a canary reports the check that it waits for, and stops when that passes",
     "recovery": "after any bad values, crashes and kills, the program serves and is registered",
     "convergence": "it serves the store's values if they work, unless two starts were killed",
     "rejection": "values that it does not serve are reported as rejected",
     "alarm": "a service is marked as failed only by a failure",
 }
 START_SECONDS, UPTIME_SECONDS, READY_SECONDS, SETTLE_SECONDS = 2, 3, 6, 60
+CHECK_SECONDS = 3
 EVENTS = 25
 
 
@@ -78,12 +84,15 @@ class World:
         self.rng = rng = random.Random(seed)
         self.mode = rng.choice(["restart", "signal", "watch"])
         self.has_check = rng.random() < 0.5
-        self.kinds = ["ok", "ok", "ok", "crash", "zero", "hang", "oom", "invalid"]
+        self.kinds = ["ok", "ok", "ok", "crash", "zero", "hang", "sick", "oom", "invalid"]
         if self.has_check or self.mode == "restart":
             self.kinds.append("bad")
         self.now = 0
         self.stored, self.candidate, self.cache, self.file = "ok-0", "", "", ""
         self.is_available = self.checker_works = True
+        self.has_database = self.is_http = True
+        self.hung_starts = 0
+        """How many of the next starts hang, whatever their values."""
         self.starts: Starts | None = None
         self.kills: Counter[str] = Counter()
         self.trace: list[str] = []
@@ -92,7 +101,12 @@ class World:
 
     def run(self) -> None:
         """Restart the container whenever it ends, until the scenario does."""
-        patches = mock.patch.multiple(supervisor, log=self.trace.append, check_files=self._check)
+        patches = mock.patch.multiple(
+            supervisor,
+            log=self.trace.append,
+            checked_path=lambda _, files, **__: files["v"],
+            RunningCheck=lambda _, value: Check(self, value),
+        )
         with patches, contextlib.suppress(Finished):
             while True:
                 with contextlib.suppress(Killed, Rejected):
@@ -117,19 +131,17 @@ class World:
     def save(self, starts: Starts | None, **_: bool) -> None:
         self.starts = starts
 
-    def _check(self, _command: object, _folder: object, files: dict[str, str], _: object) -> None:
-        if kind_of(files["v"]) == "bad" or not self.checker_works:
-            raise Rejected("the check failed")
-
     def _scenario(self) -> Iterator[int]:
         """Yield once per second."""
         yield from self._settle()
         for number in range(1, EVENTS):
             value = f"{self.rng.choice(self.kinds)}-{number}"
-            event = self.rng.choice(["put", "put", "undo", "rollout", "outage"])
+            event = self.rng.choice(["put", "put", "undo", "rollout", "outage", "fault"])
             self.trace.append(f"{event} {value}")
             if event == "rollout":
                 yield from self._roll_out(value)
+            elif event == "fault":
+                yield from self._fault()
             elif event == "outage":
                 self.is_available = False
             else:
@@ -138,6 +150,24 @@ class World:
             if self.rng.random() < 0.5:
                 yield from self._settle()
             self.is_available = True
+
+    def _fault(self) -> Iterator[int]:
+        """Make the program fail for a reason other than its values."""
+        self.stored = self.cache
+        yield from self._settle()
+        fault = self.rng.choice(["database", "deadlock", "hung start"])
+        self.trace.append(fault)
+        if fault == "database":
+            self.has_database = False
+            self.container.is_killed = self.rng.random() < 0.5
+            yield from range(3 * READY_SECONDS)
+            self.require("probes", not self.container.probes.is_ready)
+            self.has_database = True
+        elif fault == "deadlock":
+            self.container.program.is_deadlocked = True
+        else:
+            self.hung_starts, self.container.is_killed = 1, True
+        yield from self._settle()
 
     def _roll_out(self, value: str) -> Iterator[int]:
         self.stored = self.cache
@@ -219,9 +249,33 @@ class Container:
         if self.is_killed:
             self.is_killed = False
             raise Killed
-        self._world.require("probes", self.probes.is_alive)
+        world, program = self._world, self.program
+        if not self.probes.is_alive:
+            world.require("liveness", not program.poll_liveness() and program.age >= READY_SECONDS)
+            world.require("fallback", program.is_deadlocked)
+            raise Killed
+        if program.is_running and world.file == world.candidate and program.is_slow:
+            world.require("reason", self.feed.unready == program.problem)
         self.feed.save()
-        self.program.tick()
+        program.tick()
+
+
+class Check:
+    """A run of ``--check``, which takes some time."""
+
+    def __init__(self, world: World, value: str) -> None:
+        self._world, self._value = world, value
+        self._ends_at = world.now + CHECK_SECONDS
+
+    def poll(self) -> bool:
+        if self._world.now < self._ends_at:
+            return False
+        if kind_of(self._value) == "bad" or not self._world.checker_works:
+            raise Rejected("the check failed")
+        return True
+
+    def cancel(self) -> None:
+        pass
 
 
 class Program:
@@ -233,14 +287,29 @@ class Program:
     def __init__(self, world: World) -> None:
         self._world = world
         self._value, self._since = "", 0
-        self.is_running = self.is_passing = self.is_responding = False
+        self.is_running = self.is_passing = self.is_deadlocked = False
+        self._failing_since = math.inf
         self.exit_code = 0
         self.before_stop: Callable[[], None] = lambda: None
 
     @property
+    def is_http(self) -> bool:
+        return self._world.is_http
+
+    @property
+    def age(self) -> int:
+        """The seconds since the last start or reload."""
+        return self._world.now - self._since
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether a start or reload has failed its check for long enough to say so."""
+        return self._world.now > self._failing_since + EXPLAIN_SECONDS
+
+    @property
     def served(self) -> str:
-        has_started = self.is_running and self._world.now >= self._since + START_SECONDS
-        return self._value if has_started and kind_of(self._value) == "ok" else ""
+        works = self.poll_liveness() and self._world.has_database
+        return self._value if works and kind_of(self._value) == "ok" else ""
 
     @property
     def is_established(self) -> bool:
@@ -267,6 +336,8 @@ class Program:
     def start(self, *_: object) -> None:
         self._world.trace.append(f"start {self._world.file}")
         self.is_running, self._value, self._since = True, self._world.file, self._world.now
+        self.is_deadlocked = self._world.hung_starts > 0
+        self._world.hung_starts -= self.is_deadlocked
 
     def send(self, _: int) -> None:
         if "hang" not in self._value and "bad" not in self._world.file:
@@ -289,18 +360,28 @@ class Program:
         while not condition():
             if self._world.now >= deadline:
                 return False
+            container = self._world.container
+            is_listed = container.registrar.is_registered or container.probes.is_ready
+            self._world.require("exit", self.is_running or not is_listed)
             self._world.tick()
         return True
 
     def poll(self, _: object) -> bool:
-        self.is_passing = self.is_responding = bool(self.served)
+        self.is_passing = bool(self.served)
+        now = self._world.now
+        self._failing_since = math.inf if self.is_passing else min(self._failing_since, now)
         return self.is_passing
 
-    def monitor(self, variables: object) -> str:
-        return "" if self.poll(variables) else self.problem
+    def poll_liveness(self) -> bool:
+        has_started = self.is_running and self.age >= START_SECONDS
+        return has_started and not self.is_deadlocked and kind_of(self._value) in ("ok", "sick")
+
+    def monitor(self, _: object) -> str:
+        self.is_passing = bool(self.served)
+        return "" if self.is_passing else self.problem
 
     def reset(self) -> None:
-        pass
+        self._failing_since = math.inf
 
 
 class Feed:
@@ -310,7 +391,7 @@ class Feed:
 
     def __init__(self, world: World, turns: Turns) -> None:
         self._world = world
-        self._returned = self.accepted = self.rejected_value = ""
+        self._returned = self.accepted = self.rejected_value = self.unready = ""
         self.source, self.turns = self, turns
 
     @property
@@ -327,6 +408,7 @@ class Feed:
 
     def applied(self, view: ConfigView) -> None:
         self._world.require("evidence", self._world.container.program.served == value_of(view))
+        self._world.require("reason", not self.unready)
         self.accepted = value_of(view)
         if not view.rollout:
             self._world.cache = self.accepted
@@ -347,8 +429,8 @@ class Feed:
     def fall_back(self, view: ConfigView) -> ConfigView | None:
         return None if self.has_cached(view) else view_of(self._world.cache, is_cached=True)
 
-    def describe(self, *_: str) -> None:
-        pass
+    def describe(self, _: str, unready: str) -> None:
+        self.unready = unready
 
 
 class Turns:
@@ -390,5 +472,7 @@ class Registrar:
     drain = deregister
 
     def fail(self, _: str) -> None:
-        self._world.require("alarm", not self._world.container.program.served)
+        program = self._world.container.program
+        self._world.require("alarm", not program.served)
+        self._world.require("drain", not (self.is_registered and program.is_running))
         self.deregister()
