@@ -11,6 +11,8 @@ INSTANCE_PREFIXES_MAX: Final = 64
 INSTANCE_PREFIX_BYTES_MAX: Final = 256
 INSTANCE_NAME_BYTES_MAX: Final = 128
 SERVICE_BYTES_MAX: Final = 1024
+KEPT_FILES_MAX: Final = 32
+KEPT_FILE_LENGTH_MAX: Final = 1000
 REPORT_TTL_SECONDS: Final = 10
 REPORT_TTL_SECONDS_MAX: Final = 300
 TURN_SECONDS: Final = 120
@@ -210,6 +212,8 @@ class ConfigReportRequest(Record):
         service: Its registration, as ``SERVICE/INSTANCE``, or as ``SERVICE`` if it is registered
             under the reporter's name. It is ignored unless the caller may read that key.
         unready: Why the program is no longer ready, although it applied the view.
+        kept_files: The deleted keys whose files the program still has, without their prefixes and
+            the latest first. Members store ``KEPT_FILES_MAX``, or none before version 0.11.0.
     """
 
     reporter: Reporter | None = None
@@ -226,6 +230,7 @@ class ConfigReportRequest(Record):
     service: str = ""
     unready: str = ""
     renewal: Renewal | None = None
+    kept_files: list[str] = []
 
     def __repr__(self) -> str:
         return masked(self, "error", "unready")
@@ -326,6 +331,7 @@ class InstanceReport(StoredRecord):
         departure: In listings, how that key ended: ``drained`` first, or ``removed`` without a
             drain. Empty if it exists or has expired, or if the member does not know.
         format: As in ``Reporter``. Writes are checked against it.
+        kept_files: As in ``ConfigReportRequest``.
     """
 
     id: str = ""
@@ -349,6 +355,7 @@ class InstanceReport(StoredRecord):
     health: InstanceHealth | None = None
     departure: str = ""
     format: str = ""
+    kept_files: list[str] = []
 
     @property
     def service(self) -> str:
@@ -445,5 +452,6 @@ class InstanceReport(StoredRecord):
             "unready": self.unready,
             "requests": traffic.requests,
             "failures": traffic.failures,
+            **({"kept_files": self.kept_files} if self.kept_files else {}),
             "format": self.format,
         }

@@ -63,6 +63,8 @@ def write_instances(status: t.RolloutStatusResponse) -> None:
         if each.rollout and any(is_returning(each, rollout) for rollout in status.rollouts):
             state += " (still has the candidates)"
         state += "".join(f" ({note})" for note in each.notes())
+        if each.kept_files:
+            state += f" (keeps files of deleted keys: {escape_text(', '.join(each.kept_files))})"
         if each.reads_files and sys.stdout.isatty():
             state += " (reads files)"
         registration = escape_text(each.registration.partition("/")[2])

@@ -24,6 +24,7 @@ from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
 from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import Code, KvError
+from kvstore.types.reports import KEPT_FILES_MAX
 
 log = logging.getLogger("kvstore.client")
 
@@ -128,6 +129,16 @@ class BaseConfigFeed:
     def has_candidates(self) -> bool:
         """Whether this instance is a canary now."""
         return self._latest is not None and bool(self._latest.rollout)
+
+    @property
+    def applied_view(self) -> ConfigView | None:
+        """The newest view with the applied values. It loses its ``rollout`` at the commit."""
+        return self._applied
+
+    def describe_files(self, kept_files: Sequence[str]) -> None:
+        """Report the deleted keys whose files the program still has, the latest first."""
+        if self._sender is not None:
+            self._sender.describe_files(list(kept_files[:KEPT_FILES_MAX]))
 
     def describe(self, service: str, unready: str = "") -> None:
         """Report the instance's registration, and why it is no longer ready, if so."""

@@ -50,6 +50,7 @@ class ReportSender:
         self._turns = turns
         self._report = t.ConfigReportRequest(reporter, ttl=ttl)
         self._service = self._unready = ""
+        self._kept_files: list[str] = []
         self._wakeup = transport.signal()
         self._finished = transport.signal()
         self._closed = False
@@ -77,6 +78,12 @@ class ReportSender:
         """Replace the registration and the readiness, which every later report includes."""
         if (service, unready) != (self._service, self._unready):
             self._service, self._unready = service, unready
+            self._wakeup.set()
+
+    def describe_files(self, kept_files: list[str]) -> None:
+        """Replace the deleted keys whose files remain, which every later report includes."""
+        if kept_files != self._kept_files:
+            self._kept_files = kept_files
             self._wakeup.set()
 
     def begin_rollout(self) -> None:
@@ -141,6 +148,7 @@ class ReportSender:
         interval = self._ttl / RENEWALS_PER_TTL
         report = msgspec.structs.replace(self._report, reload=t.RELOAD_LIVE)
         report.service, report.unready = self._service, self._unready
+        report.kept_files = self._kept_files
         sent = self.transport.clock()
         try:
             response = await self._request_with_renewal(report)

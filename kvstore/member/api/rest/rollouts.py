@@ -225,6 +225,7 @@ class ReportedInstance(msgspec.Struct):
     requests: int
     failures: int
     format: Maybe[str] = UNSET
+    kept_files: Maybe[list[str]] = UNSET
 
 
 class _Canary(msgspec.Struct):

@@ -57,7 +57,8 @@ class KnownReports:
         """Remember a request, unless it has a message whose masking depends on the secrets."""
         request = known.request
         has_room = len(self._known) + len(self._earlier) < KNOWN_MAX
-        if has_room and not (request.error or request.unready):
+        is_within_limits = request.kept_files == known.report.kept_files
+        if has_room and is_within_limits and not (request.error or request.unready):
             self._known[_name(request, caller)] = known
 
     def _sweep(self, now: float) -> None:

@@ -25,6 +25,7 @@ from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.health_rule import SERVICES
+from kvstore.types.reports import KEPT_FILE_LENGTH_MAX, KEPT_FILES_MAX
 
 REPORTS_PER_USER_MAX: Final = 20_000
 BURST_BYTES: Final = 32 * 1024 * 1024
@@ -293,6 +294,8 @@ class Reports:
     ) -> None:
         report.revision = report.applied_revision = request.revision
         report.rollout = request.rollout
+        kept_files = request.kept_files[:KEPT_FILES_MAX]
+        report.kept_files = [name[:KEPT_FILE_LENGTH_MAX] for name in kept_files]
         if request.error:
             report.applied_revision = 0 if previous is None else previous.applied_revision
         if request.error or request.unready:
