@@ -12,22 +12,22 @@ counting them takes logarithmic time::
     __kvstore/turns/<pool>/down/<id>      one that has a turn, likewise
     __kvstore/turns/timers/<id>           the time limit of a turn, under a lease never renewed
     __kvstore/last-turn                   written by every grant, for members up to version 0.8.0
+
+A turn can outlast the report of an instance that is killed; see ``killed_turns.py``.
 """
 
-import hashlib
 import math
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
 from kvstore import types as t
-from kvstore.member.rpc.rollout_records import RESULTS, encode
+from kvstore.member.rpc.rollout_records import RESULTS
 from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS, KilledTurns, key_part
 from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 
-TURNS: Final = t.SYSTEM_PREFIX + b"turns/"
-TIMERS: Final = TURNS + b"timers/"
 LAST_TURN: Final = t.SYSTEM_PREFIX + b"last-turn"
 SWEEP_SECONDS: Final = 10.0
 SWEEP_KEYS_MAX: Final = 1024
@@ -41,6 +41,7 @@ class TurnKeeper:
 
     def __init__(self, access: SystemAccess) -> None:
         self._access = access
+        self._killed = KilledTurns(access)
         self._granting: set[bytes] = set()
         """The pools for which this member has a grant in flight."""
         self._sweep_at = -math.inf
@@ -56,7 +57,7 @@ class TurnKeeper:
             report.turn = t.TURN_DOWN if has_time else t.TURN_OVERDUE
         elif request.turn == t.TURN_DOWN or await self._is_aborted_now(report):
             report.turn = t.TURN_DOWN
-            await write([], [await self._timer(report, request)])
+            await write([], await self._begin(report, request))
             return
         else:
             await self._sweep()
@@ -79,9 +80,10 @@ class TurnKeeper:
             b"failing/": report.turn == t.TURN_WAITING and request.turn == t.TURN_FAILING,
             b"down/": report.turn == t.TURN_DOWN,
         }
-        operations = []
+        pools = pools_of(report, request)
+        operations = self._killed.end(report, pools)
         # Members of version 0.3.0 count each prefix, so those pools are kept up to date for them.
-        for pool in (*pools_of(report, request), *map(_pool, dict.fromkeys(report.prefixes))):
+        for pool in (*pools, *map(_pool, dict.fromkeys(report.prefixes))):
             for kind, wanted in is_wanted.items():
                 record = store.get(key := pool + kind + name)
                 if wanted and (record is None or record.lease != lease):
@@ -100,7 +102,7 @@ class TurnKeeper:
         if report.turn != t.TURN_WAITING or report.rollout or must_sweep:
             return False
         pools = self._limiting(report, pools)
-        return not (self._granting.isdisjoint(pools) and self._has_room(pools, request))
+        return not (self._granting.isdisjoint(pools) and self._has_room(pools, request, {}))
 
     def outage_round(
         self, report: t.InstanceReport, request: t.ConfigReportRequest, pools: list[bytes]
@@ -124,19 +126,25 @@ class TurnKeeper:
             return False
         self._granting.update(pools)
         try:
-            if not self._has_room(pools, request):
+            # A failing instance has nothing to lose, and one with candidates may be rolling back.
+            is_urgent = request.turn == t.TURN_FAILING or report.rollout
+            killed = {} if is_urgent else await self._killed.count(report, pools)
+            if not self._has_room(pools, request, killed):
                 return False
             report.turn = t.TURN_DOWN
-            timer = await self._timer(report, request)
+            operations = await self._begin(report, request)
             conditions = [_no_turn_since(revision, pool) for pool in pools]
-            return await write(conditions, [put(LAST_TURN), timer])
+            return await write(conditions, [put(LAST_TURN), *operations])
         finally:
             self._granting.difference_update(pools)
 
-    def _has_room(self, pools: list[bytes], request: t.ConfigReportRequest) -> bool:
+    def _has_room(
+        self, pools: list[bytes], request: t.ConfigReportRequest, killed: dict[bytes, int]
+    ) -> bool:
         for pool in pools:
-            limit = t.down_max(request.max_down, self._count(pool + b"all/"))
-            if self._count(pool + b"down/") >= limit:
+            missing = killed.get(pool, 0)
+            limit = t.down_max(request.max_down, self._count(pool + b"all/") + missing)
+            if self._count(pool + b"down/") + missing >= limit:
                 return False
             if request.turn != t.TURN_FAILING and self._count(pool + b"failing/"):
                 return False
@@ -146,9 +154,13 @@ class TurnKeeper:
         is_alone = len(report.prefixes) > 1 and self._count(pools[0] + b"all/") <= 1
         return pools if is_alone else pools[:-1]
 
-    async def _timer(self, report: t.InstanceReport, request: t.ConfigReportRequest) -> t.RequestOp:
+    async def _begin(
+        self, report: t.InstanceReport, request: t.ConfigReportRequest
+    ) -> list[t.RequestOp]:
+        """Return the operations that store a turn until its time limit."""
         lease = await self._access.grant(request.hold_seconds or t.TURN_SECONDS)
-        return put(TIMERS + report.id.encode(), lease=lease)
+        timer = put(TIMERS + report.id.encode(), lease=lease)
+        return [timer, *await self._killed.begin(report, pools_of(report, request), lease)]
 
     async def _is_aborted_now(self, report: t.InstanceReport) -> bool:
         """Return whether an instance has the candidates of a rollout that ``abort --now`` ended."""
@@ -200,4 +212,4 @@ def pools_of(report: t.InstanceReport, request: t.ConfigReportRequest) -> list[b
 
 
 def _pool(name: object) -> bytes:
-    return TURNS + hashlib.blake2b(encode(name), digest_size=8).hexdigest().encode() + b"/"
+    return TURNS + key_part(name) + b"/"

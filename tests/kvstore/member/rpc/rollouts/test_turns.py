@@ -94,7 +94,7 @@ async def test_failing_instances_go_first_and_crashed_ones_immediately(cluster: 
 
 
 @scenario(size=1)
-async def test_turn_ends_with_its_time_or_its_instance(cluster: Cluster) -> None:
+async def test_turn_ends_with_its_time_even_if_its_instance_has_died(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     assert await gets_turn(host, "slow", hold_seconds=3)
     await asyncio.sleep(2)
@@ -103,9 +103,10 @@ async def test_turn_ends_with_its_time_or_its_instance(cluster: Cluster) -> None
     await asyncio.sleep(3)
     for _ in range(2):
         assert (await send(host, "slow", "down")).turn == "overdue"
-    assert await gets_turn(host, "dying", ttl=2)
-    assert not await gets_turn(host, "next")
-    await asyncio.sleep(3)
+    assert await gets_turn(host, "dying", ttl=2, hold_seconds=5)
+    for _ in range(2):
+        assert not await gets_turn(host, "next")
+        await asyncio.sleep(3)
     assert await gets_turn(host, "next")
 
 
