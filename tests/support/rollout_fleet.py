@@ -18,7 +18,7 @@ from tests.support.host import Host
 
 
 class Instance:
-    """Applies every value of shop/rps except ``bad``, and never returns from ``hang``."""
+    """Applies every value of shop/rps except ``bad``, and never confirms ``hang`` or ``sick``."""
 
     def __init__(self, hosts: list[Host], name: str) -> None:
         self.seen: list[bytes] = []
@@ -31,6 +31,8 @@ class Instance:
                 self.seen.append(view.layers[0][b"rps"])
                 if self.seen[-1] == b"bad":
                     await feed.rejected(view, "rps is bad")
+                elif self.seen[-1] == b"sick":
+                    feed.describe("", "status 500")
                 elif self.seen[-1] != b"hang":
                     await feed.applied(view)
 

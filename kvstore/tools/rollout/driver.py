@@ -35,6 +35,7 @@ class Driver(Session):
             status = await self._status(scope, keys if state.is_choosing else [])
             if not self._is_open():
                 return
+            self._explain_wait(status)
             for effect in step(state, self._observation(status), self._api.clock()):
                 if self._is_open():
                     await self._perform(effect, state)

@@ -69,6 +69,7 @@ class Follower(Session):
         if (progress := _progress(self._rollout)) != self._progress:
             self._progress = progress
             self._say(progress)
+        self._explain_wait(status)
         if self._check is not None and self._api.clock() >= self._renew_at:
             await self._update(t.RolloutAction.DRIVE)
         return status

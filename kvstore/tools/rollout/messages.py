@@ -91,7 +91,7 @@ def _cause(findings: Sequence[Finding]) -> str:
         exits = f"{some_of(first.names)} exited, and " if first.names else ""
         return f"{exits}no instance that the change affects is left"
     alike = (name for each in findings if each.cause is first.cause for name in each.names)
-    return _REASONS[first.cause].format(
+    reason = _REASONS[first.cause].format(
         finding=first,
         names=some_of(first.names),
         all=some_of(list(dict.fromkeys(alike))),
@@ -100,6 +100,28 @@ def _cause(findings: Sequence[Finding]) -> str:
         total=len(first.names) + len(first.others),
         figures=first.figures and _figures(first.figures),
     )
+    late = [each.report for each in findings if each.cause is Harm.NOT_CONFIRMED and each.report]
+    if first.cause is Harm.NOT_CONFIRMED and (check := _failing_check(late)):
+        return f"{reason}; {check}"
+    return reason
+
+
+def awaited_check(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> str:
+    """Say which readiness check keeps canaries from confirming, or return an empty string."""
+    if not rollout.in_progress:
+        return ""
+    canaries = {each.id for each in rollout.canaries}
+    loading = [each for each in instances if each.id in canaries and not each.has(rollout.id)]
+    return _failing_check(loading)
+
+
+def _failing_check(reports: Sequence[t.InstanceReport]) -> str:
+    unready = [each for each in reports if each.unready]
+    if not unready:
+        return ""
+    first = unready[0]
+    verb = "is" if len(unready) == 1 else f"and {len(unready) - 1} more are"
+    return f"{first.display_name} {verb} not ready: {first.unready}"
 
 
 def unjudged(doubts: Sequence[Finding]) -> str:

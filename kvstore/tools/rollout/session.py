@@ -7,7 +7,7 @@ import contextlib
 import math
 import secrets
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import kvstore.types as t
 from kvstore.errors import KvError
@@ -16,8 +16,12 @@ from kvstore.tools.rollout.api import Rollouts, after_takeover, through_outage
 from kvstore.tools.rollout.check import Check
 from kvstore.tools.rollout.machine.effects import Observation, RollBack, StartCheck
 from kvstore.tools.rollout.machine.findings import Harm, verdict_of
+from kvstore.util.quoting import escape_text
 
 T = TypeVar("T")
+
+EXPLAIN_SECONDS: Final = 5.0
+"""The least time between two lines about canaries that are not ready yet."""
 
 
 class Session(abc.ABC):
@@ -42,8 +46,8 @@ class Session(abc.ABC):
         self._api, self._rollout, self._check = api, rollout, check
         self._say, self._warn = say, warn
         self._token = secrets.token_hex(8)
-        self._renew_at = -math.inf
-        self._unjudged = ""
+        self._renew_at = self._explain_at = -math.inf
+        self._unjudged = self._awaited_check = ""
         self._cluster_was_unavailable = self._is_checking = False
 
     async def drive(self) -> t.Rollout:
@@ -95,6 +99,15 @@ class Session(abc.ABC):
         if warning and not self._unjudged:
             self._unjudged = warning
             self._warn(warning)
+
+    def _explain_wait(self, status: t.RolloutStatusResponse) -> None:
+        """Show the failing check. It is not stored, because canaries confirm every update."""
+        if (now := self._api.clock()) < self._explain_at:
+            return
+        check = messages.awaited_check(self._rollout, status.instances)
+        if check and check != self._awaited_check:
+            self._awaited_check, self._explain_at = check, now + EXPLAIN_SECONDS
+            self._say(escape_text(f"{messages.step_label(self._rollout)}: waiting; {check}"))
 
     async def _roll_back(self, effect: RollBack) -> None:
         first = effect.findings[0]

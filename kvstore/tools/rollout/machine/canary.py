@@ -296,7 +296,9 @@ class CanaryState:
             self._unconfirmed_seconds += tick.seconds
         timeout = tick.rollout.timeout_ms / 1000
         if self._unconfirmed_seconds >= timeout and not tick.is_recovering:
-            return Finding(Harm.NOT_CONFIRMED, [self.display_name], seconds=timeout)
+            return Finding(
+                Harm.NOT_CONFIRMED, [self.display_name], report=self.report, seconds=timeout
+            )
         return None
 
     @property

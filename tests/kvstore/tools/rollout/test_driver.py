@@ -44,6 +44,15 @@ async def test_bad_change_reaches_one_instance_and_good_one_all(cluster: Cluster
 
 
 @scenario(size=1)
+async def test_failing_check_is_shown_during_the_wait_and_in_the_result(cluster: Cluster) -> None:
+    async with running(cluster, 1) as fleet:
+        ended = await (await fleet.begin(b"sick", timeout_ms=8000))
+        check = "shop-0 is not ready: status 500"
+        assert fleet.lines[1:] == [f"step 1 of 2 (1): waiting; {check}"]
+        assert ended.reason == f"shop-0 did not confirm the change within 8s; {check}"
+
+
+@scenario(size=1)
 async def test_canary_must_confirm_and_stay_alive(cluster: Cluster) -> None:
     async with running(cluster, 3) as fleet:
         ended = await (await fleet.begin(b"hang", timeout_ms=1000))
