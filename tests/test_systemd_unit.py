@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.cli.programs.run import run
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import KVSTORE, START_SECONDS, STOP_SECONDS
 from tests.e2e.namespaces import isolate_network
@@ -155,3 +156,10 @@ def test_gateway_runs_under_the_unit_restrictions(tmp_path: Path) -> None:
         gateway.send_signal(signal.SIGTERM)
         assert gateway.wait(STOP_SECONDS) == 0
     assert seen.read_text() == ""
+
+
+def test_run_recipe_leaves_time_to_start_from_the_cache_after_a_hung_start() -> None:
+    guide = (UNIT.parents[2] / "docs/guides/containers.md").read_text()
+    (start_seconds,) = re.findall(r"^TimeoutStartSec=(\d+)$", guide, re.MULTILINE)
+    defaults = {each.name: each.to_info_dict()["default"] for each in run.params}
+    assert int(start_seconds) > 2 * defaults["ready_seconds"] + defaults["stop_seconds"]

@@ -37,7 +37,8 @@ spec:
             - --address=[$(POD_IP)]:8080
             - --health=/
             - --min-drain=5s
-            - --ready=http://127.0.0.1:8080/
+            # The pod's address, so that a program that listens only on localhost is not ready.
+            - --ready=http://[$(POD_IP)]:8080/
             - --ready-timeout=2m
             - --listen-probes=:9101
             - --
@@ -52,7 +53,7 @@ spec:
             periodSeconds: 1
             failureThreshold: 2
             timeoutSeconds: 5
-          # Fails only if a program that was ready stops responding, so it needs no startup probe.
+          # Passes during a start, for up to --ready-timeout, so the pod needs no startup probe.
           livenessProbe:
             httpGet: {path: /livez, port: probes}
             initialDelaySeconds: 20

@@ -39,6 +39,7 @@ from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, Key
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import Feed, log, open_feed
 from kvstore.tools.programs.registrar import Registrar
+from kvstore.tools.programs.registration import without_ipv4_brackets
 from kvstore.tools.programs.start_file import StartFile
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor, Values
 from kvstore.types import FILES_FORMAT
@@ -320,7 +321,7 @@ def _readiness(
     if ready is None and is_required:
         raise click.UsageError("--listen-probes requires --ready, such as http://127.0.0.1:8080/")
     try:
-        return None if ready is None else Readiness(ready)
+        return None if ready is None else Readiness(without_ipv4_brackets(ready))
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--ready") from error
 

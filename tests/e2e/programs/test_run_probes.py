@@ -22,8 +22,9 @@ from tests.e2e.processes import wait_for
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 WAIT_SECONDS = 60.0
+RECIPE = Path(__file__).parents[3] / "deploy/services/kubernetes-run.yaml"
 SERVER = """
-import http.server, os, signal, sys, time
+import http.server, os, signal, socket, sys, time
 if os.environ["MODE"] == "huge":
     os.kill(os.getppid(), signal.SIGKILL)
     sys.exit()
@@ -35,7 +36,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.send_response_only(503 if os.path.exists("sick") else 200)
             self.end_headers()
 open("pid", "w").write(str(os.getpid()))
-http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+host = os.environ.get("LISTEN", "127.0.0.1")
+http.server.HTTPServer.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+http.server.HTTPServer((host, int(sys.argv[1])), Handler).serve_forever()
 """
 
 
@@ -59,8 +62,9 @@ class Pod:
     @contextlib.contextmanager
     def running(self, *options: str) -> Iterator[Foreground]:
         arguments = (
-            *("run", "--prefix=web/", "--cache=cache", "--min-uptime=0s", *options),
+            *("run", "--prefix=web/", "--cache=cache", "--min-uptime=0s"),
             *(f"--ready=http://{HOST}:{self.port}/", f"--listen-probes={HOST}:{self.probe_port}"),
+            *options,
             *("--", sys.executable, "-c", SERVER, str(self.port)),
         )
         environ = {"KVSTORE_ENDPOINTS": ",".join(self.urls)}
@@ -125,6 +129,27 @@ def test_pod_is_ready_from_its_cache_after_kills_and_in_an_outage(
         assert "was killed during 2 starts" in (tmp_path / "output").read_text()
     pod.urls = [f"http://{HOST}:{free_ports(1)[0]}"]
     with pod.running(*service):
+        pod.await_probes(200, 200)
+
+
+@pytest.mark.parametrize("pod_ip", ["127.0.0.2", "::1"])
+def test_recipe_notices_a_program_that_listens_only_on_localhost(
+    cluster: Cluster, db: Store, tmp_path: Path, pod_ip: str
+) -> None:
+    family = socket.AF_INET6 if ":" in pod_ip else socket.AF_INET
+    try:
+        socket.create_server((pod_ip, 0), family=family).close()
+    except OSError:
+        pytest.skip(f"this machine lacks the address {pod_ip}")
+    pod = Pod(list(cluster.urls), tmp_path)
+    (ready,) = (word for word in RECIPE.read_text().split() if word.startswith("--ready="))
+    ready = ready.replace("$(POD_IP)", pod_ip).replace("8080", str(pod.port))
+    layer = f"hosts/{pod_ip}/"
+    with pod.running(ready, f"--prefix={layer}", "--ready-timeout=0.1s"):
+        wait_for("the program listens", lambda: status_of(pod.port, "/") == 200, WAIT_SECONDS)
+        pod.await_probes(503, 503)
+    db.put(f"{layer}listen", pod_ip)
+    with pod.running(ready, f"--prefix={layer}"):
         pod.await_probes(200, 200)
 
 

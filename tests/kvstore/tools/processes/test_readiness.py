@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 
 import pytest
 
@@ -50,6 +50,36 @@ def test_url_needs_a_successful_status_or_a_connection():
         finally:
             server.shutdown()
     assert problem(f"tcp://{address}") == f"tcp://{address}: Connection refused"
+
+
+@pytest.mark.e2e
+def test_any_status_on_any_path_is_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(readiness, "ATTEMPT_SECONDS", 0.01)
+    has_database, responds = threading.Event(), threading.Event()
+
+    class SlowHandler(Handler):
+        def do_GET(self) -> None:
+            if self.path == "/ready":
+                has_database.wait()
+            elif responds.is_set():
+                self.send_response(404)
+                self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), SlowHandler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        check = Readiness(f"http://127.0.0.1:{server.server_port}/ready")
+
+        def is_alive() -> bool:
+            assert not check.poll({}, 0)
+            return check.poll_liveness()
+
+        try:
+            wait_for("no path responds", lambda: not is_alive(), 60)
+            responds.set()
+            wait_for("another path responds", is_alive, 60)
+        finally:
+            has_database.set()
+            server.shutdown()
 
 
 def test_command_gets_the_variables_and_has_a_time_limit(monkeypatch):
