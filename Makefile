@@ -29,7 +29,7 @@ BASE ?= main
 # pytest's exit code if it selects no test.
 NO_TESTS := 5
 # Each worker imports every file it is given, so pass only the files it needs.
-QUICK := --ignore=tests/e2e -m "not e2e and not long"
+IN_PROCESS := --ignore=tests/e2e -m "not e2e and not long"
 REAL = -m "e2e and not long" tests/e2e \
 	$$(grep -rl --include='test_*.py' --exclude-dir=e2e 'pytest\.mark\.e2e' tests)
 
@@ -50,6 +50,8 @@ find_version = for python in "python$(1)" "/usr/bin/python$(1)" "$(1)"; do \
 	"$$python" -c 'import sys, ensurepip; print(sys.executable)' 2>/dev/null && exit; done; \
 	echo "Python $(1) with venv was not found: install it, or give its path in PYTHONS=" >&2; exit 1
 
+# It installs the tools in half the time of the pip that comes with Python 3.11.
+PINNED_PIP := pip==26.3.1
 INSTALL_FLAGS := --quiet --disable-pip-version-check --no-input
 # The first installation can take minutes, so pip reports each package.
 PIP_INSTALL := $(BIN)/python -m pip install $(filter-out --quiet,$(INSTALL_FLAGS))
@@ -74,23 +76,58 @@ run: $(RUN_STAMP) ## Start a local three-node cluster (data in ./data)
 demo: $(RUN_STAMP) ## Show a good change committed and a bad one rolled back, under load
 	@exec $(BIN)/python examples/demo/demo.py
 
-test: $(DEV_STAMP) ## Run lint, type checks, import contracts and all but the long tests
-	@$(call beside_static_checks,pytest)
+# Lint findings are printed last, where they cannot scroll out of sight.
+test: $(DEV_STAMP) ## Run ruff, the quick tests of every package, and three tests of a real cluster
+	@status=0; \
+	$(BIN)/python -m pytest $(or $(ARGS),$(ON_ALL_CORES) -m "quick" --record-durations=$(DURATIONS)/quick.tsv) || status=1; \
+	$(MAKE) --no-print-directory lint || status=1; \
+	printf '%s\n' '' 'Not run here:' \
+		'  types and import layers                       make types layers' \
+		'  slower tests, and those with other programs   make test-extended' \
+		'  the slowest container and upgrade variants    make test-release' \
+		'  more seeds, and planted bugs                  make test-searches' \
+		'  the chart on a real kubelet                   make test-kubernetes' \
+		'.ci/run installs those programs, and runs make test and the first two rows.'; \
+	exit $$status
 
 test-changed: $(DEV_STAMP) ## Run the tests of the folders that changed since BASE=main, except the long ones
 	@files=$$($(BIN)/python -m tests.support.changed '$(BASE)') || exit; \
 	[ -n "$$files" ] || { echo 'No tests cover the changes since $(BASE).'; exit 0; }; \
 	$(BIN)/python -m pytest $(ON_ALL_CORES) -m "not long" $$files $(ARGS) || [ $$? -eq $(NO_TESTS) ]
 
-check: $(DEV_STAMP) ## Like test, but skip the tests that start real processes
-	@$(call beside_static_checks,pytest-quick)
+check: types layers test ## Run mypy, the import contracts and make test, before a commit
 
 format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
 	@$(BIN)/ruff format --quiet .
 	@$(BIN)/ruff check --fix .
 
-##@ More checks
-.PHONY: test-extended test-containers test-kubernetes test-searches test-long lint lint-ci lint-js types layers pytest pytest-quick coverage coverage-core durations
+##@ Slower tests
+.PHONY: test-extended test-release test-searches test-long test-containers test-kubernetes
+test-extended: $(DEV_STAMP) ## Run the tests that CI adds to make test
+	@status=0; \
+	$(BIN)/python -m pytest $(ON_ALL_CORES) -m "extended and not (e2e or long)" \
+		--record-durations=$(DURATIONS)/in-process.tsv $(ARGS) || [ $$? -eq $(NO_TESTS) ] || status=1; \
+	$(BIN)/python -m pytest $(call paced,6) -m "extended and (e2e or long)" \
+		--record-durations=$(DURATIONS)/extended.tsv $(ARGS) || [ $$? -eq $(NO_TESTS) ] || status=1; \
+	exit $$status
+
+test-release: $(DEV_STAMP) ## Run the slowest container, drill, chart and upgrade variants (nightly, and before a release)
+	@$(BIN)/python -m pytest $(call paced,4) -m "release and not search" \
+		--record-durations=$(DURATIONS)/release.tsv $(ARGS)
+
+test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds, data or planted bugs (nightly)
+	@$(BIN)/python -m pytest $(call paced,4) -m "search" --record-durations=$(DURATIONS)/searches.tsv $(ARGS)
+
+test-long: test-extended test-release test-searches ## Run the three targets above
+
+test-containers: $(DEV_STAMP) ## Test the image and the Compose file (needs Docker, or Podman as root), and the archive (Podman)
+	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/containers $(ARGS)
+
+test-kubernetes: $(DEV_STAMP) ## Run the chart on a real kubelet (as root, or ARGS="--kubeconfig=FILE --image=NAME:TAG")
+	@$(BIN)/python -m tests.kubelet $(ARGS)
+
+##@ Static checks and coverage
+.PHONY: lint lint-ci lint-js types layers pytest coverage coverage-core
 lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
 	@$(BIN)/ruff format --check --quiet . \
@@ -112,10 +149,10 @@ layers: $(DEV_STAMP) ## Check import contracts and import cycles
 	@out=$$($(BIN)/lint-imports 2>&1) || { printf '%s\n' "$$out"; exit 1; }
 	@out=$$($(BIN)/lint-imports --config tests/import_cycles.toml 2>&1) || { printf '%s\n' "$$out"; exit 1; }
 
-# Tests with real processes run last. With ARGS, pytest runs once.
+# All tests that are not long, for test-lowest and test-pythons. With ARGS, pytest runs once.
 ifeq ($(ARGS),)
 run_tests = status=0; \
-	$(1) -m pytest $(ON_ALL_CORES) $(QUICK) --record-durations=$(DURATIONS)/quick.tsv || status=1; \
+	$(1) -m pytest $(ON_ALL_CORES) $(IN_PROCESS) --record-durations=$(DURATIONS)/in-process.tsv || status=1; \
 	$(1) -m pytest $(call paced,4) $(REAL) --record-durations=$(DURATIONS)/e2e.tsv || status=1; \
 	exit $$status
 else
@@ -125,28 +162,9 @@ endif
 pytest: $(DEV_STAMP)
 	@$(call run_tests,$(BIN)/python)
 
-test-extended: $(DEV_STAMP) ## Run the long tests except the searches (CI does, after `make test`)
-	@$(BIN)/python -m pytest $(call paced,6) -m "long and not search" \
-		--record-durations=$(DURATIONS)/extended.tsv $(ARGS)
-
-test-containers: $(DEV_STAMP) ## Test the image and the Compose file (needs Docker, or Podman as root), and the archive (Podman)
-	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/containers $(ARGS)
-
-test-kubernetes: $(DEV_STAMP) ## Run the chart on a real kubelet (as root, or ARGS="--kubeconfig=FILE --image=NAME:TAG")
-	@$(BIN)/python -m tests.kubelet $(ARGS)
-
-test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds, data or planted bugs (nightly)
-	@$(BIN)/python -m pytest $(call paced,4) -m search --record-durations=$(DURATIONS)/searches.tsv $(ARGS)
-
-test-long: $(DEV_STAMP) ## Run every test that `make test` skips: the two targets above
-	@$(BIN)/python -m pytest $(call paced,6) -m long $(ARGS)
-
-pytest-quick: $(DEV_STAMP)
-	@$(BIN)/python -m pytest $(ON_ALL_CORES) $(QUICK) $(ARGS)
-
-coverage: $(DEV_STAMP) ## Report line and branch coverage of the quick tests
+coverage: $(DEV_STAMP) ## Report line and branch coverage of the in-process tests
 	@$(BIN)/coverage erase
-	@$(BIN)/coverage run -m pytest -q $(QUICK) $(ARGS)
+	@$(BIN)/coverage run -m pytest -q $(IN_PROCESS) $(ARGS)
 	@$(BIN)/coverage combine -q && $(BIN)/coverage report
 
 CORE := raft/*,wal/*,kvstore/store/mvcc/*,kvstore/store/lease/*
@@ -156,29 +174,8 @@ coverage-core: $(DEV_STAMP) ## Require 95% coverage of raft, wal, mvcc and lease
 		tests/kvstore/store/apply tests/kvstore/member/node $(ARGS)
 	@$(BIN)/coverage combine -q && $(BIN)/coverage report --include='$(CORE)' --fail-under=95
 
-durations: $(DEV_STAMP) ## Update tests/durations.txt from the last runs of test and test-extended
-	@$(BIN)/python -m tests.support.durations $(DURATIONS)/e2e.tsv $(DURATIONS)/extended.tsv
-
-# Run a target while the static checks run in the background, and fail if either fails. The checks
-# print their findings last, where they cannot scroll out of sight. With a low priority, they use
-# the CPU time that waiting tests leave idle.
-define beside_static_checks
-findings=$$(mktemp) && trap 'rm -f "$$findings"' EXIT || exit; \
-nice -n 19 $(MAKE) --no-print-directory --keep-going lint layers types >"$$findings" 2>&1 & checks=$$!; \
-status=0; \
-$(MAKE) --no-print-directory $(1) || status=1; \
-wait $$checks || status=1; \
-cat "$$findings"; exit $$status
-endef
-
-##@ Benchmarks and extended tests
-.PHONY: bench bench-quick aging chaos client-chaos gateway-chaos robustness fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
-bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 100 minutes; PARTS="watch leases")
-	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
-
-bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing results
-	@$(BENCH)/bin/python -m bench --quick $(PARTS) $(ARGS)
-
+##@ Faults and simulation
+.PHONY: aging chaos client-chaos gateway-chaos robustness fuzz sim sim-mutants
 chaos: $(DEV_STAMP) ## Inject node, network, disk and clock faults under load (MINUTES=n)
 	@$(BIN)/python -m tests.chaos --minutes $${MINUTES:-5} --nodes $${NODES:-3} \
 		$${SEED:+--seed $$SEED} $${FAULTS:+--faults "$$FAULTS"} $(ARGS)
@@ -205,6 +202,8 @@ sim: $(DEV_STAMP) ## Simulate clusters in virtual time (MINUTES=, SEEDS=, FROM=,
 sim-mutants: $(DEV_STAMP) ## Check that the simulator finds each planted bug (at most SEEDS=n seeds)
 	@$(BIN)/python -m tests.sim.mutants hunt --seeds $${SEEDS:-200} $(ARGS)
 
+##@ Compatibility with etcd and its clients
+.PHONY: conformance etcdctl client-go client-suite gateway-suite kubernetes
 conformance: $(DEV_STAMP) ## Compare SEEDS=n call sequences with etcd, starting at seed FROM=k
 	@$(BIN)/python -m tests.conformance --seeds $${SEEDS:-200} --from $${FROM:-1} $(ARGS)
 
@@ -222,6 +221,14 @@ gateway-suite: $(DEV_STAMP) ## Test the gateway on etcd with a self-registering 
 
 kubernetes: $(DEV_STAMP) ## Run kube-apiserver on three members, kill leaders, upgrade the chart (KUBE_BIN=, HELM=)
 	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/kubernetes $(ARGS)
+
+##@ Benchmarks
+.PHONY: bench bench-quick
+bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 100 minutes; PARTS="watch leases")
+	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
+
+bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing results
+	@$(BENCH)/bin/python -m bench --quick $(PARTS) $(ARGS)
 
 ##@ Release
 .PHONY: release archive dist test-lowest test-pythons
@@ -252,7 +259,7 @@ test-pythons: ## Run the tests on Python 3.11 and 3.14 (PYTHONS="3.12 /path/to/p
 	if [ -n "$$failed" ]; then echo "failed:$$failed" >&2; exit 1; fi
 
 ##@ Maintenance
-.PHONY: setup generators docs screenshots lock manifests clean help
+.PHONY: setup generators docs screenshots durations lock manifests clean help
 setup: $(DEV_STAMP) ## Create the development environment
 
 generators: | $(GENERATORS)/bin/python ## Install the OpenAPI client generators that the tests use (needs Go)
@@ -269,6 +276,9 @@ docs: $(DOCS_STAMP) ## Build the searchable documentation site into site/
 
 screenshots: $(DEV_STAMP) ## Take the console's screenshots for docs/guides (needs Chromium)
 	@$(BIN)/python -m tests.e2e.console.screenshots
+
+durations: $(DEV_STAMP) ## Update tests/durations.txt from the last run of test-extended
+	@$(BIN)/python -m tests.support.durations $(DURATIONS)/extended.tsv
 
 lock: ## Resolve the newest allowed versions and write the lock files
 	@rm -rf .make/lock && $(MAKE) --no-print-directory .make/lock/bin/python
@@ -311,9 +321,11 @@ $(RUN_STAMP): requirements.lock pyproject.toml $(C_SOURCES) | $(BIN)/python
 	$(call install_self,$(BIN)/python)
 	@touch $@
 
+# The tests import a fraction of these modules, so Python compiles them on demand.
 $(DEV_STAMP): requirements/dev.lock pyproject.toml $(C_SOURCES) | $(BIN)/python
 	@echo 'Installing the pinned libraries and tools into $(VENV) …'
-	@$(PIP_INSTALL) -r requirements/dev.lock
+	@$(PIP_INSTALL) --no-compile $(PINNED_PIP)
+	@$(PIP_INSTALL) --no-compile -r requirements/dev.lock
 	$(call install_self,$(BIN)/python)
 	@touch $@
 

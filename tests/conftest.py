@@ -1,4 +1,4 @@
-"""Shared pytest configuration: Hypothesis profiles, markers and test order."""
+"""Shared pytest configuration: plugins, Hypothesis profiles and common fixtures."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import re
 import signal
 import threading
 from collections.abc import Generator, Iterator
-from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -18,9 +17,13 @@ from kvstore.resolver import RESOLVER
 from kvstore.shared.runtime.gc_tuning import YOUNG_OBJECTS_MAX
 from tests.support.names import Names
 
-pytest_plugins = ["tests.support.collection", "tests.support.durations", "tests.e2e.pacing"]
+pytest_plugins = [
+    "tests.support.tiers",
+    "tests.support.collection",
+    "tests.support.durations",
+    "tests.e2e.pacing",
+]
 
-TESTS = Path(__file__).parent
 MISSING_PREREQUISITE = re.compile(r"\bneeds\b|not installed|could not import|no commit|no \.venv")
 """Matches the skip reasons that an installation can remove, unlike those about the kernel."""
 LOAD_WARNINGS = ("the event loop stalled", "slow request: ", "entry %d took")
@@ -90,26 +93,6 @@ def caplog(caplog: pytest.LogCaptureFixture) -> Iterator[pytest.LogCaptureFixtur
     handler.addFilter(_is_independent_of_load)
     yield caplog
     handler.removeFilter(_is_independent_of_load)
-
-
-def _part(path: str | Path) -> str:
-    """Return the test's directory under tests/; top-level tests count as repository tests."""
-    parts = Path(path).parts
-    parts = parts[parts.index("tests") + 1 :] if "tests" in parts else parts
-    return parts[0] if len(parts) > 1 else "repository"
-
-
-# Run before pytest's own hook, which deselects by marker and must see the markers added here.
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Add the implied markers, and run slow tests last so that cheap failures show first."""
-    for item in items:
-        is_suite = item.path.name.endswith("_suite.py")
-        if is_suite or _part(item.path.relative_to(TESTS.parent)) == "e2e":
-            item.add_marker("e2e")
-        if is_suite or item.get_closest_marker("search") or item.get_closest_marker("release"):
-            item.add_marker("long")
-    items.sort(key=lambda item: item.get_closest_marker("e2e") is not None)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -18,6 +18,8 @@ TREE = {
     "tests/kvstore/store/mvcc/test_txn.py": "from tests.support import chart, disk",
     "tests/kvstore/store/mvcc/test_range.py": "from tests.support.disks import Disk",
     "tests/wal/test_wal.py": "",
+    "tests/e2e/test_jobs.py": "",
+    "tests/e2e/gateway/test_edge.py": "",
 }
 BUSY_CHILD = """
 import subprocess, sys
@@ -40,6 +42,7 @@ def test_child():
         ("tests/kvstore/store/conftest.py", {"store", "txn", "range"}),
         ("tests/support/disk.py", {"store", "txn"}),
         ("tests/wal/golden/segment.bin", {"wal"}),
+        ("tests/e2e/launcher.py", {"jobs", "edge"}),
         ("docs/reference/limits.md", {"chart", "limits_docs"}),
     ],
 )

@@ -6,7 +6,7 @@ on:
   pull_request:
   schedule:
     - cron: "17 2 * * *"
-  # Starts the nightly searches on demand.
+  # Starts the nightly tests on demand.
   workflow_dispatch:
 
 permissions:
@@ -25,8 +25,8 @@ jobs:
         # The arguments of .ci/run, one job each. The first list covers its default targets.
         targets: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '["test", "lint-ci lint-js release", "test-extended"]'
-          || '["test-searches", "sim sim-mutants", "chaos client-chaos gateway-chaos", "fuzz etcdctl"]') }}
+          && '["test", "types layers lint-ci lint-js release", "test-extended"]'
+          || '["test-release", "test-searches", "sim sim-mutants", "chaos client-chaos gateway-chaos", "fuzz etcdctl"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The tests need Debian's packages (Ubuntu's Chromium is a snap), root to install them, and Go.

@@ -106,6 +106,7 @@ def test_cluster_and_gateways_survive_interruptions_and_a_lost_volume(project: P
     interrupt_each_way(project, ("gateway1", "gateway2"), f"{up} gateway1 gateway2", read)
 
 
+@pytest.mark.release
 def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
     project: Project,
 ) -> None:

@@ -14,6 +14,7 @@ from tests.e2e.processes import wait_for
 from tests.kubernetes.api_server import ApiServer
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, UPGRADES, confirmed, rejection
+from tests.support.length import only_release
 
 PREVIOUS_COMMIT: Final = "db2950f2"
 """The last chart without upgrade checks: its releases lack the annotations that the checks use."""
@@ -26,6 +27,15 @@ COLLECTIONS: Final = {
     "Service": "/api/v1/namespaces/{}/services",
 }
 DISCOVERY_SECONDS: Final = 30.0
+CI_UPGRADES: Final = (
+    "unchanged",
+    "scale-down",
+    "disable-auth",
+    "encryption-off",
+    "no-volumes",
+    "rename",
+)
+"""The upgrades that CI runs here. ``test_helm_upgrades.py`` runs all, without an API server."""
 
 _numbers = itertools.count()
 
@@ -69,7 +79,7 @@ def isolate_helm(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("KUBECACHEDIR", str(tmp_path))
 
 
-@pytest.fixture(scope="module", params=["current", "previous"])
+@pytest.fixture(scope="module", params=["current", *only_release(["previous"])])
 def source(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The chart that a release is installed from."""
     if request.param == "current":
@@ -91,9 +101,10 @@ def release(api: ApiServer, source: Path) -> LiveRelease:
 @pytest.mark.parametrize(
     ("source", "name"),
     [
-        *(("current", name) for name in UPGRADES),
+        *(("current", name) for name in CI_UPGRADES),
+        *only_release(("current", name) for name in UPGRADES if name not in CI_UPGRADES),
         # The previous chart has neither read replicas nor encryption.
-        *(
+        *only_release(
             ("previous", name)
             for name, it in UPGRADES.items()
             if not it.before.startswith(("readReplicas", "encryption"))

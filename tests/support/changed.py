@@ -47,7 +47,8 @@ def _nearest_tests(folder: Path) -> list[Path]:
     """Return the test files in a folder, or else in the nearest parent that has any."""
     while not (files := list(folder.glob("test_*.py"))) and folder.name != "tests":
         folder = folder.parent
-    return files
+    # The helpers at the top of tests/e2e serve all of its subjects.
+    return list(folder.rglob("test_*.py")) if folder.name == "e2e" else files
 
 
 def _importers(files: Iterable[Path], module: PurePath) -> list[Path]:

@@ -14,10 +14,10 @@ from typing import Final
 
 import pytest
 
-_LONG_RUNS: Final = ("long", "long and not search", "search")
-_SHORT_RUNS: Final = ("not long", "e2e and not long", "not e2e and not long")
+from tests.support import tiers
+
 _SOME_LONG: Final = re.compile(
-    r"mark\.(long|search|release|both_loops)|only_(long|search)|scenario\(|RestClient|rest\.conftest"
+    r"mark\.(long|search|release|both_loops)|only_(long|search|release)|scenario\(|RestClient|rest\.conftest"
 )
 """Matches the marks, and the helpers that add long variants: seeds, loops and HTTP versions."""
 _ALL_LONG: Final = re.compile(r"^pytestmark = (\[[^]]*)?pytest\.mark\.long\b", re.MULTILINE)
@@ -32,13 +32,29 @@ def may_have_tests(path: Path, *, is_long: bool) -> bool:
     return bool(_SOME_LONG.search(text)) if is_long else not _ALL_LONG.search(text)
 
 
+def may_select_from(path: Path, expression: str) -> bool:
+    """Return whether ``-m`` may select a test of a file. It knows the Makefile's expressions."""
+    match expression:
+        case "long" | "search" | "release and not search":
+            return may_have_tests(path, is_long=True)
+        case "not long" | "e2e and not long" | "not e2e and not long":
+            return may_have_tests(path, is_long=False)
+        case "quick":
+            return "quick" in tiers.all_marks(path, set()) and may_have_tests(path, is_long=False)
+        case "extended and not (e2e or long)":
+            return path in tiers.extended_files()
+        case "extended and (e2e or long)":
+            has_e2e = "e2e" in tiers.file_marks(path) or "mark.e2e" in path.read_text("utf-8")
+            return has_e2e or may_have_tests(path, is_long=True)
+    return True
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    expression = config.getoption("markexpr")
     is_test_file = collection_path.match("test_*.py") or collection_path.match("*_suite.py")
-    if not is_test_file or expression not in _LONG_RUNS + _SHORT_RUNS:
-        return None
+    if is_test_file and not may_select_from(collection_path, config.getoption("markexpr")):
+        return True
     # False would overrule --ignore.
-    return None if may_have_tests(collection_path, is_long=expression in _LONG_RUNS) else True
+    return None
 
 
 @pytest.hookimpl(wrapper=True)

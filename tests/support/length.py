@@ -21,6 +21,11 @@ def only_search(values: Iterable[object]) -> list[ParameterSet]:
     return _marked(values, pytest.mark.search)
 
 
+def only_release(values: Iterable[object]) -> list[ParameterSet]:
+    """Return the slowest variants of a test, which run nightly and before a release."""
+    return _marked(values, pytest.mark.release)
+
+
 def _marked(values: Iterable[object], mark: pytest.MarkDecorator) -> list[ParameterSet]:
     rows = [value if isinstance(value, tuple) else (value,) for value in values]
     return [pytest.param(*row, marks=mark) for row in rows]

@@ -91,6 +91,7 @@ def test_one_member_grows_to_three_and_its_founder_can_lose_its_volume(tmp_path:
 
 
 @in_namespaces
+@pytest.mark.release
 def test_manual_steps_enable_peer_tls(tmp_path: Path) -> None:
     deployment = Deployment(tmp_path, DEFAULTS)
     tls = f"{CERTIFICATES},auth.peer.secureTransport=true"

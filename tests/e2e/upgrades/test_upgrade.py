@@ -22,11 +22,13 @@ from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import check_everywhere
 from tests.e2e.versions import (
     FORMER,
+    OLDER_RELEASES,
+    PREVIOUS_RELEASE,
     START_SECONDS,
     Versions,
     run,
 )
-from tests.support.length import only_search
+from tests.support.length import only_release, only_search
 from wal.disk import OsDisk
 
 pytestmark = pytest.mark.e2e
@@ -58,7 +60,7 @@ def use_ordinary_features(member: Member, state_format: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", FORMER)
+@pytest.mark.parametrize("commit", [*only_release(OLDER_RELEASES), PREVIOUS_RELEASE])
 def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: Path) -> None:
     versions = Versions(commit, tmp_path)
     cluster, before = versions.cluster, FORMER[commit]
@@ -100,7 +102,7 @@ def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: P
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["ccf8c53", "db2950f2"])
+@pytest.mark.parametrize("commit", ["ccf8c53", *only_release(["db2950f2"])])
 def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_path: Path) -> None:
     versions = Versions(commit, tmp_path, snapshot_count=5)
     cluster = versions.cluster
