@@ -211,7 +211,8 @@ class ConfigReportRequest(Record):
         program: A string that is equal for instances that run the same program.
         service: Its registration, as ``SERVICE/INSTANCE``, or as ``SERVICE`` if it is registered
             under the reporter's name. It is ignored unless the caller may read that key.
-        unready: Why the program is no longer ready, although it applied the view.
+        unready: Why the program is no longer ready, although it applied the view, or why it is
+            not ready yet with the candidates that it is loading.
         kept_files: The deleted keys whose files the program still has, without their prefixes and
             the latest first. Members store ``KEPT_FILES_MAX``, or none before version 0.11.0.
     """
@@ -394,7 +395,8 @@ class InstanceReport(StoredRecord):
     @property
     def is_failing(self) -> bool:
         """Whether it is no longer ready, fails its health check, or is ejected."""
-        return bool(self.unready) or (self.health is not None and self.health.is_failing)
+        is_unready = bool(self.unready) and self.turn != TURN_DOWN  # A slow restart is no failure.
+        return is_unready or (self.health is not None and self.health.is_failing)
 
     @property
     def is_drained(self) -> bool:

@@ -15,6 +15,7 @@ from kvstore.cli.rollout.approve import judging_options, show_changes
 from kvstore.documents.type_markers import subject_of
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.rollouts import next_steps, state_of
+from kvstore.tools.rollout.messages import awaited_check
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 
@@ -47,7 +48,7 @@ def write_status(status: t.RolloutStatusResponse) -> None:
         write_line(msgspec.json.encode(_to_object(status)))
         return
     for rollout in sorted(status.rollouts, key=lambda each: (not each.in_progress, -each.revision)):
-        print(*_lines_of(rollout), "", sep="\n")
+        print(*_lines_of(rollout, awaited_check(rollout, status.instances)), "", sep="\n")
     write_instances(status)
 
 
@@ -101,7 +102,7 @@ def _state_of(instance: t.InstanceReport) -> str:
     return f"applied revision {instance.revision}" if instance.revision else "starting"
 
 
-def _lines_of(rollout: t.Rollout) -> list[str]:
+def _lines_of(rollout: t.Rollout, failing_check: str = "") -> list[str]:
     names = (subject_of(each.key) for each in rollout.changes)
     keys = some_of(list(map(escape_bytes, dict.fromkeys(names))))
     details = {
@@ -112,7 +113,7 @@ def _lines_of(rollout: t.Rollout) -> list[str]:
         **judging_options(rollout),
         "verdict": escape_text(rollout.verdict),
         "requests": "" if rollout.is_withdrawn else escape_text(rollout.reason),
-        "waiting": escape_text(rollout.waiting),
+        "waiting": escape_text(rollout.waiting or failing_check),
         "warning": escape_text(rollout.unjudged),
         "message": escape_text(rollout.message),
         "commit": escape_text(rollout.commit),
