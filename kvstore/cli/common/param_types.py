@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from kvstore.client import Client, prefix_end
+from kvstore.errors import KvstoreError
 from kvstore.types import OPEN_END
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -26,27 +27,34 @@ def option_group(*options: Callable[[Any], Any]) -> Callable[[F], F]:
     return lambda command: with_options(command, options)
 
 
-class HexadecimalId(click.ParamType[int]):
-    """An ID in hexadecimal, as commands print it.
+class LeaseId(click.ParamType[int]):
+    """A lease ID in hexadecimal, as commands print it."""
 
-    Args:
-        name: The kind of ID, for error messages.
-        hint: Where to find valid IDs.
-    """
-
-    def __init__(self, name: str, hint: str) -> None:
-        self.name = name
-        self._hint = hint
+    name = "lease"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Parse an ID."""
+        """Parse an ID.
+
+        Raises:
+            KvstoreError: The ID fits into an int64 only as a decimal number. This is not a usage
+                error, so that it exits with 1, like every other ID that is out of range.
+        """
+        if isinstance(value, int):
+            return value
         try:
-            return value if isinstance(value, int) else int(value, 16)
+            lease_id = int(value, 16)
         except ValueError:
-            self.fail(f"{value!r} is not a valid {self.name} ID: {self._hint}", param, ctx)
+            message = f"{value!r} is not a valid lease ID: expected a hexadecimal number"
+            self.fail(message, param, ctx)
+        if value.isdecimal() and int(value) < 2**63 <= lease_id:
+            raise KvstoreError(
+                f"lease ID {value} is decimal, as in JSON, but commands expect hexadecimal; "
+                f"use {int(value):016x}"
+            )
+        return lease_id
 
 
-LEASE_ID: Final = HexadecimalId("lease", "expected a hexadecimal number")
+LEASE_ID: Final = LeaseId()
 
 reveal_option: Final = click.option(
     "--reveal", is_flag=True, help="Include the values that a policy marks as secret."

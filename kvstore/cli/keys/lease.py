@@ -104,7 +104,11 @@ def _check_same_cluster(
 @click.option("--keys", is_flag=True, help="Print the attached keys.")
 @client_command
 def timetolive(client: Client, lease_id: int, *, keys: bool) -> None:
-    """Print a lease's remaining time."""
+    """Print a lease's remaining time.
+
+    LEASE_ID is hexadecimal, as `lease list` prints it. JSON has decimal IDs; convert one with
+    `printf %x ID`.
+    """
     response = client.lease_time_to_live(lease_id, keys=keys)
     line = (
         f"lease {response.ID:016x} granted with TTL({response.grantedTTL}s), "

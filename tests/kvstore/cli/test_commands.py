@@ -196,6 +196,19 @@ def test_lease_commands(fake, run, monkeypatch):
     assert "hexadecimal" in err
 
 
+@pytest.mark.parametrize("command", ["lease timetolive", "lease revoke", "put a b --lease"])
+def test_decimal_lease_id_is_rejected_with_its_hexadecimal_form(fake, run, command):
+    code, _, err = run(*command.split(), "1307952210956854222")
+    assert code == 1
+    assert "is decimal" in err
+    assert "use 1226c79b254523ce" in err
+
+
+def test_hexadecimal_lease_id_may_have_only_digits(fake, run):
+    fake.responses["lease_revoke"] = LeaseRevokeResponse()
+    assert run("lease", "revoke", "7999999999999999")[1] == b"lease 7999999999999999 revoked\n"
+
+
 def test_keep_alive_continues_until_the_lease_is_lost(fake, run, monkeypatch):
     fake.responses["lease_keep_alive"] = [
         LeaseKeepAliveResponse(ID=1, TTL=6),
