@@ -23,6 +23,13 @@ PERIODIC_SECONDS: Final = 0.5
 class RenewalBatches:
     """Starts periodic renewals together while there are many, and otherwise immediately.
 
+    A batch shares one quorum round. Batching begins once requests have exceeded
+    ``UNBATCHED_PER_SECOND`` by ``UNBATCHED_BURST`` in total, for example after 84 requests in one
+    second. It ends with the first batch of fewer than ``BATCH_MIN``.
+
+    A renewal skips the wait if its sender made another within ``PERIODIC_SECONDS``. A sender is a
+    gRPC stream, or else an address with a token.
+
     Args:
         slow_seconds: The threshold of the slow request log, which the wait must stay well below.
     """
