@@ -6,6 +6,7 @@ would need room for both.
 
 Only whole pages can be returned, and Python returns an arena only once it is empty. A few scattered
 survivors can therefore hold much memory, which a restart frees. The member warns about that.
+An arena has 1 MiB. ``tests/support/fragmentation.py`` measures the effect.
 """
 
 import asyncio

@@ -3,6 +3,14 @@
 ``python -m tests.support.fragmentation QUOTA_MIB KEPT_FRACTION VALUE_BYTES...`` fills a store with
 each size in turn. In between, it deletes all but a random fraction of the keys, and compacts. It
 prints the growth of the process after each fill, as a multiple of the quota.
+
+With quotas of 24 to 72 MiB, Python 3.11 and glibc 2.36 on x86-64, the last fill gave::
+
+    kept    value sizes                         growth
+    0.3     1000 400                            1.51 (with 32 MiB)
+    0.1     2000 400 250 120                    2.03
+    0.02    1 2000                              2.47
+    0.05    2000 1000 450 350 250 120 1 2000    2.96
 """
 
 import random
