@@ -39,6 +39,7 @@ PARTS: Final = {
     "confirm": "time for a change to reach 1,000 instances and be confirmed",
     "status": "CPU time to list one service in a fleet of 1,000 and of 10,000",
     "replicas": "the leader's CPU per put with 10,000 watchers on two read replicas",
+    "history": "memory of three nodes, empty and after the same 100,000 puts",
     "memory": "memory, restart time and snapshot stalls with a million keys",
     "gigabytes": "restart, disk writes, backup and catching up with 1 to 8 GB (needs 16 GB of RAM)",
     "revisions": "memory growth over ten million revisions with compaction",

@@ -54,7 +54,8 @@ NATS reads from the leader; neither confirms its leadership.
 
 Memory is the mean of the three nodes after the last round. ZooKeeper and NATS keep only the last
 version of a key. kvstore and etcd keep every version, because nothing compacts them here, and one
-kvstore cluster holds the puts of both its clients."""
+kvstore cluster holds the puts of both its clients. The data is therefore unequal; see
+[Memory with equal data](#memory-with-equal-data)."""
 
 Results: TypeAlias = Mapping[str, Sequence[Mapping[str, float]]]
 """The figures of each system, in round order. Only the last round has ``memory``."""
