@@ -9,7 +9,7 @@ theme:
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default, primary: custom, accent: custom}
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom}
-  features: [content.code.copy, navigation.sections]
+  features: [content.code.copy, navigation.sections, navigation.tabs]
 extra_css: [docs/site.css]
 extra_javascript: [docs/site.js]
 hooks: [release/redirects.py, release/search_ranking.py]
@@ -33,92 +33,103 @@ plugins:
             show_root_heading: true
             show_source: false
 nav:
-  - Home: README.md
-  - Contents: docs/README.md
-  - Tutorial: docs/guides/tutorial.md
-  - Quickstart: docs/quickstart.md
-  - docs/how-do-i.md
-  - Services:
-      - docs/guides/recipes.md
-      - docs/guides/languages.md
-      - docs/guides/containers.md
-      - docs/guides/rollouts.md
-      - docs/guides/service-discovery.md
-      - docs/guides/settings.md
-      - docs/guides/gitops.md
-      - docs/guides/python-client.md
-      - docs/guides/proxies.md
-      - docs/guides/console.md
-  - Gateway:
-      - Overview: docs/gateway/README.md
-      - docs/gateway/routes.md
-      - docs/gateway/authentication.md
-      - docs/gateway/edge.md
-      - docs/gateway/operations.md
-  - Operations:
-      - docs/operations/installation.md
-      - docs/operations/machines.md
-      - docs/operations/deployment.md
-      - docs/operations/compose.md
-      - Helm chart: deploy/helm/README.md
-      - docs/operations/users.md
-      - docs/operations/issuers.md
-      - docs/operations/tls.md
-      - docs/operations/encryption.md
-      - docs/operations/health.md
-      - docs/operations/logs.md
-      - docs/operations/space.md
-      - docs/operations/membership.md
-      - docs/operations/backups.md
-      - docs/operations/recovery.md
-      - docs/operations/upgrades.md
-      - Runbooks:
-          - Overview: docs/runbooks/README.md
-          - docs/runbooks/members.md
-          - docs/runbooks/slow.md
-          - docs/runbooks/requests.md
-          - docs/runbooks/space.md
-          - docs/runbooks/damage.md
-          - docs/runbooks/backups.md
-          - docs/runbooks/certificates.md
-          - docs/runbooks/issuers.md
-          - docs/runbooks/tokens.md
-          - docs/runbooks/rollouts.md
-          - docs/runbooks/gateway.md
-  - Migration:
-      - docs/guides/migrating.md
-      - docs/guides/consul.md
-      - docs/guides/kubernetes.md
-  - Concepts:
-      - Guarantees: docs/concepts/guarantees.md
-      - Security model: docs/concepts/security.md
-      - Locks: docs/concepts/locks.md
-      - Differences: docs/concepts/differences.md
-      - Glossary: docs/concepts/glossary.md
-  - Reference:
-      - CLI: docs/reference/cli.md
-      - Warnings: docs/reference/warnings.md
-      - Configuration: docs/reference/configuration.md
-      - Limits: docs/reference/limits.md
-      - docs/reference/versions.md
-      - REST API: docs/reference/rest.md
-      - Agent: docs/reference/agent.md
-      - etcd API: docs/reference/api.md
-      - Python API: docs/reference/python-api.md
-      - Metrics: docs/reference/metrics.md
-      - docs/reference/members.md
-      - docs/reference/authentication.md
-      - docs/reference/documents.md
-      - docs/reference/ways.md
-      - docs/reference/programs.md
-      - docs/reference/files.md
-      - docs/reference/policies.md
-      - docs/reference/rollouts.md
-      - docs/reference/discovery.md
-      - docs/reference/gateway.md
-      - docs/reference/python-client.md
-  - Internals:
+  - User manual:
+      - Home: README.md
+      - Contents: docs/README.md
+      - Tutorial: docs/guides/tutorial.md
+      - docs/how-do-i.md
+      - Services:
+          - docs/guides/recipes.md
+          - docs/guides/languages.md
+          - docs/guides/containers.md
+          - docs/guides/rollouts.md
+          - docs/guides/service-discovery.md
+          - docs/guides/settings.md
+          - docs/guides/gitops.md
+          - docs/guides/python-client.md
+          - docs/guides/proxies.md
+          - docs/guides/console.md
+      - Gateway:
+          - Overview: docs/gateway/README.md
+          - docs/gateway/routes.md
+          - docs/gateway/authentication.md
+          - docs/gateway/edge.md
+          - docs/gateway/operations.md
+      - Operations:
+          - docs/operations/installation.md
+          - docs/operations/machines.md
+          - docs/operations/deployment.md
+          - docs/operations/compose.md
+          - Helm chart: deploy/helm/README.md
+          - docs/operations/users.md
+          - docs/operations/issuers.md
+          - docs/operations/tls.md
+          - docs/operations/encryption.md
+          - docs/operations/health.md
+          - docs/operations/logs.md
+          - docs/operations/space.md
+          - docs/operations/membership.md
+          - docs/operations/backups.md
+          - docs/operations/recovery.md
+          - Runbooks:
+              - Overview: docs/runbooks/README.md
+              - docs/runbooks/members.md
+              - docs/runbooks/slow.md
+              - docs/runbooks/requests.md
+              - docs/runbooks/space.md
+              - docs/runbooks/damage.md
+              - docs/runbooks/backups.md
+              - docs/runbooks/certificates.md
+              - docs/runbooks/issuers.md
+              - docs/runbooks/tokens.md
+              - docs/runbooks/rollouts.md
+              - docs/runbooks/gateway.md
+      - Upgrading:
+          - docs/operations/upgrades.md
+          - docs/reference/versions.md
+          - Changelog: CHANGELOG.md
+      - Migration:
+          - docs/guides/migrating.md
+          - docs/guides/consul.md
+          - docs/guides/kubernetes.md
+      - Concepts:
+          - Guarantees: docs/concepts/guarantees.md
+          - Security model: docs/concepts/security.md
+          - Locks: docs/concepts/locks.md
+          - Differences: docs/concepts/differences.md
+          - Glossary: docs/concepts/glossary.md
+          - Benchmarks: bench/RESULTS.md
+      - Reference:
+          - CLI: docs/reference/cli.md
+          - Warnings: docs/reference/warnings.md
+          - Configuration: docs/reference/configuration.md
+          - Limits: docs/reference/limits.md
+          - REST API: docs/reference/rest.md
+          - Agent: docs/reference/agent.md
+          - etcd API: docs/reference/api.md
+          - Python API: docs/reference/python-api.md
+          - docs/reference/python-client.md
+          - Metrics: docs/reference/metrics.md
+          - docs/reference/members.md
+          - docs/reference/authentication.md
+          - docs/reference/documents.md
+          - docs/reference/ways.md
+          - docs/reference/programs.md
+          - docs/reference/files.md
+          - docs/reference/policies.md
+          - docs/reference/rollouts.md
+          - docs/reference/discovery.md
+          - docs/reference/gateway.md
+      - Security policy: SECURITY.md
+  - For contributors:
+      - Contributing: CONTRIBUTING.md
       - Architecture: ARCHITECTURE.md
+      - Formats: docs/internals/formats.md
+      - Buffers: docs/internals/buffers.md
+      - Raft: docs/internals/raft.md
+      - Invariants: docs/internals/invariants.md
+      - Testing: docs/internals/testing.md
+      - Dependencies: docs/internals/dependencies.md
       - Decisions:
           - Overview: docs/internals/decisions/README.md
           - docs/internals/decisions/0001-commands-are-applied-once.md
@@ -149,13 +160,3 @@ nav:
           - docs/internals/decisions/0026-clients-follow-the-cluster.md
           - docs/internals/decisions/0027-certificates-last-as-long-as-their-ca.md
           - docs/internals/decisions/0028-routine-reports-yield-to-deliveries.md
-      - Formats: docs/internals/formats.md
-      - Buffers: docs/internals/buffers.md
-      - Raft: docs/internals/raft.md
-      - Invariants: docs/internals/invariants.md
-      - Testing: docs/internals/testing.md
-      - Dependencies: docs/internals/dependencies.md
-      - Benchmarks: bench/RESULTS.md
-      - Contributing: CONTRIBUTING.md
-  - Changelog: CHANGELOG.md
-  - Security policy: SECURITY.md

@@ -12,6 +12,7 @@ REDIRECTS: Final = {
     "docs/guides/safe-changes.html": "docs/guides/rollouts.html",
     "docs/operations/placement.html": "docs/operations/machines.html#placement",
     "docs/operations/replicas.html": "docs/operations/membership.html#read-replicas",
+    "docs/quickstart.html": "index.html#get-started",
     "docs/reference/console.html": "docs/guides/console.html",
     "docs/reference/logs.html": "docs/operations/logs.html",
     "docs/reference/python-low-level.html": "docs/reference/python-client.html#low-level-client",

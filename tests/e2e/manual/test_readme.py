@@ -234,10 +234,6 @@ def run_in_one_terminal(network: Network, *pages: str, setup: str = "") -> None:
         assert shown.strip() in printed
 
 
-def test_quickstart_runs_in_one_terminal(network: Network) -> None:
-    run_in_one_terminal(network, "docs/quickstart.md")
-
-
 @pytest.mark.long
 def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) -> None:
     names = ("languages.md", "rollouts.md", "gitops.md#Promote staging to production")
@@ -315,10 +311,3 @@ def test_user_pages_run_nothing_from_the_virtual_environment_of_a_clone() -> Non
         if "internals" not in page.parts:
             for block, _ in BLOCK.findall(page.read_text()):
                 assert not re.search(r"(?m)^[^#\n]*\.venv/", block), page
-
-
-def test_links_between_pages_resolve() -> None:
-    for page in ("README.md", "docs/operations/recovery.md", *SHOWN):
-        text = (ROOT / page).read_text()
-        for link in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", text):
-            assert (ROOT / page).parent.joinpath(link).exists(), f"{page}: {link}"

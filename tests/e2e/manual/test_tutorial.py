@@ -15,7 +15,7 @@ import pytest
 from tests.e2e.processes import READY_LINE, environment
 from tests.support.tools import needs
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, needs("curl", "ip", "nginx", "unshare")]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, needs("curl", "ip", "unshare")]
 
 ROOT: Final = Path(__file__).parents[3]
 SECONDS: Final = 400
@@ -31,22 +31,35 @@ ISOLATED: Final = (
 STARTED: Final = {
     "kvstore cluster": "grep -q 'Ctrl-C stops all nodes' $log",
     "kvstore serve": f"grep -q '{READY_LINE.decode()}' $log",
-    "kvstore run": "kvstore rollout status config/web/ | grep applied",
+    "kvstore run": "kvstore rollout status config/ | grep applied",
+    "kvstore gateway": "curl -sf http://127.0.0.1:8080/shop/health",
+    "curl -N": "grep -q ^data: $log",
 }
 """The commands that keep their own terminal, and what the reader waits for."""
 
 PRELUDE: Final = """
 set -eum
 ip link set lo up
+# As on a terminal, curl must not mix its progress meter into the output.
+export CURL_HOME=$PWD/..
+echo no-progress-meter >../.curlrc
 terminals=
 in_new_terminal() {
     env -u KVSTORE_CONFIG bash -ec "$1" >$log 2>&1 &
     terminals="$! $terminals"
+    terminal_log=$log
     until eval "$2"; do kill -0 $!; sleep 1; done
 }
 press_ctrl_c() {
     for pid in $terminals; do kill -INT -- -$pid; wait $pid || true; done
     terminals=
+}
+read_watch() {
+    until [ "$(grep -c ^data: $terminal_log)" -gt 1 ]; do kill -0 $!; sleep 0.1; done
+    cat $terminal_log
+}
+node3_pid() {
+    grep -oP -m1 '^node3 .* pid \\K[0-9]+' ../00.log
 }
 """
 
@@ -58,18 +71,23 @@ def step(commands: str, shown: str) -> str:
         if command in commands:
             start = shlex.join(["in_new_terminal", commands, condition])
             return f"press_ctrl_c; {start}" if command == "kvstore serve" else start
-    if "rolled back" in shown:
+    commands = commands.replace(" PID\n", " $(node3_pid)\n")
+    if shown.startswith("event:"):
+        commands += "read_watch\n"
+    if "rolled back" in shown or commands.endswith("kvstore doctor\n"):
         commands = f"{commands.rstrip()} && exit 1\ntrue\n"
     return f"{{\n{commands}}} >$log 2>&1"
 
 
 @pytest.mark.timeout(SECONDS + 30)
-@pytest.mark.parametrize("page", ["docs/guides/tutorial.md", "README.md"])
+@pytest.mark.parametrize(
+    "page", [pytest.param("docs/guides/tutorial.md", marks=needs("nginx")), "README.md"]
+)
 def test_steps_work_in_order_in_an_empty_folder(page: str, tmp_path: Path) -> None:
     if subprocess.run([*ISOLATED, "true"], capture_output=True, check=False).returncode:
         pytest.skip("needs a network namespace, because the pages use fixed ports")
     text = (ROOT / page).read_text("utf-8")
-    blocks = [block for block in BLOCK.findall(text) if not block[0].startswith("git clone")]
+    blocks = [block for block in BLOCK.findall(text) if not block[0].startswith("make run")]
     assert any("rolled back" in shown for _, shown in blocks)
     steps = [f"log=../{number:02}.log; {step(*block)}" for number, block in enumerate(blocks)]
     (tmp_path / "empty").mkdir()
