@@ -70,7 +70,7 @@ def write_temporary(
     sync: bool = True,
 ) -> Path:
     """Write the hidden file that ``replace_file`` would rename, and return its path."""
-    temporary = folder / f".kvstore-{os.urandom(6).hex()}{suffix}"
+    temporary = folder / temporary_name(suffix)
 
     def create(name: str, flags: int) -> int:
         return os.open(name, flags, mode, dir_fd=dir_fd)
@@ -83,6 +83,11 @@ def write_temporary(
         if sync:
             _sync(file.fileno())
     return temporary
+
+
+def temporary_name(suffix: str = "") -> str:
+    """Return a new name for a hidden temporary file."""
+    return f".kvstore-{os.urandom(6).hex()}{suffix}"
 
 
 @contextmanager

@@ -154,6 +154,7 @@ def render(
         return destination.update(
             content,
             is_private=bool(view.secrets),
+            has_secret=_uses_secret(view, prefixes, template),
             checksum=checksum,
             is_rollback=renderer.is_rollback(view),
         )
@@ -186,6 +187,16 @@ def render(
             renderer.start(view, may_retry=may_retry)
         if not once:
             renderer.follow(splay, poll_instances)
+
+
+def _uses_secret(view: ConfigView, prefixes: list[bytes], template: Template | None) -> bool:
+    """Return whether the last output was made from a secret."""
+    return any(
+        template is None or os.fsdecode(key.removeprefix(prefix)) in template.read_keys
+        for prefix in prefixes
+        for key in view.secrets
+        if key.startswith(prefix)
+    )
 
 
 def _service_prefixes(template: Template | None, layers: int) -> list[bytes]:

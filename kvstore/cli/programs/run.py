@@ -257,6 +257,7 @@ def run(
         env_file = start_file = None
         if files is not None:
             stack.enter_context(files.folder.claim())
+            feed.track_files = files.folder.note_applied
         elif options.reloads:
             temporary = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvstore-"))
             env_file = Path(temporary, "env")

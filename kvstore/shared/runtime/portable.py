@@ -24,13 +24,13 @@ def set_mode(descriptor: int, mode: int) -> None:
         os.fchmod(descriptor, mode)
 
 
-def try_lock(descriptor: int) -> bool:
+def try_lock(descriptor: int, *, is_shared: bool = False) -> bool:
     """Lock an open file until it is closed, or return False if it is locked. Windows is skipped."""
     if is_posix():
         import fcntl
 
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         except BlockingIOError:
             return False
     return True

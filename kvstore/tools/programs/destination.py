@@ -12,7 +12,14 @@ from typing import Final
 from kvstore.tools.processes.shell_command import ShellCommand
 from kvstore.tools.programs.check_command import CheckCommand
 from kvstore.tools.programs.feed import Rejected
-from kvstore.tools.programs.files import file_errors, hidden_sibling, replace_file
+from kvstore.tools.programs.files import (
+    file_errors,
+    hidden_sibling,
+    read_file,
+    replace_file,
+    write_file,
+)
+from kvstore.tools.programs.permissions import DiskFile
 
 VERIFY_SECONDS: Final = 5.0
 """How long a failing verify command is repeated, because a reload usually finishes later."""
@@ -55,8 +62,8 @@ class Destination:
         with file_errors(path):
             if (old := _read(backup)) is None:
                 return False
-            if old:
-                replace_file(path, old, is_private=False)
+            if old.content:
+                replace_file(path, old.content, is_private=False)
             else:
                 path.unlink(missing_ok=True)
             backup.unlink()
@@ -67,6 +74,7 @@ class Destination:
         content: bytes,
         *,
         is_private: bool = False,
+        has_secret: bool = False,
         checksum: str = "",
         is_rollback: bool = False,
     ) -> bool:
@@ -86,16 +94,24 @@ class Destination:
         def before_replace(temporary: Path) -> None:
             if not check.is_in_place:
                 check.run(temporary)
-            if self.reload or self.verify or checks_in_place:
-                marker.touch()
-            if checks_in_place:
-                replace_file(backup, old or b"", is_private=True)
+            if (self.reload or self.verify or checks_in_place) and not os.path.lexists(marker):
+                marker.touch(exist_ok=False)  # This follows no link.
+            if checks_in_place and old is None:
+                replace_file(backup, b"", is_private=True)
+            elif checks_in_place and old is not None:
+                write_file(backup, old.private_copy())
 
         with file_errors(path):
             old, was_pending = _read(path), marker.exists()
-            if content == old and not was_pending:
+            if old is not None and old.content == content and not was_pending:
                 return False
-            replace_file(path, content, is_private=is_private, before_replace=before_replace)
+            replace_file(
+                path,
+                content,
+                is_private=is_private,
+                has_secret=has_secret,
+                before_replace=before_replace,
+            )
             is_checked = False
             try:
                 if checks_in_place:
@@ -110,8 +126,8 @@ class Destination:
                 is_restored = old is None
                 if old is None:
                     path.unlink()
-                elif old != content:
-                    replace_file(path, old, is_private=is_private)
+                elif old.content != content:
+                    write_file(path, old)
                     # The failed reload may have stopped the program.
                     is_restored = not self._problem(self.reload) if is_checked else not was_pending
                 backup.unlink(missing_ok=True)
@@ -140,9 +156,8 @@ class Destination:
         return ShellCommand(command, variables or {}, self.timeout_seconds, "--exec-timeout").wait()
 
 
-def _read(path: Path) -> bytes | None:
-    if not path.exists():
-        return None
-    if not path.is_file():
+def _read(path: Path) -> DiskFile | None:
+    file = read_file(path)
+    if file is None and os.path.lexists(path):
         raise Rejected(f"{path} is not a regular file; name a file, or use - for standard output")
-    return path.read_bytes()
+    return file

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from kvstore.client import Client
@@ -33,6 +33,7 @@ class Feed:
         turns: The instance's turns to restart. If it takes none, every request is granted.
         failure: How the program crashed, which is reported when the feed closes.
         first_view: The first view that was polled.
+        track_files: Receives the applied view, and returns the deleted keys whose files remain.
     """
 
     def __init__(self, source: BaseConfigFeed, turns: Turns | None) -> None:
@@ -40,16 +41,23 @@ class Feed:
         self.turns = turns or Turns()
         self.failure = ""
         self.first_view: ConfigView | None = None
+        self.track_files: Callable[[ConfigView | None], Sequence[str]] | None = None
 
     def poll(self) -> ConfigView | None:
         """Return the newest view, or None if the values have not changed since the last call."""
         view = run(self.source.next(0))
         self.first_view = self.first_view or view
+        self._report_files()
         return view
 
     def applied(self, view: ConfigView) -> None:
         """Report that a view is in effect."""
+        self._report_files(view)  # A rollout may end as soon as it has the result.
         run(self.source.applied(view))
+
+    def _report_files(self, applied: ConfigView | None = None) -> None:
+        if self.track_files is not None:
+            self.source.describe_files(self.track_files(applied or self.source.applied_view))
 
     def rejected(self, view: ConfigView, reason: str) -> None:
         """Report that a view cannot be used."""

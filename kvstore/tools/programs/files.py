@@ -1,19 +1,22 @@
-"""Atomic file replacement that keeps the mode and owner."""
+"""Single files of ``run`` and ``render``: their replacement, locks, errors and warnings."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import os
+import shlex
 import stat
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 
-from kvstore import atomic_file
 from kvstore.file_advice import this_user
-from kvstore.shared.runtime.portable import set_mode
-from kvstore.tools.programs.feed import Rejected
+from kvstore.shared.runtime.portable import is_posix
+from kvstore.tools.programs.feed import Rejected, log
+from kvstore.tools.programs.file_tree import open_tree, set_permissions
+from kvstore.tools.programs.permissions import DiskFile, Permissions
+from kvstore.util.private_keys import contains_private_key
 
 
 @contextlib.contextmanager
@@ -35,11 +38,28 @@ def hidden_sibling(path: Path, purpose: str) -> Path:
     return path.parent / f".{path.name}.kvstore-{purpose}"
 
 
+def read_file(path: Path) -> DiskFile | None:
+    """Return a regular file, or None if the path is a link, anything else or missing."""
+    with (
+        contextlib.suppress(FileNotFoundError, NotADirectoryError),
+        open_tree(path.parent.resolve()) as tree,
+    ):
+        return tree.read(path.name)
+    return None
+
+
+def write_file(path: Path, file: DiskFile) -> None:
+    """Replace a file atomically, with the given permissions as far as this user can set them."""
+    with open_tree(path.parent.resolve()) as tree:
+        tree.replace(path.name, file)
+
+
 def replace_file(
     path: Path,
     content: bytes,
     *,
     is_private: bool,
+    has_secret: bool = False,
     before_replace: Callable[[Path], None] | None = None,
 ) -> None:
     """Replace a file, so that readers and a crash see either all of the old or the new content.
@@ -48,36 +68,59 @@ def replace_file(
         path: The file to replace or create.
         content: The new content.
         is_private: Make a new file readable only by its owner. An existing file keeps its mode.
+        has_secret: Whether to warn if all users can read the file.
         before_replace: Called with the complete temporary file. If it raises, nothing changes.
 
     Raises:
         Rejected: The file cannot be written.
     """
-    with file_errors(path):
-        old = path.stat() if path.exists() else None
-        atomic_file.replace_file(
-            path,
-            content,
-            mode=0o600 if is_private or old is not None else 0o666,
+    with file_errors(path), open_tree(path.parent.resolve()) as tree:
+        tree.remove_abandoned("")
+        old = tree.read(path.name)
+        permissions = tree.new_file_permissions("") if old is None else old.permissions
+        file = DiskFile(content, permissions)
+        if old is None and is_private:
+            file = file.private_copy()
+        tree.replace(
+            path.name,
+            file,
             suffix=path.suffix,  # Some checkers require it.
-            set_attributes=None if old is None else partial(_copy_permissions, path, old),
+            needs_owner=True,
             before_replace=before_replace,
         )
+    warn_if_exposed(path, file, has_secret=has_secret)
 
 
-def _copy_permissions(path: Path, old: os.stat_result, descriptor: int) -> None:
-    copy_owner(path, old, descriptor)
-    set_mode(descriptor, stat.S_IMODE(old.st_mode))
+def warn_if_exposed(path: Path, file: DiskFile, *, has_secret: bool = False) -> None:
+    """Warn once about a written file that has a secret or a private key, if all can read it."""
+    if is_posix() and file.mode & stat.S_IROTH:
+        if has_secret:
+            _warn_once(path, "a secret")
+        elif contains_private_key(file.content):
+            _warn_once(path, "a private key")
 
 
-def copy_owner(path: Path, old: os.stat_result, descriptor: int) -> None:
-    """Give the replacement of a file its owner and group, or raise ``Rejected``."""
-    new = os.fstat(descriptor)
-    if (new.st_uid, new.st_gid) != (old.st_uid, old.st_gid):
+@functools.lru_cache(maxsize=4096)
+def _warn_once(path: Path, subject: str) -> None:
+    log(
+        f"warning: {path} has {subject}, and all users can read it; if the program allows it, "
+        f"run: chmod o-r {shlex.quote(str(path))}"
+    )
+
+
+def private_to_owner(path: Path) -> Permissions:
+    """Return permissions for the owner of a path, whom a job as root must not lock out."""
+    status = path.stat()
+    return Permissions(0o600, status.st_uid, status.st_gid)
+
+
+@contextlib.contextmanager
+def open_lock(path: Path, permissions: Permissions) -> Iterator[int]:
+    """Provide the descriptor of a lock file, which gets these permissions if it is new."""
+    with open_tree(path.parent.resolve()) as tree, contextlib.ExitStack() as stack:
         try:
-            os.fchown(descriptor, old.st_uid, old.st_gid)
-        except PermissionError as error:
-            raise Rejected(
-                f"cannot keep the owner {old.st_uid}:{old.st_gid} of {path}; "
-                "run as that user and group, or change the file's owner"
-            ) from error
+            lock = stack.enter_context(tree.open(path.name, os.O_RDWR | os.O_CREAT | os.O_EXCL))
+            set_permissions(lock, permissions)
+        except FileExistsError:
+            lock = stack.enter_context(tree.open(path.name, os.O_RDWR))
+        yield lock

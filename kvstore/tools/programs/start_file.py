@@ -17,7 +17,7 @@ from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.shared.runtime.portable import try_lock
 from kvstore.tools.programs.feed import log
-from kvstore.tools.programs.files import hidden_sibling
+from kvstore.tools.programs.files import hidden_sibling, open_lock, private_to_owner
 from kvstore.tools.programs.machine.state import Starts
 
 COMMANDS_MAX: Final = 64
@@ -93,9 +93,8 @@ class StartFile:
 
     def _acquire(self) -> bool:
         self._lock.close()
-        descriptor = os.open(self._lock_path, os.O_RDWR | os.O_CREAT, 0o600)
-        self._lock.callback(os.close, descriptor)
-        return try_lock(descriptor)
+        lock = open_lock(self._lock_path, private_to_owner(self.path.parent))
+        return try_lock(self._lock.enter_context(lock))
 
     def _read(self) -> dict[str, Starts]:
         try:

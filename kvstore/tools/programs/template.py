@@ -81,6 +81,7 @@ class Template:
     Attributes:
         service_prefixes: The prefixes of the services that the template uses.
         uses_keys: Whether it refers to ``key`` or ``keys``.
+        read_keys: The relative keys that the last rendering has read.
         host_names: The lookups for ``service(NAME, resolvable=true)``.
 
     Raises:
@@ -89,6 +90,7 @@ class Template:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self.read_keys: set[str] = set()
         self.host_names = HostNames()
         try:
             source = path.read_bytes().decode("utf-8-sig")
@@ -132,6 +134,7 @@ class Template:
         """
         self.host_names.reset()
         data = _Data(keys, instances, statuses or {}, self.host_names)
+        self.read_keys = data.read_keys
         output = bytearray()
         self._sandbox.deadline = time.monotonic() + RENDER_SECONDS_MAX
         try:
@@ -180,6 +183,7 @@ class _Data:
         host_names: HostNames,
     ) -> None:
         self._host_names = host_names
+        self.read_keys: set[str] = set()
         self._resolvable: dict[str, list[_Instance]] = {}
         self._keys = {_text(key): without_newline(_text(value)) for key, value in keys.items()}
         self._services: dict[str, list[_Instance]] = {}
@@ -199,6 +203,7 @@ class _Data:
 
     def key(self, name: str, default: Any = _REQUIRED) -> Any:
         value = self._keys.get(name, default)
+        self.read_keys.add(name)
         if value is _REQUIRED:
             raise ValueError(
                 f"key {name!r} does not exist under the prefix; create it, or give key() a default"
@@ -206,8 +211,9 @@ class _Data:
         return value
 
     def keys(self, prefix: str = "") -> dict[str, str]:
-        items = self._keys.items()
-        return {key.removeprefix(prefix): value for key, value in items if key.startswith(prefix)}
+        names = [key for key in self._keys if key.startswith(prefix)]
+        self.read_keys.update(names)
+        return {key.removeprefix(prefix): self._keys[key] for key in names}
 
     def service(self, name: str, *, resolvable: bool = False) -> list[_Instance]:
         if resolvable and name not in self._resolvable:

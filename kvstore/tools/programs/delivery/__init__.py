@@ -1,5 +1,6 @@
 """The files that ``run --file`` and ``run --dir`` give to a program.
 
-``file_sets.py`` turns a view into files, and ``folder.py`` writes them. ``--file`` is a folder in
-which ``run`` maintains one file.
+``file_sets.py`` turns a view into files, and ``folder.py`` installs them in three steps:
+``survey.py`` reads the disk, ``planner.py`` decides without I/O, and ``installer.py`` performs the
+plan. ``--file`` is a folder in which ``run`` maintains one file.
 """

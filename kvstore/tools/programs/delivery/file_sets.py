@@ -13,8 +13,9 @@ from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.documents.layers import Layer
 from kvstore.documents.respelling import respelled
 from kvstore.documents.type_markers import is_marker
-from kvstore.tools.programs.delivery.folder import File, Files, Folder
+from kvstore.tools.programs.delivery.folder import Folder
 from kvstore.tools.programs.delivery.names import check_nesting, file_name
+from kvstore.tools.programs.delivery.version import File, Files, KeyedFiles, Origin
 from kvstore.tools.programs.document import document_of
 from kvstore.tools.programs.feed import Rejected, log, merged_keys
 from kvstore.util.quoting import some_of
@@ -87,8 +88,6 @@ class KeyFiles:
         self._path = path
         self._prefixes = prefixes
         self._reserved = reserved
-        self._linked_keys: set[bytes] = set()
-        """The keys of the last view whose paths are links."""
         self.folder = Folder(path)
 
     def convert(self, view: ConfigView) -> Files:
@@ -107,31 +106,38 @@ class KeyFiles:
             )
         self.folder.follow_links()
         reserved = [os.path.realpath(each) for each in self._reserved]
+        origin = self._origin(view, keys)
         files: dict[str, File] = {}
         for key, value in keys.items():
             name = file_name(key, self.folder.root, reserved)
             # An override of a secret file is as private as that file.
             is_secret = any(prefix + key in view.secrets for prefix in self._prefixes)
-            file = File(value, is_secret=is_secret)
-            if files.setdefault(name, file) != file:
+            same = files.get(name, File(value))
+            if same.content != value:
                 raise Rejected(
                     f"a link makes key {quote_key(key)} and another key the same file, {name}; "
                     "remove the link, or give them the same value"
                 )
-            if is_secret:
-                files[name] = file
+            is_link = os.path.islink(self.folder.root / key.decode())
+            files[name] = File(
+                value,
+                is_secret=is_secret or same.is_secret,
+                prefix=same.prefix if same.has_own_key else origin.keys[key.decode()],
+                has_own_key=same.has_own_key or not is_link,
+            )
         check_nesting(files)
-        self.folder.check(files)
-        self._warn_about_links(keys)
-        return files
+        version = KeyedFiles(files, origin)
+        self.folder.check(version)
+        return version
 
-    def _warn_about_links(self, keys: Collection[bytes]) -> None:
-        """Warn that deleting a key such as nginx's sites-enabled/default disables nothing."""
-        root = self.folder.root
-        for key in sorted(self._linked_keys.difference(keys)):
-            if (path := root / key.decode()).is_symlink():
-                log(f"warning: {path} no longer has a key, but stays: kvstore did not create it")
-        self._linked_keys = {key for key in keys if (root / key.decode()).is_symlink()}
+    def _origin(self, view: ConfigView, keys: Collection[bytes]) -> Origin:
+        prefixes = tuple(each.decode() for each in self._prefixes)
+        first_layers: dict[str, str] = {}
+        for prefix, layer in zip(prefixes, view.layers, strict=False):
+            for key in layer:
+                if key in keys:
+                    first_layers.setdefault(key.decode(errors="replace"), prefix)
+        return Origin(view, prefixes, first_layers)
 
 
 def _no_keys(path: Path, prefixes: Sequence[bytes], *, exists: bool) -> Rejected:

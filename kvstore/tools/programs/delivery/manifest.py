@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import stat
-from pathlib import Path
 
 import msgspec
 
-from kvstore import atomic_file
-from kvstore.tools.programs.feed import log
+from kvstore.tools.programs.delivery.names import is_relative_name
+from kvstore.tools.programs.permissions import DiskFile, Mode, Permissions
 
 
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -24,13 +23,23 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
         open_mode: The mode for content without secrets.
         is_users_mode: Whether the user chose ``open_mode``, and not the umask.
         is_written: False while the file is the user's own, with the same content as its key.
+        prefix: The first layer that has the key. None for ``--file``, and in version 0.10.0.
+        cluster_id: The cluster that has the key.
+        revision: The earliest revision at which ``run`` saw the key committed, or 0.
+        is_adopted: Whether the user's file equaled the key then.
+        original: The hash of the copy of the user's file.
     """
 
     digests: tuple[str, ...]
     modes: tuple[int, ...]
-    open_mode: int
+    open_mode: Mode
     is_users_mode: bool = False
     is_written: bool = False
+    prefix: str | None = None
+    cluster_id: int = 0
+    revision: int = 0
+    is_adopted: bool = False
+    original: str = ""
 
     @property
     def secret_mode(self) -> int:
@@ -38,12 +47,46 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
         is_for_group = self.is_users_mode and not self.open_mode & stat.S_IRWXO
         return self.open_mode & (stat.S_IRWXU | stat.S_IRGRP if is_for_group else stat.S_IRWXU)
 
+    def recognizes(self, file: DiskFile | None) -> bool:
+        """Return whether a file has the recorded content, and so has not been edited."""
+        return file is not None and file.is_readable and digest_of(file.content) in self.digests
+
+    def with_mode_of(self, file: DiskFile) -> Entry:
+        """Return the entry with a mode that the user has set since, if any."""
+        if file.mode in self.modes:
+            return self
+        return msgspec.structs.replace(self, open_mode=file.mode, is_users_mode=True)
+
+    def disowned(self) -> Entry:
+        """Return the entry with only its modes, so that the content counts as the user's."""
+        return Entry((), self.modes, self.open_mode, self.is_users_mode)
+
+
+class Removed(msgspec.Struct, frozen=True):
+    """The record of a file that ``run`` has removed, with which a rollback restores it."""
+
+    entry: Entry
+    permissions: Permissions
+
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The entries by relative path, and the subfolders that ``run`` has created."""
+    """The records of a folder, by relative path. Version 0.10.0 drops the fields that it lacks.
+
+    Attributes:
+        folders: The subfolders that ``run`` has created.
+        keys: The prefix of each committed key, and then of each deleted one whose path is still
+            occupied, the latest first.
+        removed: The removed files, the latest last.
+        removed_folders: The permissions of the removed subfolders.
+        pending: Other subfolders that may have temporary files.
+    """
 
     files: dict[str, Entry] = {}
     folders: list[str] = []
+    keys: dict[str, str] = {}
+    removed: dict[str, Removed] = {}
+    removed_folders: dict[str, Permissions] = {}
+    pending: list[str] = []
 
 
 def digest_of(content: bytes) -> str:
@@ -51,17 +94,21 @@ def digest_of(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()
 
 
-def load_manifest(path: Path) -> Manifest:
-    """Read a manifest. Without a usable one, all files count as the user's."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=Manifest)
-    except (FileNotFoundError, NotADirectoryError):
-        return Manifest()
-    except (OSError, ValueError) as error:
-        log(f"warning: ignoring {path}, so the files of deleted keys may remain: {error}")
-        return Manifest()
+def encode_manifest(manifest: Manifest) -> bytes:
+    """Return the content of a manifest's file."""
+    return msgspec.json.encode(manifest) + b"\n"
 
 
-def save_manifest(path: Path, manifest: Manifest) -> None:
-    """Replace a manifest. It is private, because a hash can reveal a short secret."""
-    atomic_file.replace_file(path, msgspec.json.encode(manifest) + b"\n")
+def decode_manifest(content: bytes, only: str) -> Manifest:
+    """Decode the manifest of a folder, or that of its ``only`` file.
+
+    Raises:
+        ValueError: It is corrupt, or names a path outside the folder.
+    """
+    manifest = msgspec.json.decode(content, type=Manifest)
+    if only:
+        return Manifest({name: each for name, each in manifest.files.items() if name == only})
+    for names in msgspec.structs.astuple(manifest):
+        if not all(map(is_relative_name, names)):
+            raise ValueError("it names a path outside the folder")
+    return manifest

@@ -1,17 +1,20 @@
-"""The file names that a key may have under ``--dir``."""
+"""The file names that a key may have under ``--dir``, and those of the hidden files."""
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from collections.abc import Collection
 from pathlib import Path, PurePosixPath
 from typing import Final
+from urllib.parse import quote
 
 from kvstore.client.models import quote_key
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.tools.gitops.layout import NAME_BYTES_MAX, PATH_BYTES_MAX
 from kvstore.tools.programs.feed import Rejected
+from kvstore.tools.programs.files import hidden_sibling
 
 _OWN_FILE: Final = re.compile(r"\.(.*\.)?kvstore-.*|\..*\.lock", re.IGNORECASE | re.DOTALL)
 """The hidden files of ``run`` and ``render``."""
@@ -52,6 +55,46 @@ def file_name(key: bytes, root: Path, reserved: Collection[str]) -> str:
 def folders_of(name: str) -> list[str]:
     """Return the folders of a relative path, the outermost first: ``a``, ``a/b`` for ``a/b/c``."""
     return [str(each) for each in reversed(PurePosixPath(name).parents[:-1])]
+
+
+def is_relative_name(name: str) -> bool:
+    """Return whether a path stays within its folder, as long as no link is followed."""
+    if "\0" in name or (not is_posix() and re.search(r"[\\:]", name)):
+        return False
+    return not {"", ".", ".."}.intersection(name.split("/"))
+
+
+def manifest_name(only: str) -> str:
+    """Return the name of the manifest of a folder, or of its ``only`` file."""
+    return hidden_sibling(Path(only), "files").name if only else ".kvstore-files"
+
+
+def original_name(name: str) -> str:
+    """Return the path of the copy of a user's file that a key overrides."""
+    return hidden_sibling(Path(name), "original").as_posix()
+
+
+def edited_name(name: str) -> str:
+    """Return the path of the copy of a user's last edit."""
+    return hidden_sibling(Path(name), "edited").as_posix()
+
+
+def adopted_name(name: str) -> str:
+    """Return the path of the copy of an adopted file's first content."""
+    return _top_level_copy(name, "adopted")
+
+
+def deleted_name(name: str) -> str:
+    """Return the path of the copy of an adopted file's last content."""
+    return _top_level_copy(name, "deleted")
+
+
+def _top_level_copy(name: str, purpose: str) -> str:
+    """Avoid the file's own folder, because Apache's ``Include conf.d/`` reads hidden files too."""
+    flat = quote(os.fsencode(name), safe="")
+    if len(flat) > NAME_BYTES_MAX:
+        flat = f"{hashlib.sha256(flat.encode()).hexdigest()[:16]}-{flat[-NAME_BYTES_MAX:]}"
+    return f".kvstore-of-{flat}.{purpose}"
 
 
 def check_nesting(names: Collection[str]) -> None:

@@ -252,7 +252,7 @@ def test_link_that_outlives_its_key_is_reported_once(
     (root / "enabled").symlink_to("site")
     source = KeyFiles(root, [b"p/"], [])
     for keys in ([b"site", b"enabled"], [b"site"], [b"site"]):
-        source.convert(ConfigView(1, (dict.fromkeys(keys, b"1"),)))
+        source.folder.install(source.convert(ConfigView(1, (dict.fromkeys(keys, b"1"),))))
     assert capsys.readouterr().err.count("enabled no longer has a key") == 1
 
 
@@ -272,7 +272,8 @@ def test_check_removes_abandoned_stages_but_not_one_in_use(root: Path) -> None:
 def test_manifest_has_the_documented_bytes(root: Path) -> None:
     deliver(root, {"d/a": "a"})
     digest = "ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"
-    entry = f'{{"digests":["{digest}"],"modes":[416],"open_mode":416,"is_written":true}}'
+    entry = f'{{"digests":["{digest}"],"modes":[416],"open_mode":416,"is_written":true,'
+    entry += '"prefix":"p/","revision":1}'
     assert (
         root / ".kvstore-files"
-    ).read_text() == f'{{"files":{{"d/a":{entry}}},"folders":["d"]}}\n'
+    ).read_text() == f'{{"files":{{"d/a":{entry}}},"folders":["d"],"keys":{{"d/a":"p/"}}}}\n'

@@ -1,0 +1,95 @@
+"""A script that delivers files with whichever version of kvstore is on its path.
+
+Each line of its input is a job, which runs in a new process, as a given user. The process can be
+killed just before any of its changes to the disk. Each line of the output is a job's result.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import itertools
+import json
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import Any
+
+from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.programs.feed import Rejected
+
+CHANGES = {"os.rename", "os.remove", "os.mkdir", "os.rmdir", "os.chmod", "os.chown"}
+
+
+def load(name: str) -> Any:
+    """Import a module, if this version has it."""
+    with contextlib.suppress(ModuleNotFoundError):
+        return importlib.import_module(f"kvstore.tools.programs.{name}")
+    return None
+
+
+file_sets, checking, config_file = map(
+    load, ("delivery.file_sets", "delivery.checking", "config_file")
+)
+
+
+def kill_after(changes: int) -> None:
+    counter = itertools.count()
+
+    def count(event: str, _: object) -> None:
+        if event in CHANGES and next(counter) == changes:
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    sys.addaudithook(count)
+
+
+def deliver(job: dict[str, Any]) -> list[str]:
+    """Install the job's keys, and return the files that the instance would report."""
+    root, prefix = Path(job["root"]), job.get("prefix", "p/").encode()
+    if file_sets is None:  # Version 0.9.0 has only --file.
+        for name, value in job["keys"].items():
+            with config_file.claim_file(root / name):
+                config_file.ConfigFile(root / name, value.encode()).install()
+        return []
+    layer = {name.encode(): value.encode() for name, value in job["keys"].items()}
+    secrets = frozenset(prefix + name.encode() for name in job.get("secrets", ()))
+    view = ConfigView(job["revision"], (layer,), job.get("rollout", ""), secrets=secrets)
+    source = file_sets.KeyFiles(root, [prefix], [])
+    with source.folder.claim():
+        if "kill_after" in job:
+            kill_after(job["kill_after"])
+        files = source.convert(view)
+        if "fails_in_place" in job:
+            with checking.checked_path(source.folder, files, is_in_place=job["fails_in_place"]):
+                raise Rejected("the check failed")
+        source.folder.install(files)
+        return source.folder.note_applied(view) if hasattr(source.folder, "note_applied") else []
+
+
+def run(job: dict[str, Any]) -> dict[str, object]:
+    if job["user"] != os.geteuid():
+        os.setgroups([])
+        os.setgid(job["user"])
+        os.setuid(job["user"])
+    try:
+        return {"kept": deliver(job)}
+    except Rejected as error:
+        return {"error": error.message}
+
+
+def main() -> None:
+    os.umask(0o022)
+    setattr(os, "fsync", lambda _: None)  # noqa: B010  # a kill loses no written data
+    results = os.fdopen(sys.stdout.fileno(), "w", buffering=1, closefd=False)
+    for line in sys.stdin:
+        if (child := os.fork()) == 0:
+            print(json.dumps(run(json.loads(line))), file=results)
+            os._exit(0)
+        if status := os.waitpid(child, 0)[1]:
+            result = {"killed": True} if os.WIFSIGNALED(status) else {"error": "it crashed"}
+            print(json.dumps(result), file=results)
+
+
+if __name__ == "__main__":
+    main()
