@@ -25,7 +25,15 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 PAUSE_SECONDS: Final = 0.05
 SERVICE: Final = "/v1/health/service/web?passing"
 DATABASE: Final = {"hosts": ["a", "b"]}
-FRONTENDS: Final = {"agent": "agent", "gw1": "gateway", "gw2": "gateway", "shop": "run"}
+FRONTENDS: Final = {
+    "agent": "agent",
+    "gw1": "gateway",
+    "gw2": "gateway",
+    "shop": "run",
+    "site": "run",
+}
+SITE_KEY: Final = "config/site/site.json"
+"""The file that ``site`` gets with ``--dir``. ``shop`` gets the same document with ``--file``."""
 
 
 def file_server(directory: Path, port: int) -> list[str]:
@@ -44,7 +52,8 @@ class Frontend:
         self.url = f"http://127.0.0.1:{free_ports(1)[0]}"
         self.failures: list[str] = []
         self._kind = kind
-        self._file = directory / f"{name}.json"
+        self._file = directory / f"{name}.files" / f"{name}.json"
+        self._file.parent.mkdir()
         self._link = directory / name
         self._former = directory / "former"
         self._link.symlink_to(self._former)
@@ -62,10 +71,12 @@ class Frontend:
 
     def _options(self) -> list[str]:
         if self._kind == "run":
-            files = [f"--file={self._file}", f"--cache={self._link}.cache", "--no-restart"]
+            name = self._link.name
+            delivery = f"--dir={self._file.parent}" if name == "site" else f"--file={self._file}"
+            files = [delivery, f"--cache={self._link}.cache", "--no-restart"]
             timing = ["--splay=0s", "--min-uptime=0s", f"--ready={self.url}"]
             server = file_server(self._file.parent, int(self.url.rpartition(":")[2]))
-            return ["--prefix=config/shop/", *files, *timing, "--", *server]
+            return [f"--prefix=config/{name}/", *files, *timing, "--", *server]
         options = [f"--listen={self.url.removeprefix('http://')}", f"--data-dir={self._link}.data"]
         if self._kind == "agent":
             return [*options, "--advertise=127.0.0.1"]
@@ -161,6 +172,7 @@ def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Pa
         backend.start()
         db = stack.enter_context(connect(cluster.urls))
         db.apply("config/shop/", {"db": DATABASE})
+        db.put(SITE_KEY, json.dumps({"db": DATABASE}))
         frontends = [
             stack.enter_context(closing(Frontend(kind, name, ",".join(cluster.urls), tmp_path)))
             for name, kind in FRONTENDS.items()
@@ -170,7 +182,8 @@ def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Pa
         wait_for("a registration", lambda: register(frontends[0], port), START_SECONDS)
         for frontend in frontends:
             frontend.start_load()
-        wait_for("a cache", (tmp_path / "shop.cache").exists, START_SECONDS)
+        for name in ("shop", "site"):
+            wait_for("a cache", (tmp_path / f"{name}.cache").exists, START_SECONDS)
         programs: list[Member | Frontend] = [*cluster.members, *frontends]
         rng = Random(seed)
         with versions.under_load(writers=2) as writes:
@@ -183,12 +196,14 @@ def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Pa
                     writes.wait_progress()
                     expected = {"step": step, "db": DATABASE}
                     db.apply("config/shop/", expected)
+                    db.put(SITE_KEY, json.dumps(expected))
                     for url in cluster.urls:
                         document = read_url(f"{url}/v1/config?prefix=config/shop/&format=json")
                         assert json.loads(document) == expected
-                    frontends[-1].wait_document(expected)
+                    for supervised in frontends[-2:]:
+                        supervised.wait_document(expected)
         check_everywhere(cluster, writes)
         assert writes.rejected == {}
-        assert [frontend.failures for frontend in frontends] == [[], [], [], []]
+        assert [frontend.failures for frontend in frontends] == [[]] * len(FRONTENDS)
         with cluster.client() as client:
             assert client.alarm_list().alarms == []
