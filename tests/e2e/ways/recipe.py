@@ -58,8 +58,8 @@ class Recipe:
             (self._directory / path).parent.mkdir(parents=True, exist_ok=True)
             (self._directory / path).write_text(self._localize(text))
         (self._directory / "app.py").write_text(_WSGI_APP)
-        apply, run = self._localize(page.code(name, "sh")).replace("\\\n", "").splitlines()
-        applied = self._shell(apply)
+        *store, run = self._localize(page.code(name, "sh")).replace("\\\n", "").splitlines()
+        applied = self._shell(" && ".join(store))
         assert applied.returncode == 0, applied.stdout
         site.run("init", "client", str(site.directory), name, f"--read=config/{name}/")
         variables = [
