@@ -20,6 +20,7 @@ from kvstore.errors import Code, KvError, KvstoreError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.hints import print_error
 from kvstore.types import calls
+from kvstore.util.private_keys import contains_private_key
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -80,6 +81,8 @@ def explain(
 
         sys.stdout.buffer.writelines(explanation_body(response, is_comparison=bool(against)))
     else:
+        if not reveal:
+            _mask_private_keys(response)
         for item in response.properties:
             write_lines(*_property_lines(item))
         for difference in response.differences:
@@ -99,6 +102,14 @@ def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.Con
             "this server does not support explain: it is etcd or a kvstore before 0.8.0",
             hint="upgrade it, or select an upgraded member with --endpoints",
         ) from error
+
+
+def _mask_private_keys(response: t.ConfigExplainResponse) -> None:
+    sides = [side for each in response.differences for side in (each.first, each.against) if side]
+    for item in (*response.properties, *sides):
+        for origin in (item.origin, *item.overrides):
+            if origin is not None and contains_private_key(origin.value):
+                origin.masked = True
 
 
 def _property_lines(item: t.ExplainedProperty) -> Iterator[str]:

@@ -4,6 +4,7 @@ import re
 
 # A label (RFC 7468 §2), such as "RSA PRIVATE KEY", and then base64 or a header of an encrypted or
 # OpenPGP key. In a quoted string, the line break between them is escaped.
+# The console has the same pattern in static/lib/private_keys.js.
 _PRIVATE_KEY = re.compile(
     rb"-----BEGIN [A-Z0-9 ]{0,32}PRIVATE KEY(?: BLOCK)?-----"
     rb"(?:\s|\\[rn]?){0,256}+"
@@ -17,3 +18,8 @@ def contains_private_key(value: bytes) -> bool:
     A comment that only mentions a key's first line does not count.
     """
     return _PRIVATE_KEY.search(value) is not None
+
+
+def any_private_key(*values: bytes | None) -> bool:
+    """Return whether any side of a change has a private key. None is a missing value."""
+    return any(contains_private_key(value) for value in values if value)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import shlex
+import stat
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -32,6 +34,7 @@ from kvstore.tools.gitops.document_file import document_file
 from kvstore.tools.gitops.export import ExportResult, export_document, export_files, export_yaml
 from kvstore.tools.gitops.export_plan import with_masks
 from kvstore.tools.gitops.past import read_listing
+from kvstore.util.private_keys import contains_private_key
 from kvstore.util.quoting import some_of
 
 FILES: Final = "files"
@@ -97,6 +100,7 @@ def export(
         raise click.UsageError("--from-backup cannot be combined with --revision or --time")
     else:
         listing, policies = backup.read(start)
+    confidential = _confidential(start, listing, policies, reveal=reveal)
     if reveal:
         policies = Policies()
     print_warnings(list(listing.warnings))
@@ -133,11 +137,40 @@ def export(
         if not dry_run:
             # An export of the past is meant to undo later changes.
             write_baseline(location, baseline_of(store, start, listing) if is_current else None)
+            files = result.files if form == FILES else dict.fromkeys(values, location)
+            _warn_if_public({files[name] for name in confidential if name in files}, location)
     except OSError as error:
         name = printable(os.fsdecode(error.filename2 or error.filename or location))
         raise click.ClickException(f"{name}: {error.strerror}") from error
     _report_result(result, len(names), listing.revision, dry_run=dry_run)
     _report_omissions(start, values, secrets)
+
+
+def _confidential(
+    start: bytes, listing: Listing, policies: Policies, *, reveal: bool
+) -> list[bytes]:
+    """Return the secrets and private keys that an export does not mask, without the prefix."""
+    return [
+        key.removeprefix(start)
+        for key, item in listing.items.items()
+        if (reveal if policies.is_secret(key) else contains_private_key(item.value))
+    ]
+
+
+def _warn_if_public(files: Iterable[Path], location: Path) -> None:
+    if names := sorted(printable(str(each)) for each in files if _is_public(each, location)):
+        print_status(
+            f"warning: secrets or private keys are in files that all users can read: "
+            f"{some_of(names)}; "
+            f"to prevent that, run: chmod -R o-rwx {shlex.quote(printable(str(location)))}"
+        )
+
+
+def _is_public(file: Path, location: Path) -> bool:
+    """Check the modes of a file and of the export's folders. The export may be moved later."""
+    folders = [each for each in file.parents if each.is_relative_to(location)]
+    is_reachable = all(each.stat().st_mode & stat.S_IXOTH for each in folders)
+    return os.name == "posix" and is_reachable and bool(file.stat().st_mode & stat.S_IROTH)
 
 
 def _document_text(start: bytes, listing: Listing, policies: Policies) -> bytes:

@@ -11,6 +11,7 @@ import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes
 from kvstore.types import MASK
+from kvstore.util.private_keys import any_private_key
 
 CONTEXT_LINES: Final = 2
 WIDTH_MAX: Final = 1_000
@@ -58,13 +59,15 @@ def is_text(value: bytes) -> bool:
     return b"\0" not in value
 
 
-def difference(before: bytes | None, after: bytes | None, *, masked: bool = False) -> list[str]:
+def difference(
+    before: bytes | None, after: bytes | None, *, masked: bool = False, reveal: bool = False
+) -> list[str]:
     """Return the changed lines with ``-`` and ``+``, and their context. None is a missing value.
 
     Single-line JSON is pretty-printed first, to show which part changed. With ``masked``, each
-    value is replaced with the mask.
+    value is replaced with the mask. So are values with a private key, unless ``reveal`` is set.
     """
-    if masked:
+    if masked or (not reveal and any_private_key(before, after)):
         sides = (("-", before), ("+", after))
         return [mark + MASK.decode() for mark, value in sides if value is not None]
     old, new = (_readable(value) for value in (before, after))

@@ -147,7 +147,7 @@ class Editing:
             self._key
         )
         theirs = newer.value if newer is not None else None
-        self._session.show_conflict(what, old, value, theirs, masked=masked)
+        self._session.show_conflict(what, old, value, theirs, masked=masked, reveal=self._reveal)
 
     def _merged(self, value: bytes, newer: Item | None) -> bytes:
         yours = self._text_of(value)

@@ -43,15 +43,22 @@ class EditSession:
             self._prompted_message = click.prompt("Reason for the change", err=True).strip()
 
     def show_conflict(
-        self, event: str, old: bytes | None, yours: bytes, theirs: bytes | None, *, masked: bool
+        self,
+        event: str,
+        old: bytes | None,
+        yours: bytes,
+        theirs: bytes | None,
+        *,
+        masked: bool,
+        reveal: bool = False,
     ) -> None:
         """Print someone else's change, and the user's."""
         report(
             f"{self._name} was {event} while you edited it, so nothing was written",
             "their changes:",
-            *shortened(difference(old, theirs, masked=masked), DIFFERENCE_LINES_MAX),
+            *shortened(difference(old, theirs, masked=masked, reveal=reveal), DIFFERENCE_LINES_MAX),
             "your changes:",
-            *shortened(difference(old, yours, masked=masked), DIFFERENCE_LINES_MAX),
+            *shortened(difference(old, yours, masked=masked, reveal=reveal), DIFFERENCE_LINES_MAX),
         )
 
     def merged(self, old: bytes, yours: bytes, theirs: bytes) -> bytes:

@@ -151,12 +151,15 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
         differences = _shows_diffs(store, name, [(name, each) for each in versions])
         # Scripts read the rest of each line as the value.
         shows_details = differences or sys.stdout.isatty()
+    as_json = current_options().write_out == "json"
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
         masked = version.masked or (value is None and before == MASK)
-        lines = difference(before, value, masked=masked) if differences else None
-        if current_options().write_out == "json":
+        lines = None
+        if differences:
+            lines = difference(before, value, masked=masked, reveal=reveal or as_json)
+        if as_json:
             write_line(encode_printable(_to_object(version, lines)))
         elif lines is not None:
             write_lines(*_heading(version), *lines, "")
@@ -193,7 +196,9 @@ def _show_prefix(
         shows_details = differences or sys.stdout.isatty()
     if current_options().write_out == "json":
         for change in changes:
-            fields = _to_object(change.written, _diff_of(change) if differences else None)
+            # The object has the value itself, so masking a private key in its diff hides nothing.
+            lines = _diff_of(change, reveal=True) if differences else None
+            fields = _to_object(change.written, lines)
             write_line(encode_printable(named("key", change.key_bytes) | fields))
         return
     for revision, group in groupby(changes, lambda change: change.written.revision):
@@ -208,7 +213,7 @@ def _show_prefix(
             if change.previous is not None and item is not None:
                 name += _type_change(change.previous.type, change.written.type)
             if differences:
-                write_lines(f"{kind} {name}", *_diff_of(change))
+                write_lines(f"{kind} {name}", *_diff_of(change, reveal=reveal))
             else:
                 value = "" if item is None else f"  {escape_truncated(item.value, VALUE_WIDTH)}"
                 write_lines(f"{kind} {name}{value}")
@@ -256,10 +261,11 @@ def _type_change(old: str, new: str) -> str:
     return "" if old == new else f" (type: {old or 'none'} -> {new or 'none'})"
 
 
-def _diff_of(change: PrefixChange) -> list[str]:
+def _diff_of(change: PrefixChange, *, reveal: bool) -> list[str]:
     versions = (change.previous, change.written)
     before, after = (each.item.value if each and each.item else None for each in versions)
-    return difference(before, after, masked=any(each and each.masked for each in versions))
+    masked = any(each and each.masked for each in versions)
+    return difference(before, after, masked=masked, reveal=reveal)
 
 
 def _heading(version: KeyVersion) -> Iterator[str]:

@@ -30,7 +30,8 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
         if not keys_only:
             before = None if change.before is None else change.before.value
             masked = not reveal and plan.policies.is_secret(change.key)
-            lines += shortened(difference(before, change.value, masked=masked), LINES_MAX)
+            diff = difference(before, change.value, masked=masked, reveal=reveal)
+            lines += shortened(diff, LINES_MAX)
         if colors:
             heading, *rest = lines
             lines = [click.style(heading, bold=True)]

@@ -15,7 +15,7 @@ from kvstore.documents.type_markers import recorded_type, subject_of
 from kvstore.util.quoting import escape_bytes, escape_text
 
 
-def show_review(rollout: t.Rollout) -> None:
+def show_review(rollout: t.Rollout, *, reveal: bool) -> None:
     """Print who wants a change and why, and its whole diff: nothing unseen may be approved."""
     details = {
         "user": rollout.user,
@@ -27,7 +27,7 @@ def show_review(rollout: t.Rollout) -> None:
         **judging_options(rollout),
     }
     write_lines(*(f"{name}: {escape_text(text)}" for name, text in details.items() if text))
-    show_changes(rollout)
+    show_changes(rollout, reveal=reveal)
     write_lines(f"digest: {rollout.digest}")
 
 
@@ -40,7 +40,7 @@ def judging_options(rollout: t.Rollout) -> dict[str, str]:
     }
 
 
-def show_changes(rollout: t.Rollout) -> None:
+def show_changes(rollout: t.Rollout, *, reveal: bool = False) -> None:
     """Print the diff of each key."""
     for change in rollout.changes:
         if kind := recorded_type(change.key, change.value or change.old_value):
@@ -50,7 +50,7 @@ def show_changes(rollout: t.Rollout) -> None:
         before = change.old_value if change.base_revision else None
         after = None if change.deleted else change.value
         kind = "deleted" if after is None else "added" if before is None else "changed"
-        lines = difference(before, after, masked=change.masked)
+        lines = difference(before, after, masked=change.masked, reveal=reveal)
         write_lines(
             f"{kind} {escape_bytes(change.key)}{' (excerpt)' if change.truncated else ''}",
             *lines,

@@ -132,6 +132,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
         prune=options["prune"],
         force=options["force"],
         types=not options["no_types"],
+        is_rollout=True,
     )
     show_plan(plan, keys_only=options["keys_only"])
     show_notices(plan, location)
@@ -283,7 +284,7 @@ def approve(client: Client, prefix: bytes, digest: str, **options: bool) -> None
         )
     if not current.digest:
         raise click.ClickException("to review this rollout, you need read permission on its keys")
-    show_review(current)
+    show_review(current, reveal=options["reveal"])
     if options["dry_run"]:
         return
     if not digest and not options["yes"]:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about_types
+from kvstore.cli.common.consequences import warn_about, warn_about_types
 from kvstore.cli.common.global_options import client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
@@ -17,6 +17,7 @@ from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client, Item, Store
+from kvstore.tools.common.consequences import KeyChanges
 
 
 @click.command()
@@ -78,6 +79,7 @@ def roll_out_key(
                 raise click.ClickException(f"nothing was written: {describe(each)}")
         print("nothing to change")
         return
+    warn_about(client.transport, KeyChanges.of([(key, value)]), rollouts=False)
     warn_about_types(client.transport, [(key, value)])
     folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value)]
     plan = Plan(folder, 0, changes, [], is_emptying=False, notices=[])

@@ -26,6 +26,9 @@ class SourceKeys(NamedTuple):
         commit: The Git commit that the keys come from, if any.
         subject: Reads the subject of that commit; empty if the files differ from it.
         baseline: The versions that the files were exported from, if they were.
+        split_file: The path of the single configuration file whose values are the keys, if any.
+        normalized: The keys, without the prefix, whose values differ from their files' bytes.
+        modes: The permissions of each key's file, by key without the prefix, if they are known.
     """
 
     prefix: bytes
@@ -41,3 +44,6 @@ class SourceKeys(NamedTuple):
     subject: Callable[[], str] = str
     baseline: Baseline | None = None
     quoted: Collection[bytes] = ()
+    split_file: str = ""
+    normalized: Collection[bytes] = ()
+    modes: Mapping[bytes, int] = {}

@@ -113,7 +113,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     documents = Documents(access, checker, tasks)
     registry = ReaderRegistry(access, node.view, node.peers, node.credential_time)
     reports = ReportIndex(access, node.hub)
-    readers = ReaderHandlers(access, registry, InstanceReaders(access, reports), documents, tasks)
+    instance_readers = InstanceReaders(access, reports)
+    readers = ReaderHandlers(access, registry, instance_readers, documents, tasks)
     policies = PolicyHandlers(backend, checker, tasks, readers)
     kv = KvHandlers(
         backend,
@@ -146,7 +147,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         documents,
         # Its own thread, so that a large file does not delay the validation of other writes.
         DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks, reports),
-        ExplainHandlers(access, documents, policies.view_violations, tasks),
+        ExplainHandlers(access, documents, instance_readers, policies.view_violations, tasks),
         readers,
         watch,
         lease,

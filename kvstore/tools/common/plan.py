@@ -26,7 +26,7 @@ class Plan(NamedTuple):
         prefix: The prefix of all keys.
         revision: The store revision that the source was compared with.
         changes: The changes to make, including those to type markers.
-        kept_keys: Keys that are not in the source but are kept.
+        kept_keys: Keys that are not in the source but are kept, unless pruning would be a mistake.
         is_emptying: Whether all keys would be deleted, and nothing written.
         notices: Skipped files, protected keys and warnings, one per line.
         policies: The policies of the keys.

@@ -25,10 +25,12 @@ class PrefixActivity(NamedTuple):
     Attributes:
         rollouts: The rollouts in progress that change a key under the prefix.
         rejecting: The instances that rejected the stored values.
+        file_layers: The prefixes whose keys an instance reads as files.
     """
 
     rollouts: tuple[t.Rollout, ...] = ()
     rejecting: tuple[t.InstanceReport, ...] = ()
+    file_layers: tuple[bytes, ...] = ()
 
     @classmethod
     def read(cls, transport: Transport, prefix: bytes) -> PrefixActivity:
@@ -45,9 +47,11 @@ class PrefixActivity(NamedTuple):
     @classmethod
     def of(cls, status: t.RolloutStatusResponse, prefix: bytes) -> PrefixActivity:
         """Select the parts of a status that concern a prefix."""
+        file_layers = {it for each in status.instances if each.reads_files for it in each.prefixes}
         return cls(
             tuple(each for each in status.rollouts if each.in_progress and changes(each, prefix)),
             tuple(each for each in status.instances if each.error and not each.rollout),
+            tuple(sorted(file_layers)),
         )
 
     def warnings(self) -> Iterator[str]:

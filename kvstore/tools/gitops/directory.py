@@ -72,11 +72,27 @@ class Scan(NamedTuple):
         files: The contents of the key files, by path.
         skipped: All other files and folders, except ``.git``.
         folder_links: The links to folders that were followed.
+        links: The links to files and folders, except those by which Kubernetes mounts a volume.
+        empty_folders: The subfolders that have nothing but hidden files.
+        modes: The permissions of the key files and the subfolders, by path.
     """
 
     files: dict[str, bytes]
     skipped: list[SkippedFile]
     folder_links: list[str]
+    links: list[str]
+    empty_folders: list[str]
+    modes: dict[str, int]
+
+    def effective_mode(self, path: str) -> int:
+        """Return a file's permissions, without those of users who cannot enter its subfolders."""
+        mode = self.modes[path]
+        while path := path.rpartition("/")[0]:
+            if not self.modes[path] & stat.S_IXOTH:
+                mode &= ~stat.S_IRWXO
+            if not self.modes[path] & stat.S_IXGRP:
+                mode &= ~stat.S_IRWXG
+        return mode
 
 
 class KeyFolder:
@@ -116,7 +132,7 @@ class KeyFolder:
         # The root may be a link that is switched to another folder during the read.
         root = work_tree.root if work_tree else Path(os.path.realpath(self._root))
         version = os.path.realpath(root / "..data")
-        scan = Scan({}, [], [])
+        scan = Scan(files={}, skipped=[], folder_links=[], links=[], empty_folders=[], modes={})
         pinned = KeyFolder(root, self._label)
         pending = [("", root)]
         while pending:
@@ -133,7 +149,10 @@ class KeyFolder:
         excluded = work_tree.excluded(folder) if work_tree else {}
         subfolders = []
         with self._opened(folder.relative_to(self._root).parts) as here:
-            for name in sorted({*here.names(), *excluded} - {".git"}):
+            names = sorted({*here.names(), *excluded} - {".git"})
+            if below and all(name.startswith(".") for name in names):
+                scan.empty_folders.append(below)
+            for name in names:
                 path = below + name
                 if reason := excluded.get(name) or (path != SETTINGS and skip_reason(name)):
                     may_be_folder = reason == SPARSE or os.path.isdir(folder / name)
@@ -153,6 +172,11 @@ class KeyFolder:
                     with self._opened(target.parent.relative_to(self._root).parts) as parent:
                         opened = parent.open(target.name, _FILE)
                     scan.files[path] = self._read(opened, path)
+                if stat.S_ISLNK(mode):
+                    mode = (folder / name).stat().st_mode
+                    if path != SETTINGS and not os.readlink(folder / name).startswith("..data/"):
+                        scan.links.append(path)
+                scan.modes[path] = stat.S_IMODE(mode)
         return subfolders
 
     def has(self, path: str) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -12,7 +12,7 @@ from kvstore.errors import ConfigError
 from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.directory import KeyFolder
 from kvstore.tools.gitops.export_plan import only_in, plan_export, replacing, with_masks
-from kvstore.tools.gitops.tree import keys_of
+from kvstore.tools.gitops.tree import SETTINGS, keys_of
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.util.quoting import counted, escape_bytes
 
@@ -32,6 +32,7 @@ class ExportResult(NamedTuple):
         kept: Files or keys that were kept although they are not in the store.
         hint: Advice about ``kept``.
         ignored: Written files that ``apply`` will skip because Git ignores them.
+        files: In a folder, the file of each written key, by key without the prefix.
     """
 
     summary: str
@@ -39,6 +40,7 @@ class ExportResult(NamedTuple):
     kept: Sequence[str]
     hint: str = _PRUNE_HINT
     ignored: Sequence[str] = ()
+    files: Mapping[bytes, Path] = {}
 
 
 def export_files(
@@ -78,7 +80,12 @@ def export_files(
         ignored = list(map(printable, _excluded(location, plan.written)))
     summary = f"{counted(len(plan.written), 'file')} written, {len(plan.removed)} removed"
     hint = _PREDATE_HINT if plan.is_new else _PRUNE_HINT
-    return ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored)
+    written = keys_of(plan.written.keys() - {SETTINGS})
+    files = {key: location / path for path, key in written.items()}
+    if SETTINGS in plan.written:
+        long_keys = read_document(plan.written[SETTINGS], SETTINGS).values
+        files |= dict.fromkeys(long_keys, location / SETTINGS)
+    return ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored, files)
 
 
 def export_yaml(

@@ -21,6 +21,12 @@ from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.tools.gitops.baseline import is_baseline_of
 from kvstore.tools.gitops.drift import find_drift
+from kvstore.tools.gitops.file_warnings import (
+    folder_warnings,
+    missed_file_key,
+    missed_file_warning,
+    whole_file_command,
+)
 from kvstore.tools.gitops.past import read_listing
 from kvstore.types import FORMAT_WITH_HINTS, UpgradeRequest, calls
 from kvstore.util.quoting import escape_bytes
@@ -40,6 +46,7 @@ def plan_for(
     force: bool = False,
     types: bool = True,
     skip_forbidden: bool = True,
+    is_rollout: bool = False,
 ) -> Plan:
     """Compare the keys of a source with the store, at one revision.
 
@@ -53,6 +60,7 @@ def plan_for(
         force: Record a file's types and order even if its values are already stored.
         types: If false, record no types, and remove those of the source's keys.
         skip_forbidden: Omit the types and positions that the user may not write, with a warning.
+        is_rollout: Whether the commands that warnings suggest should start a rollout.
 
     Raises:
         ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
@@ -72,7 +80,10 @@ def plan_for(
         options = options._replace(is_forbidden=forbidden.__contains__)
         result = plan_changes(source, listing, policies, options)
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
-    if past or not plan.changes:
+    if past:
+        return plan
+    plan = _with_file_warnings(plan, source, listing, activity, is_rollout=is_rollout)
+    if not plan.changes:
         return plan
     plan = plan._replace(notices=[*plan.notices, *consequences_of(store, plan.value_changes)])
     plan = _with_drift(store, plan, source)
@@ -99,6 +110,18 @@ def state_format_of(store: Store) -> int:
         if is_unknown_call(error):
             return 0
         raise
+
+
+def _with_file_warnings(
+    plan: Plan, source: SourceKeys, listing: Listing, activity: PrefixActivity, *, is_rollout: bool
+) -> Plan:
+    warnings = list(folder_warnings(source, plan.changes, plan.policies, activity.file_layers))
+    if key := missed_file_key(source, listing.items, activity.file_layers):
+        command = whole_file_command(source, key, listing.items, is_rollout=is_rollout)
+        warnings.append(missed_file_warning(key, f"run: {command}"))
+        # The other keys are the program's files, so pruning them must not be suggested.
+        plan = plan._replace(kept_keys=())
+    return plan._replace(notices=[*plan.notices, *(f"warning: {each}" for each in warnings)])
 
 
 def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:

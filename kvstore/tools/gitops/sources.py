@@ -18,8 +18,9 @@ from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.commits import Commit
 from kvstore.tools.gitops.directory import KeyFolder, Scan
 from kvstore.tools.gitops.git import GitError, Repository
-from kvstore.tools.gitops.tree import read_tree
+from kvstore.tools.gitops.tree import SETTINGS, keys_of, read_tree
 from kvstore.tools.gitops.work_tree import WorkTree
+from kvstore.util.quoting import some_of
 
 HEAD: Final = "HEAD"
 DIRTY: Final = "-dirty"
@@ -75,13 +76,13 @@ class _Snapshot(NamedTuple):
             )
         return cls(label, content, tree)
 
-    def keys(self, name: str, options: ReadOptions) -> SourceKeys:
+    def keys(self, location: Path, options: ReadOptions) -> SourceKeys:
         prefix, file_format, profile = options
         if isinstance(self.content, bytes):
             try:
                 file = read_file(
                     self.content,
-                    name,
+                    location.name,
                     prefix=prefix,
                     file_format=file_format,
                     source=self.label,
@@ -100,20 +101,39 @@ class _Snapshot(NamedTuple):
                 has_types=file.has_types,
                 hints=file.document.hints,
                 quoted=file.quoted,
+                split_file=str(location) if file.has_types else "",
             )
         if file_format or profile:
             option = "--format" if file_format else "--profile"
             raise ConfigError(f"{option} applies to a single file, but {self.label} is a folder")
-        document = read_tree(self.content.files, self.label, prefix)
-        tree = self.work_tree
-        keys = SourceKeys(
-            document.prefix, document.values, self.content.skipped, tree.ignored, tree.warnings
+        scan = self.content
+        document = read_tree(scan.files, self.label, prefix)
+        names = keys_of(path for path in scan.files if path != SETTINGS)
+        return SourceKeys(
+            document.prefix,
+            document.values,
+            scan.skipped,
+            self.work_tree.ignored,
+            [*self.work_tree.warnings, *_losses(scan)],
+            has_masks=document.has_masks,
+            hints=document.hints,
+            normalized=[
+                key for path, key in names.items() if document.values[key] != scan.files[path]
+            ],
+            modes={key: scan.effective_mode(path) for path, key in names.items()},
         )
-        return keys._replace(has_masks=document.has_masks, hints=document.hints)
+
+
+def _losses(scan: Scan) -> Iterator[str]:
+    """Name the parts of a folder that keys cannot represent."""
+    if names := sorted(map(printable, scan.empty_folders)):
+        yield f"empty folders are skipped: {some_of(names)}; to keep one, add a file to it"
+    if names := sorted(map(printable, scan.links)):
+        yield f"links are stored as copies of their targets: {some_of(names)}"
 
 
 def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> SourceKeys:
-    keys = snapshot.keys(location.name, options)
+    keys = snapshot.keys(location, options)
     with _reading(snapshot.label):
         keys = keys._replace(baseline=read_baseline(location))
     with suppress(GitError):
@@ -129,8 +149,9 @@ def _read_commit(commit: Commit, location: Path, options: ReadOptions) -> Source
     label = f"{location} in {commit.id[:12]}"
     with _reading(label), commit.checkout() as checkout:
         snapshot = _Snapshot.take(checkout.path, label, checkout.repositories)
-        keys = snapshot.keys(location.name, options)
-        keys = keys._replace(commit=commit.id, subject=commit.subject)
+        keys = snapshot.keys(location, options)
+        # Git does not record who may read a file.
+        keys = keys._replace(commit=commit.id, subject=commit.subject, modes={})
         if not checkout.path.is_dir():
             return keys
     # The checkout may hold decrypted secrets, so it is not kept while the store is contacted.

@@ -63,7 +63,8 @@ def test_change_is_shown_and_applied(folder, run, db):
     shown = (
         "deleted config/db/host\n-db1\nadded config/new\n+x\nchanged config/port\n-8080\n+8081\n"
     )
-    assert (code, out.decode(), err) == (1, shown, "")
+    empty = "warning: empty folders are skipped: db/; to keep one, add a file to it\n"
+    assert (code, out.decode(), err) == (1, shown, empty)
     assert run("diff", "--prune=false", "--keys-only", str(folder))[:2] == (
         1,
         b"added config/new\nchanged config/port\n",
@@ -73,7 +74,8 @@ def test_change_is_shown_and_applied(folder, run, db):
         0,
         f"1 added, 1 changed, revision {db.get('config/new').revision}",
     )
-    assert err == f"keeping keys that are not in {folder}: config/db/host (--prune deletes them)\n"
+    kept = f"keeping keys that are not in {folder}: config/db/host (--prune deletes them)\n"
+    assert err == empty + kept
     assert db.get("config/port").text == "8081"
     assert db.get("config/port").revision == db.get("config/new").revision
     assert run("apply", "--yes", "--prune", str(folder))[0] == 0

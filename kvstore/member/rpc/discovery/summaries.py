@@ -64,6 +64,7 @@ class ServiceSummary(msgspec.Struct):
         health: ``down`` if no instance is serving. ``degraded`` if one is faulty or rejecting, or
             if a route names the service and no gateway runs. Else ``unchecked`` or ``healthy``.
         reason: The evidence, such as ``4 of 5 serving, 1 draining``.
+        file_layers: The lists in ``layers`` that an instance reads as files, without merging.
     """
 
     service: str
@@ -75,6 +76,7 @@ class ServiceSummary(msgspec.Struct):
     unchecked: int = 0
     health: str = ""
     reason: str = ""
+    file_layers: list[list[str]] = []
 
 
 class ServiceSummaries(msgspec.Struct):
@@ -255,6 +257,8 @@ class _Tally:
                 summary.layers.append(layers)
             else:
                 self._more = True
+        if report.reads_files and layers in summary.layers and layers not in summary.file_layers:
+            summary.file_layers.append(layers)
 
     def _add_target(self, service: str) -> None:
         """List a route's service even if it has no instances."""

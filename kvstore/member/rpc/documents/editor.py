@@ -40,6 +40,7 @@ from kvstore.member.rpc.documents.write_plan import (
     plan_write,
     state_tag,
 )
+from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollout_records import ROLLOUTS
 from kvstore.member.rpc.rollouts.access import SystemAccess
@@ -84,6 +85,7 @@ class DocumentEditor:
         self, access: SystemAccess, merged: Documents, workers: Workers, reports: ReportIndex
     ) -> None:
         self._reports = reports
+        self._instances = InstanceReaders(access, reports)
         self._access = access
         self._backend = access.backend
         self._merged = merged
@@ -179,6 +181,8 @@ class DocumentEditor:
         await self._authorize(write, reader.caller, identity)
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
+        if not (request.patch or request.stored):
+            response.warnings += await self._file_warnings(reader.prefix, body, listing)
         # These checks only warn, and take seconds in a large fleet, so the write does not wait.
         deadline = self._backend.loop.time() + READERS_SECONDS_MAX
         checks = [
@@ -195,6 +199,20 @@ class DocumentEditor:
             for check in checks:
                 check.cancel()
         return response if is_done else None
+
+    async def _file_warnings(self, prefix: bytes, body: Body, listing: Listing) -> list[str]:
+        """Warn about uploading a document to a prefix that holds the files of a folder."""
+        if any(prefix + leaf.name in listing.items for leaf in body.leaves):
+            return []
+        if not any(
+            prefix.startswith(tuple(it)) for it in await self._instances.file_layers(prefix)
+        ):
+            return []
+        name = escape_bytes(prefix)
+        return [
+            f"instances read each key under {name} as a file, so they do not get this document "
+            f"as one; to store a file, use PUT /v1/kv/{name}FILE"
+        ]
 
     async def _perform(
         self,

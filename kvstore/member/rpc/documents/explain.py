@@ -14,6 +14,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.documents.origins import PropertyDescriber
+from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.rollout_records import ROLLOUTS
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Document, Documents
@@ -34,11 +35,13 @@ class ExplainHandlers:
         self,
         access: SystemAccess,
         documents: Documents,
+        instances: InstanceReaders,
         find_violations: FindViolations,
         tasks: Tasks,
     ) -> None:
         self._access = access
         self._documents = documents
+        self._instances = instances
         self._find_violations = find_violations
         self._tasks = tasks
 
@@ -75,6 +78,12 @@ class ExplainHandlers:
 
         response = await self._documents.compute(describe, request.format, caller.address)
         response.warnings = list(dict.fromkeys(it for each in explanations for it in each.warnings))
+        for layers in (request.prefixes, request.against):
+            if layers[1:] and layers in await self._instances.file_layers(layers[-1]):
+                response.warnings.append(
+                    f"instances read {' + '.join(map(key_text, layers))} as files, which are not "
+                    "merged as shown: each file comes whole from the last layer that has it"
+                )
         if await self._has_rollout([*request.prefixes, *request.against]):
             response.warnings.append("a rollout is in progress, so its canaries have other values")
         # Permissions may have been revoked in the meantime.

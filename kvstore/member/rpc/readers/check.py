@@ -108,7 +108,10 @@ class ReaderCheck:
             if effect := await self._effect(first := group[0]):
                 layers = self._visibility.reader_layers(first.prefixes)
                 source = " + ".join(map(key_text, layers))
-                source += f" in {first.format} format" if first.format else ""
+                if first.format == t.FILES_FORMAT:
+                    source += " as files"
+                elif first.format:
+                    source += f" in {first.format} format"
                 source += " (required)" if first.required else ""
                 names = some_of(list(map(_name, group)))
                 verb = "read" if group[1:] else "reads"
@@ -224,7 +227,7 @@ class ReaderCheck:
 
     async def _merge_warnings(self, reader: t.ConfigReader, values: Values) -> list[str]:
         """Describe the overrides that drop list items, or that apply in some formats only."""
-        if not reader.format or len(values.layers) < 2:
+        if not _reads_document(reader) or len(values.layers) < 2:
             return []
         try:
             explanation = await self._documents.explain(values.layers, reader.format, self._client)
@@ -270,7 +273,7 @@ class ReaderCheck:
             return describe_empty_layers(list(map(key_text, empty)))
         if values.violations:
             return ViolationError(values.violations).message
-        if not reader.format:
+        if not _reads_document(reader):
             return ""
         view = t.ConfigViewResponse(layers=values.layers)
         building = self._documents.start(
@@ -278,6 +281,10 @@ class ReaderCheck:
         )
         document: Document = await self._access.outcome(building.then)
         return "" if document.problem is None else document.problem.message
+
+
+def _reads_document(reader: t.ConfigReader) -> bool:
+    return reader.format not in ("", t.FILES_FORMAT)
 
 
 def _describe_emptied(prefixes: list[str]) -> str:

@@ -31,6 +31,11 @@ class InstanceReaders:
         keys = await self._index.keys(prefix)
         return await self._access.sliced(partial(self._read, keys, known))
 
+    async def file_layers(self, prefix: bytes) -> list[list[bytes]]:
+        """List the layers of the instances that read any key under a prefix as a file."""
+        readers = await self.under(prefix, [])
+        return [each.prefixes for each in readers if each.format == t.FILES_FORMAT]
+
     def _read(
         self, keys: list[bytes], known: Sequence[t.ConfigReader], budget: Budget
     ) -> Sliced[list[t.ConfigReader]]:
@@ -45,7 +50,7 @@ class InstanceReaders:
                 continue
             # A template also follows services, which are not layers.
             layers = [each for each in report.prefixes if not each.startswith(_SERVICES)]
-            format_name = report.format if report.format in FORMATS else ""
+            format_name = report.format if report.format in FORMATS or report.reads_files else ""
             identity = report.user, report.address, format_name, *layers
             if layers and identity not in seen:
                 seen.add(identity)

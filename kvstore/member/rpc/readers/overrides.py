@@ -1,6 +1,5 @@
 """Finds the written values that a reader overrides, and those that override its secrets."""
 
-import shlex
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
@@ -14,6 +13,7 @@ from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.shared.policy.checker import key_text
 from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.tools.common.unmasked import masking_advice
 from kvstore.util.quoting import NAMES_MAX, some_of
 
 T = TypeVar("T")
@@ -71,6 +71,12 @@ class OverrideCheck:
         """Select from the merged settings. Layers that form no document have none."""
         documents, format_name = self._documents, format_name or "json"
         settings: list[Setting] = []
+        if format_name == t.FILES_FORMAT:
+
+            def select_files(limit: TimeLimit) -> T:
+                return select(_files_of(layers, limit), limit)
+
+            return await documents.compute(select_files, format_name, self._client)
         with suppress(DocumentConflictError):
             settings, _ = await documents.explain(
                 layers, format_name, self._client, compares_formats=False
@@ -112,29 +118,29 @@ class OverrideCheck:
         return unmasked
 
 
+def _files_of(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Setting]:
+    """Return one setting for each file, which replaces that file of the earlier layers."""
+    files: dict[bytes, Setting] = {}
+    for layer in layers:
+        for item in layer.items:
+            limit.tick()
+            file = Setting((key_text(item.key),), item.value, (layer.prefix + item.key,))
+            files[item.key] = file.overriding([files[item.key]]) if item.key in files else file
+    return list(files.values())
+
+
 def describe_unmasked(
     unmasked: dict[bytes, bytes], policy_of: Callable[[bytes], t.Policy | None]
 ) -> list[str]:
     """Return a warning for each of the first keys that override a secret, with the fix."""
     warnings = [
         f"{key_text(key)} overrides the secret {key_text(secret)}, but is not secret itself, so "
-        f"history, diffs and exports show its value; {_masking_advice(key, policy_of(key))}"
+        f"history, diffs and exports show its value; {masking_advice(key, policy_of(key))}"
         for key, secret in list(unmasked.items())[:NAMES_MAX]
     ]
     if others := list(map(key_text, unmasked))[NAMES_MAX:]:
         warnings.append(f"more keys override a secret without being secret: {some_of(others)}")
     return warnings
-
-
-def _masking_advice(key: bytes, policy: t.Policy | None) -> str:
-    verb = "update" if policy is not None and policy.prefix == key else "set"
-    command = f"kvstore policy {verb} {shlex.quote(key_text(key))} --secret"
-    if policy is None or policy.prefix == key:
-        return f"to mask it, run as root: {command}"
-    return (
-        f"to mask it, replace the policy on {key_text(policy.prefix) or 'all keys'} for this key, "
-        f"as root and with the rules that it should keep: {command}"
-    )
 
 
 def describe_overrides(before: Overrides, after: Overrides) -> str:

@@ -10,6 +10,7 @@ from kvstore.member.rpc.rollout_records import HISTORY, StoredRollout, encode
 from kvstore.member.rpc.rollouts import transactions
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.store.apply import StateMachine
+from kvstore.util.private_keys import any_private_key
 
 KEYS_BYTES_MAX: Final = 8 * 1024
 VALUES_BYTES_MAX: Final = 8 * 1024
@@ -65,6 +66,9 @@ def _with_excerpts(machine: StateMachine, change: t.RolloutChange, room: int) ->
     old, new = (b"" if each is None else each.value for each in (before, after))
     if max(len(old), len(new)) <= room:
         return replace(change, old_value=old, value=new, truncated=bool(base) and before is None)
+    if any_private_key(old, new):
+        # Clients mask a private key, but cannot recognize an excerpt of one.
+        return masked_change(change)
     old, new = excerpts(old, new, room)
     return replace(change, old_value=old, value=new, truncated=True)
 

@@ -14,6 +14,8 @@ from kvstore.tools.common.consequences.coverage import deletion_warnings
 from kvstore.tools.common.consequences.reader import Reader, checked
 from kvstore.tools.common.permissions import BATCH_MAX
 from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.unmasked import unmasked_warnings
+from kvstore.util.private_keys import contains_private_key
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 _GATEWAY: Final = b"gateway/"
@@ -30,6 +32,9 @@ def key_warnings(
     yield from _subsystem_warnings(reader, changes)
     yield from deletion_warnings(reader, changes)
     yield from checked("which rules the keys lose", _lost_rules(reader, changes), "the policies")
+    yield from checked(
+        "whether a private key is secret", _private_keys(reader, changes), "the policies"
+    )
     yield from checked("whether this deletes a required key", _missing(reader, changes))
     if with_readers:
         yield from checked("whether this breaks a reader", _broken_readers(reader, changes))
@@ -71,6 +76,17 @@ def _lost_rules(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     request = t.PolicyListRequest(os.path.commonprefix(keys) or b"")  # noqa: RUF071 # keys, not paths
     policies = Policies(reader.read_extension(request, t.PolicyListResponse).policies)
     yield from policies.rename_warnings((put.source, put.key) for put in copies)
+
+
+def _private_keys(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    keys = [put.key for put in changes.puts if contains_private_key(put.value)]
+    if not keys:
+        return
+    request = t.PolicyListRequest(os.path.commonprefix(keys) or b"")  # noqa: RUF071 # keys, not paths
+    listed = reader.read_extension(request, t.PolicyListResponse)
+    # Without a header, the server is etcd, which has no policies to advise.
+    if listed.header is not None:
+        yield from unmasked_warnings(keys, "has a private key", Policies(listed.policies))
 
 
 def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:

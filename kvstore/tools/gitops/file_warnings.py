@@ -1,0 +1,120 @@
+"""Warnings about files that a program would not get as they are, for the CLI and the console.
+
+``file_layers`` are the prefixes whose keys an instance reads as files.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import stat
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.source import SourceKeys
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.unmasked import unmasked_warnings
+from kvstore.tools.gitops.tree import SETTINGS, is_key_file
+from kvstore.util.private_keys import contains_private_key
+from kvstore.util.quoting import escape_bytes, some_of
+
+
+def folder_warnings(
+    source: SourceKeys,
+    changes: Sequence[PlannedChange],
+    policies: Policies,
+    file_layers: tuple[bytes, ...],
+) -> Iterator[str]:
+    """Name the files of a folder that lose their privacy, or some of their bytes."""
+    private = _private_files(source, changes)
+    yield from unmasked_warnings(private, "has a file more private than its neighbors", policies)
+    names = [name for name in source.normalized if (source.prefix + name).startswith(file_layers)]
+    if names:
+        yield (
+            "instances read these files, whose final newline, line endings or encoding are "
+            f"normalized: {some_of(list(map(escape_bytes, sorted(names))))}; to keep every byte, "
+            f"give the folder a {SETTINGS} with 'prefix: {escape_bytes(source.prefix)}' and "
+            "'exact: true'"
+        )
+
+
+def _private_files(source: SourceKeys, changes: Sequence[PlannedChange]) -> Iterator[bytes]:
+    """Yield the written keys whose files fewer users can read than another of the folder."""
+    widest = max(map(_audience, source.modes.values()), default=0)
+    for change in changes:
+        mode = source.modes.get(change.key.removeprefix(source.prefix))
+        if mode is None or not change.value or not change.changes_value:
+            continue
+        # A private key has a warning of its own, whatever its mode.
+        if _audience(mode) < widest and not contains_private_key(change.value):
+            yield change.key
+
+
+def _audience(mode: int) -> int:
+    """Rank who can read a file: only its owner, also its group, or all users."""
+    if mode & stat.S_IROTH:
+        return 2
+    return 1 if mode & stat.S_IRGRP else 0
+
+
+def missed_file_key(
+    source: SourceKeys, stored: Collection[bytes], file_layers: tuple[bytes, ...]
+) -> bytes | None:
+    """Return the key that holds a file whole, if the source splits that file into values instead.
+
+    For example, ``app.yml`` with ``port: 80`` becomes ``config/port``, and so misses the key
+    ``config/app.yml``. A document that updates keys which are already split misses nothing.
+    """
+    if not source.split_file:
+        return None
+    path = Path(source.split_file)
+    name = os.fsencode(path.name)
+    key = source.prefix + name
+    if name in source.values:
+        return None
+    if not key.startswith(file_layers):
+        return key if key in stored else None
+    # Several subfolders may have a file of this name, so the longest matching path wins.
+    for start in range(len(path.parts)):
+        nested = source.prefix + os.fsencode("/".join(path.parts[start:]))
+        if nested in stored:
+            return nested
+    if any(source.prefix + each in stored for each in source.values):
+        return None
+    namesakes = [each for each in stored if each.endswith(b"/" + name)]
+    return namesakes[0] if len(namesakes) == 1 else key
+
+
+def missed_file_warning(key: bytes, advice: str) -> str:
+    """Describe the result of ``missed_file_key``."""
+    return (
+        f"this splits the file into one key per value, so it does not update {escape_bytes(key)}, "
+        f"which 'kvstore run --dir' delivers; to store the file whole, {advice}"
+    )
+
+
+def whole_file_command(
+    source: SourceKeys, key: bytes, stored: Collection[bytes], *, is_rollout: bool
+) -> str:
+    """Return the command that writes a local file to its key, with its folder if that is stored."""
+    path, name = Path(source.split_file), Path(os.fsdecode(key.removeprefix(source.prefix)))
+    depth = len(name.parts)
+    if path.parts[-depth:] == name.parts:
+        folder = path.parents[depth - 1]
+        if _is_stored_folder(folder, source.prefix, [*stored, key]):
+            verb = "rollout" if is_rollout else "apply"
+            location = escape_bytes(os.fsencode(folder)) + "/"
+            return shlex.join(["kvstore", verb, location, "--prefix", escape_bytes(source.prefix)])
+    put = ["kvstore", "put", "--rollout"] if is_rollout else ["kvstore", "put"]
+    file = shlex.quote(escape_bytes(os.fsencode(path)))
+    return f"{shlex.join([*put, escape_bytes(key)])} < {file}"
+
+
+def _is_stored_folder(folder: Path, prefix: bytes, keys: Collection[bytes]) -> bool:
+    """Check that a folder has nothing unrelated to a prefix, as a home directory would."""
+    known = {os.fsdecode(key.removeprefix(prefix).partition(b"/")[0]) for key in keys}
+    try:
+        return set(filter(is_key_file, os.listdir(folder))) <= {*known, SETTINGS}
+    except OSError:
+        return False

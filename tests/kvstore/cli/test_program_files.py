@@ -1,0 +1,123 @@
+"""Commands treat keys as files where an instance reads them as files."""
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+import kvstore.types as t
+from kvstore.client import Client
+from kvstore.types import calls
+from tests.kvstore.cli.support import set_policy
+from tests.kvstore.tools.gitops.repositories import write
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+TARGET = ("--prefix", "app/", "--yes")
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch, db):
+    del db
+    monkeypatch.chdir(tmp_path)
+    return Path("my app")
+
+
+def report(db, *layers, format_name=t.FILES_FORMAT):
+    reporter = t.Reporter(list(layers), "one", "1", format=format_name)
+    Client.of(db.transport).call(calls.CONFIG_REPORT, t.ConfigReportRequest(reporter, 1, ttl=300))
+
+
+@pytest.mark.parametrize(
+    ("name", "format_name", "command"),
+    [
+        ("a.yml", "files", ("rollout", "--steps=none")),
+        ("a.yml", "", ("apply", "--yes")),
+        ("rules/a.yml", "files", ("apply", "--yes")),
+        ("new.yml", "files", ("apply", "--yes")),
+    ],
+)
+def test_single_file_gets_the_command_that_works(folder, db, run, name, format_name, command):
+    write(folder, dict.fromkeys(["a.yml", "rules/a.yml"], "rps: 1"))
+    run("apply", str(folder), *TARGET)
+    report(db, b"app/", format_name=format_name)
+    write(folder, {name: "rps: 2"})
+    code, _, err = run(*command, str(folder / name), "--prefix=app/", "--dry-run")
+    assert code == 0, err
+    assert f"does not update app/{name}," in err
+    assert "--prune" not in err
+    advised = shlex.split(err.partition("run: kvstore ")[2].splitlines()[0])
+    assert advised == [command[0], "my app/", "--prefix", "app/"]
+    assert run(*advised, command[1])[0] == 0
+    assert db.get(f"app/{name}").text == "rps: 2"
+
+
+def test_folder_with_unrelated_files_is_not_suggested(db, run):
+    db.put("app/rules/a.yml", "rps: 1")
+    report(db, b"app/")
+    write(Path(), {"a.yml": "rps: 2", "b.yml": "size: 2", "diary": ""})
+    assert "kvstore put app/rules/a.yml < a.yml" in run("apply", "a.yml", *TARGET)[2]
+    assert "kvstore put app/b.yml < b.yml" in run("apply", "b.yml", *TARGET)[2]
+
+
+def test_document_may_update_one_file_per_value(db, run):
+    db.put("app/rps", "1")
+    report(db, b"app/")
+    write(Path(), {"a.yml": "rps: 2\nsize: 3\n"})
+    assert run("apply", "a.yml", *TARGET)[2] == ""
+
+
+@pytest.mark.parametrize("format_name", ["files", "yaml"])
+def test_uploaded_document_warns_only_for_readers_of_files(db, format_name):
+    report(db, b"app/", format_name=format_name)
+    request = t.ConfigApplyRequest(b"app/", b"rps: 2", "yaml", dry_run=True)
+    warnings = Client.of(db.transport).call(calls.CONFIG_APPLY, request).warnings
+    assert any("PUT /v1/kv/app/FILE" in each for each in warnings) == (format_name == "files")
+
+
+def test_normalization_is_named_only_for_readers_of_files(folder, db, run):
+    write(folder, {"crt-list": "a.pem\n", "map": "a\n", "main.cfg": "a\nb\n"})
+    report(db, b"app/", format_name="")
+    assert run("apply", str(folder), *TARGET)[2] == ""
+    report(db, b"app/")
+    (warning,) = run("apply", str(folder), *TARGET)[2].splitlines()
+    assert "normalized: crt-list, map;" in warning
+    assert db.get("app/crt-list").text == "a.pem"
+    write(folder, {".kvstore.yaml": "prefix: app/\nexact: true\n"})
+    assert run("apply", str(folder), "--yes")[2] == ""
+    assert db.get("app/crt-list").text == "a.pem\n"
+
+
+@pytest.mark.parametrize("exact", ["true", "false"])
+def test_empty_folders_and_links_are_named(folder, db, run, exact):
+    write(folder, {".kvstore.yaml": f"prefix: app/\nexact: {exact}\n", "all/a": "1"})
+    write(folder, {"enabled/a": Path("../all/a"), "same": Path("all")})
+    (folder / "conf.d").mkdir()
+    db.put("app/conf.d/old", "1")
+    assert run("apply", str(folder), "--yes", "--prune")[2].splitlines() == [
+        "warning: empty folders are skipped: conf.d/; to keep one, add a file to it",
+        "warning: links are stored as copies of their targets: enabled/a, same",
+    ]
+    assert db.get("app/conf.d/old") is None
+
+
+def test_mounted_config_map_is_silent(folder, run):
+    version = "..2026_01_02_03_04_05.6"
+    write(folder, {f"{version}/a": "1", f"{version}/b/c": "2", "..data": Path(version)})
+    write(folder, {"a": Path("..data/a"), "b": Path("..data/b")})
+    assert run("apply", str(folder), *TARGET)[::2] == (0, "")
+
+
+def test_later_layer_replaces_a_whole_file(db, run):
+    db.put("base/a.json", '{"rps": 1}')
+    db.put("app/a.json", '{"size": 1}')
+    assert "as files" not in run("explain", "base/", "app/")[2]
+    report(db, b"base/", b"app/")
+    err = run("put", "base/a.json", '{"rps": 2}')[2]
+    assert "as files: a changed value has no effect there" in err
+    assert run("put", "app/a.json", '{"size": 2}')[2] == ""
+    assert "as files, which are not merged" in run("explain", "base/", "app/")[2]
+    assert json.loads(run("readers", "-w", "json")[1])["instances"][0]["format"] == "files"
+    set_policy(db, b"base/a.json", secret=True)
+    assert "overrides the secret base/a.json" in run("put", "app/a.json", "{}")[2]
