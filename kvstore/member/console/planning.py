@@ -1,4 +1,4 @@
-"""Plans for the console's bulk actions, read from the store with the caller's permissions.
+"""The console's bulk plans and findings, read from the store with the caller's permissions.
 
 Nothing is written here: the page shows a plan, and writes the entries that the user selects.
 Bytes are base64, and no response has a value.
@@ -21,6 +21,10 @@ from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ConfigError
 from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.rollouts import PrefixActivity
+from kvstore.tools.doctor.models import Problem
+from kvstore.tools.doctor.rollout_checks import check_rejections
+from kvstore.tools.gitops.file_warnings import folder_warnings, missed_file_key, missed_file_warning
 from kvstore.types import calls
 
 KEYS_MAX: Final = 100_000
@@ -41,6 +45,9 @@ class _Import(msgspec.Struct):
     has_types: bool = False
     quoted: frozenset[bytes] = frozenset()
     prefix_inferred: bool = False
+    split_file: str = ""
+    normalized: list[bytes] = []
+    modes: list[tuple[bytes, int]] = []
 
 
 class _Entry(msgspec.Struct):
@@ -68,17 +75,31 @@ def _plan_import(store: LoopCalls, request: _Import) -> dict[str, object]:
     """Return the changes that ``kvstore apply`` would make, and the keys that it would skip."""
     prefix = request.prefix
     listing = Listing.of(_read(store, t.PrefixStateRequest(_scope(request), reveal=True)))
-    policies = store(calls.POLICY_LIST, t.PolicyListRequest(prefix)).policies
+    policies = Policies(store(calls.POLICY_LIST, t.PolicyListRequest(prefix)).policies)
     options = PlanOptions(request.prune, FirstHints.IF_DIFFERENT, state_format=store.state_format)
-    plan = plan_changes(_source(request, listing), listing, Policies(policies), options)
+    source = _source(request, listing)
+    plan = plan_changes(source, listing, policies, options)
+    file_layers = _file_layers(store, source)
+    warnings = [each.removeprefix(_WARNING) for each in plan.notices if each.startswith(_WARNING)]
+    warnings += folder_warnings(source, plan.changes, policies, file_layers)
+    if missed := missed_file_key(source, listing.items, file_layers):
+        warnings.append(missed_file_warning(missed, 'import its folder, or read it as "One value"'))
     untouched = listing.items.keys() - plan.wanted - plan.omitted - {c.key for c in plan.changes}
     return {
         "entries": _entries(plan.changes, plan.wanted, listing),
         "emptying": plan.is_emptying,
         "omitted": [(key, key in listing.items) for key in sorted(plan.omitted)],
         "protected": sorted(key for key in untouched if request.prune and not is_marker(key)),
-        "warnings": [n.removeprefix(_WARNING) for n in plan.notices if n.startswith(_WARNING)],
+        "warnings": warnings,
     }
+
+
+def _file_layers(store: LoopCalls, source: SourceKeys) -> tuple[bytes, ...]:
+    """Return the prefixes that instances read as files, if that matters for a source."""
+    if not (source.split_file or source.normalized):
+        return ()
+    status = store(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(source.prefix))
+    return PrefixActivity.of(status, source.prefix).file_layers
 
 
 def _scope(request: _Import) -> bytes:
@@ -106,6 +127,9 @@ def _source(request: _Import, listing: Listing) -> SourceKeys:
         has_types=request.has_types,
         hints=dict(request.hints),
         quoted=request.quoted,
+        split_file=request.split_file,
+        normalized=request.normalized,
+        modes=dict(request.modes),
     )
 
 
@@ -163,8 +187,14 @@ def _read(store: LoopCalls, request: t.PrefixStateRequest) -> t.PrefixStateRespo
     return state
 
 
+def _rejections(store: LoopCalls, _: object) -> list[Problem]:
+    """Return ``doctor``'s finding about the instances that reject their values, if there is one."""
+    return list(check_rejections(store(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())))
+
+
 STORE_RULES: Final[dict[str, tuple[Any, Callable[[LoopCalls, Any], object]]]] = {
     "import": (_Import, _plan_import),
     "hints": (_Version, _describe),
+    "rejections": (dict, _rejections),
 }
 """The request type and function of each ``/ui/convert/NAME`` that reads the store."""

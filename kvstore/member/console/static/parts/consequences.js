@@ -5,6 +5,7 @@
 import { bytesOf, equal, startsWith, toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { fetchJson } from "../lib/http.js";
+import { anyPrivateKey } from "../lib/private_keys.js";
 import { endOf } from "../lib/session.js";
 import { confirm } from "./dialog.js";
 import { attempt, warningBox } from "./notice.js";
@@ -13,7 +14,7 @@ const NEIGHBORS_MAX = 100;
 const CHECK_MS = 12000;
 /** The readers of a bulk action are checked with all of its values, if they fit in a request. */
 const VALUES_BYTES_MAX = 512 * 1024;
-/** The other checks look at values only under these prefixes. */
+/** The other checks look at values only under these prefixes, or if they have a private key. */
 const INTERPRETED = ["gateway/", "services/"].map(bytesOf);
 
 /**
@@ -24,10 +25,13 @@ export function keyChanges(entries) {
   const [puts, deletes] = [[], []];
   const size = entries.reduce((sum, { key, after }) => sum + key.length + (after?.value?.length ?? 0), 0);
   const isPlanned = (entries.length > 1 || entries.some(({ removes }) => removes)) && size <= VALUES_BYTES_MAX;
+  let room = VALUES_BYTES_MAX;
   for (const { key, end, after, removes } of entries) {
+    const sendsPrivateKey = anyPrivateKey(after?.value) && room > 0;
+    if (sendsPrivateKey) room -= after.value.length;
     const isCopy = after?.source && !equal(after.source.key, key);
     if (!after) deletes.push({ key: toBase64(key), range_end: end && toBase64(end) });
-    else if (isPlanned || isCopy || INTERPRETED.some((prefix) => startsWith(key, prefix))) puts.push({ key: toBase64(key), ...contentOf(after) });
+    else if (isPlanned || isCopy || sendsPrivateKey || INTERPRETED.some((prefix) => startsWith(key, prefix))) puts.push({ key: toBase64(key), ...contentOf(after) });
     if (removes) deletes.push({ key: toBase64(removes.key) });
   }
   return puts.length || deletes.length ? { path: "keys", json: { puts, deletes, is_planned: isPlanned } } : null;

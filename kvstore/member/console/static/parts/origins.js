@@ -5,6 +5,7 @@ import { h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { call } from "../lib/http.js";
 import { readPolicies } from "../lib/policies.js";
+import { anyPrivateKey } from "../lib/private_keys.js";
 import { link } from "../lib/router.js";
 import { can } from "../lib/session.js";
 import { command, curl } from "../lib/snippets.js";
@@ -91,7 +92,7 @@ const keyLink = (key) => h("a.mono", { href: link("key", bytesOf(key)) }, printa
 
 /** Render a value as JSON, in which "false" differs from false. */
 function valueOf({ value, masked }) {
-  if (masked) return mask();
   const text = JSON.stringify(value);
+  if (masked || anyPrivateKey(bytesOf(text))) return mask();
   return h("span.mono", {}, printable(text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}…` : text));
 }

@@ -16,7 +16,12 @@ export function revealable(load) {
     // A load that ends after Hide writes to an element that is no longer on the page.
     const container = h("div");
     fill(content, container);
-    if (hidden.hidden) attempt(container, async () => fill(container, await load()));
+    if (!hidden.hidden) return;
+    attempt(container, async () => {
+      fill(container, await load());
+      // A private key under a secret policy has a second mask, which needs no second click.
+      container.querySelector(".secret > .mask:not([hidden]) + button")?.click();
+    });
   };
   const button = h("button.small", { type: "button", on: { click: toggle } }, "Reveal");
   return h("div", {}, h("div.buttons.secret", {}, hidden, button), content);

@@ -3,7 +3,9 @@
 import { equal, printable, textOf } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { plural, size } from "../lib/format.js";
+import { anyPrivateKey } from "../lib/private_keys.js";
 import { commonEnds, diffLines, runsOf } from "./diff.js";
+import { mask } from "./secret.js";
 import { asLines } from "./value_diff.js";
 
 /** Larger values are described by their size only, since a list compares many values. */
@@ -21,7 +23,7 @@ export function oneLine(bytes) {
 
 /** Summarize a change. `before` is null if there is no previous value, and `after` for a deletion. */
 export function shortDiff(before, after) {
-  return h("span.short-diff", {}, summary(before, after));
+  return h("span.short-diff", {}, anyPrivateKey(before, after) ? mask() : summary(before, after));
 }
 
 function summary(before, after) {

@@ -4,14 +4,20 @@ import { equal, textOf } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { count, size } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
+import { anyPrivateKey } from "../lib/private_keys.js";
 import { showDiff } from "./diff.js";
+import { revealable } from "./secret.js";
 import { hexText } from "./value.js";
 
 const LINE_LENGTH_MAX = 160;
 const HEX_BYTES_MAX = 16 * 1024;
 
-/** Render the diff of two values. `before` is null for a created key, and `after` for a deleted one. */
+/** Render the diff of two values, behind a mask if one has a private key. `before` is null for a created key, and `after` for a deleted one. */
 export function valueDiff(before, after) {
+  return anyPrivateKey(before, after) ? revealable(() => plainDiff(before, after)) : plainDiff(before, after);
+}
+
+function plainDiff(before, after) {
   if (before && after && equal(before, after)) return note("The values are identical");
   const strings = [before, after].map((bytes) => (bytes ? textOf(bytes) : ""));
   if (strings.includes(null)) return bytesDiff(before ?? new Uint8Array(), after ?? new Uint8Array());

@@ -16,10 +16,11 @@ const SHOWN = 100;
 
 const text = (value) => printable(bytesOf(value));
 
-/** Name a reader's layers, with a link to their merged document if the user may read it. */
-function layers(prefixes) {
-  const label = prefixes.map(text).join(" + ");
-  return prefixes.every((prefix) => canAccessPrefix("read", bytesOf(prefix))) ? h("a.mono", { href: explainLink(prefixes) }, label) : h("span.mono", {}, label);
+/** Name a reader's layers, with a link to their merged document or files if the user may read it. */
+function layers({ prefixes, format }) {
+  const label = prefixes.map(text).join(" + ") + (format === "files" ? " as files" : "");
+  const href = explainLink(prefixes) + (format === "files" ? "&files" : "");
+  return prefixes.every((prefix) => canAccessPrefix("read", bytesOf(prefix))) ? h("a.mono", { href }, label) : h("span.mono", {}, label);
 }
 
 /** Return a section that loads the readers of a prefix. */
@@ -41,7 +42,7 @@ function readerList({ readers, complete_since: since, missing_members: missing }
   const cells = (each) => [
     text(each.user) || "anonymous",
     each.address,
-    layers(each.prefixes),
+    layers(each),
     each.format + (each.required ? " (required)" : ""),
     [each.last_read ? relativeTime(each.last_read) : "unknown", each.failed ? h("span.warning", {}, " (failed)") : null],
     each.revision ? count(each.revision) : "unknown",
@@ -55,7 +56,7 @@ function readerList({ readers, complete_since: since, missing_members: missing }
 }
 
 function instanceList(prefix, instances) {
-  const cells = (each) => [text(each.name), text(each.user) || "anonymous", layers(each.prefixes), each.state, each.revision ? count(each.revision) : ""];
+  const cells = (each) => [text(each.name), text(each.user) || "anonymous", layers(each), each.state, each.revision ? count(each.revision) : ""];
   const summary = instances.length ? h("a", { href: link("instances", prefix) }, `Instances that report: ${count(instances.length)}`) : "No instance reports.";
   return [h("p.quiet", {}, summary), listOf("Instances that report", ["Instance", "User", "Layers", "State", "Revision"], instances, cells)];
 }

@@ -1,7 +1,8 @@
-// The merged configuration of any layers: #/explain/?prefix=A&prefix=B.
+// The merged configuration of any layers: #/explain/?prefix=A&prefix=B. With &files, their files.
 
 import { fill, h } from "../lib/dom.js";
 import { navigate } from "../lib/router.js";
+import { layerFiles } from "../parts/layer_files.js";
 import { attempt } from "../parts/notice.js";
 import { explainLink, origins } from "../parts/origins.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
@@ -18,5 +19,6 @@ export async function open({ view, route, signal }) {
   const content = h("div", {}, h("p.quiet", {}, "See the document that a service gets, and where each value comes from. A later prefix overrides an earlier one."));
   fill(view, h("form.line-form", { on: { submit } }, h("label", {}, "Prefixes, separated by spaces", input), h("button", {}, "Explain")), content);
   updateRelativeTimes(view, signal);
-  if (layers.length) await attempt(content, async () => fill(content, await origins(layers, signal)));
+  const render = route.query.has("files") ? layerFiles : origins;
+  if (layers.length) await attempt(content, async () => fill(content, await render(layers, signal)));
 }

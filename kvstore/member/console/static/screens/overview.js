@@ -31,7 +31,8 @@ export async function open({ view, signal }) {
   const services = mayOpen("services") ? servicesPart(signal) : null;
   const rollouts = mayOpen("rollouts") ? rolloutsPart(signal) : null;
   const changes = mayOpen("changes") ? changesPart(signal) : null;
-  const parts = [cluster, services, rollouts, changes].filter(Boolean);
+  const rejections = mayOpen("instances") ? rejectionsPart(signal) : null;
+  const parts = [cluster, services, rejections, rollouts, changes].filter(Boolean);
   // A part's `refresh` returns a verdict, {tone, text}, if something needs attention.
   const verdicts = new Map(parts.map((part) => [part, PENDING]));
   const keep = (part) =>
@@ -50,6 +51,7 @@ export async function open({ view, signal }) {
     state,
     h("div.failures", {}, pollers.map(({ element }) => element)),
     cluster.findings,
+    rejections?.element,
     h("div.tiles", {}, cluster.tiles),
     h("div.panels", {}, services?.element, rollouts?.element),
     changes?.element,
@@ -151,6 +153,17 @@ function servicesPanel({ total, healthy, listed, more, isRestricted }) {
     isRestricted ? h("p.quiet.notes", {}, "Only the services that you may read are counted.") : null,
     more ? h("p.warning.notes", {}, "There are too many instances to check them all.") : null,
   ];
+}
+
+/** Show the finding of `kvstore doctor`, which includes the instances that belong to no service. */
+function rejectionsPart(signal) {
+  const { element, show } = findingList();
+  async function refresh() {
+    const problems = await fetchJson("POST", "/ui/convert/rejections", { json: {}, reads: true, signal });
+    show(problems);
+    return problems.length ? { tone: toneOf(problems), text: "A configuration was rejected" } : null;
+  }
+  return { element, refresh };
 }
 
 function rolloutsPart(signal) {

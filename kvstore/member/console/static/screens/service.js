@@ -9,6 +9,7 @@ import { link } from "../lib/router.js";
 import { readRoutes, readService, serviceStatus, serviceTone } from "../lib/services.js";
 import { shell } from "../lib/snippets.js";
 import { denied } from "../parts/denied.js";
+import { layerFiles } from "../parts/layer_files.js";
 import { attempt } from "../parts/notice.js";
 import { origins } from "../parts/origins.js";
 import { poll } from "../parts/poll.js";
@@ -82,7 +83,7 @@ function rolloutsPart(options) {
   return { element: h("div.service-rollouts", {}, cards.element, rolledBack.element), refresh };
 }
 
-/** Show the merged configuration and the recent changes for one of the lists of layers that the instances report. */
+/** Show the files or the merged configuration, and the recent changes for one of the lists of layers that the instances report. */
 function configurationPart(name, { signal, onChoice }) {
   const select = h("select", { on: { change: onChoice } });
   const choice = h("label", { hidden: true }, "The instances read different prefixes", select);
@@ -90,7 +91,7 @@ function configurationPart(name, { signal, onChoice }) {
   const [merged, history] = [h("div", {}, loading()), h("div")];
   let changes = null;
 
-  async function refresh({ layers: lists, more }) {
+  async function refresh({ layers: lists, file_layers: fileLists = [], more }) {
     const option = (layers) => h("option", { value: JSON.stringify(layers), selected: JSON.stringify(layers) === select.value }, printable(layers.join(" + ")));
     fillOnChange(select, lists.sort(), () => lists.map(option));
     choice.hidden = lists.length < 2;
@@ -103,14 +104,15 @@ function configurationPart(name, { signal, onChoice }) {
       return readable.length ? section("Recent changes", changes.element, h("div.buttons.histories", {}, links)) : null;
     });
     await changes.refresh();
+    const view = fileLists.some((each) => JSON.stringify(each) === select.value) ? layerFiles : origins;
     // Merging is the costly call, so it is repeated only after a change.
-    fillOnChange(merged, [layers, changes.newest()], () => mergedView(name, layers, signal));
+    fillOnChange(merged, [layers, view.name, changes.newest()], () => configurationView(name, layers, view, signal));
   }
 
   return { element: [section("Configuration", choice, limited, merged), history], refresh };
 }
 
-function mergedView(name, layers, signal) {
+function configurationView(name, layers, view, signal) {
   if (!layers.length) return howToLink(name);
   if (!layers.every((layer) => canAccessPrefix("read", bytesOf(layer)))) {
     return h("p.quiet", {}, "Viewing the merged configuration requires read permission on all its prefixes: ", h("span.mono", {}, printable(layers.join(" + "))));
@@ -118,7 +120,7 @@ function mergedView(name, layers, signal) {
   const element = h("div");
   attempt(element, async () => {
     fill(element, loading());
-    fill(element, await origins(layers, signal));
+    fill(element, await view(layers, signal));
   });
   return element;
 }

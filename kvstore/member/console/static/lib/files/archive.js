@@ -15,6 +15,9 @@ const UNIX_LINK = 0xa;
 /** Stored and deflated. */
 const ZIP_METHODS = [0, 8];
 
+/** The Unix permissions of the contents that `readArchive` returns. A browser does not reveal those of other files. */
+export const modes = new WeakMap();
+
 class ArchiveError extends Error {}
 
 const tooLarge = () => new ArchiveError("the archive is too large to import in a browser; use “kvstore apply”");
@@ -62,6 +65,7 @@ async function readTar(data) {
   for (const { header, data: content } of await unpackTar(data, { strict: true })) {
     if (header.type === "file") files.set(header.name, content);
     else if (header.type !== "directory") throw notAFile(header.name);
+    if (content && header.mode) modes.set(content, header.mode);
   }
   return files;
 }
@@ -69,6 +73,7 @@ async function readTar(data) {
 function readZip(data, bytesMax) {
   const headers = centralHeaders(data);
   const checksums = new Map();
+  const permissions = new Map();
   let total = 0;
   const filter = ({ name, attrs, compression, size, originalSize }) => {
     const { isEncrypted, crc } = headers.next().value;
@@ -79,12 +84,14 @@ function readZip(data, bytesMax) {
     total += compression ? originalSize : size;
     if (total > bytesMax) throw tooLarge();
     checksums.set(name, crc);
+    permissions.set(name, (attrs >>> 16) & 0o777);
     return true;
   };
   // Many tools write UTF-8 names without setting the flag for it.
   const contents = unzipSync(data, { filter, filenameDecoder: (name) => textOf(name) ?? strFromU8(name, true) });
   for (const [name, crc] of checksums) {
     if (crc32(contents[name]) !== crc) throw new ArchiveError(`${name} is corrupt`);
+    if (permissions.get(name)) modes.set(contents[name], permissions.get(name));
   }
   return new Map(Array.from(checksums.keys(), (name) => [name.replaceAll("\\", "/"), contents[name]]));
 }

@@ -69,7 +69,8 @@ async function keysInOne(path, file, prefix, format, profile) {
   // A file in a chosen folder is one value, even if it is the only file.
   const isValue = format ? format === "value" : !CONFIGURATION.test(path) || (path.includes("/") && !path.endsWith(SETTINGS));
   if (isValue) return keysInFolder(new Map([[path, data]]), prefix);
-  return { ...(await readDocument(data, path, { format, profile, needsPrefix: false })), skipped: [] };
+  const read = await readDocument(data, path, { format, profile, needsPrefix: false });
+  return { ...read, skipped: [], splitFile: read.hasTypes ? path : "" };
 }
 
 /** Read a tree whose root is the folder with the settings file, or else the single top-level folder. */

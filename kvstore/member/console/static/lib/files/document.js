@@ -1,11 +1,12 @@
 // The keys under a prefix as one YAML or JSON document, or as a tree of files. The formats are those of `kvstore
 // export` and `kvstore apply`, defined in kvstore/tools/gitops.
 
-import { bytesOf, compare, fromBase64, printable, textOf, toBase64 } from "../bytes.js";
+import { bytesOf, compare, equal, fromBase64, printable, textOf, toBase64 } from "../bytes.js";
 import { size } from "../format.js";
 import { call, fetchJson } from "../http.js";
 import { nameOf } from "../listing.js";
 import { session } from "../session.js";
+import { modes } from "./archive.js";
 
 /** A folder's settings file, which holds the prefix and any keys too long for a file name. */
 export const SETTINGS = ".kvstore.yaml";
@@ -159,7 +160,7 @@ export async function readTree(files, prefix) {
       if (other) problems.push(`${printable(bytesOf(path))}: ${other} defines the same key; remove one of them`);
       else if (!name.length && !settings.prefix.length) problems.push(`${printable(bytesOf(path))}: the key would be empty; rename the file`);
       places.set(nameOf(name), path);
-      items.push({ name, value });
+      items.push({ name, value, mode: modes.get(files.get(path)), isNormalized: !equal(value, files.get(path)) });
     }
   }
   if (problems.length) throw new FileError(problems);

@@ -31,6 +31,9 @@ export async function planImport(read, target, { prunes, signal }) {
     has_types: read.hasTypes,
     quoted: read.quoted,
     prefix_inferred: read.isPrefixInferred,
+    split_file: read.splitFile,
+    normalized: read.items.filter(({ isNormalized }) => isNormalized).map(({ name }) => toBase64(name)),
+    modes: read.items.filter(({ mode }) => mode).map(({ name, mode }) => [toBase64(name), mode]),
   };
   const plan = await convert("import", request, signal);
   if (plan.emptying) {

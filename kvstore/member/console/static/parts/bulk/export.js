@@ -9,6 +9,7 @@ import { readHints } from "../../lib/hints.js";
 import { ApiError, streamLines } from "../../lib/http.js";
 import { listUserKeys, nameOf } from "../../lib/listing.js";
 import { MASK, isReserved, readPolicies } from "../../lib/policies.js";
+import { anyPrivateKey } from "../../lib/private_keys.js";
 import { command, curl, program, python, shell } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
 import { subjectOf } from "../../lib/type_markers.js";
@@ -54,7 +55,7 @@ export async function exportKeys({ view, prefix, signal, query }) {
     const isSecret = (key) => !isRevealed && policies.isSecret(key) && subjectOf(key) === null;
     await attempt(outcome, async () => {
       await policies.refresh();
-      await save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, isSecret, signal });
+      await save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, isSecret, policies, signal });
     });
   };
   showNames();
@@ -89,7 +90,7 @@ async function fileList(prefix, keys, signal) {
   return [h("h2", {}, "File names"), marks, list.element];
 }
 
-async function save(container, { prefix, revision, number, form, isSecret, signal }) {
+async function save(container, { prefix, revision, number, form, isSecret, policies, signal }) {
   const cancel = new AbortController();
   const progress = h("progress", { max: number, value: 0, "aria-label": "Keys read" });
   const status = h("span", {}, "Reading");
@@ -108,7 +109,9 @@ async function save(container, { prefix, revision, number, form, isSecret, signa
     const file = new Blob(await FORMATS[form].make({ prefix, items, hints, hasMasks: masked.length > 0 }, both));
     both.throwIfAborted();
     download(file, name);
+    const isConfidential = (key, value) => !isSecret(key) && (policies.isSecret(key) || anyPrivateKey(value));
     const notes = [
+      items.some((item) => isConfidential(concat(prefix, item.name), item.value)) && "This file has secrets or private keys, and other users of this computer may be able to read it.",
       masked.length && `${plural(masked.length, "secret is", "secrets are")} masked. Importing this file keeps the stored values.`,
       form === "json" && hints.length && "JSON keeps the types, but not the order or names with slashes. To keep those, export as YAML, ZIP or TAR.",
       leases && `${plural(leases, "key has a lease", "keys have leases")}. Leases are not exported.`,
