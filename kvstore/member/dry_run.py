@@ -4,11 +4,10 @@ import asyncio
 import logging
 import os
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from functools import partial
-from ipaddress import ip_address
 from pathlib import Path
 
 import msgspec
@@ -17,6 +16,7 @@ from kvstore.errors import ConfigError
 from kvstore.member.config import tls_ports
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.daemon import CallRecorder, real_environment
+from kvstore.member.listener_checks import check_peer_ports, client_warnings, listen_warnings
 from kvstore.member.node.auth_worker import new_tokens
 from kvstore.member.node.backup.live_directory import READ_ERRORS, read_administration
 from kvstore.member.node.identity import founding_identity
@@ -25,7 +25,6 @@ from kvstore.member.node.node import Environment
 from kvstore.member.node.overridden_data import check_overridden_data
 from kvstore.member.node.storage.bootstrap import check_no_partial_restore, check_owner, layout
 from kvstore.member.node.storage.data_dir import has_log
-from kvstore.shared.http.addresses import host_and_port, is_ip_address, socket_path
 from kvstore.shared.runtime.file_checks import FileCheck, check_writable
 from kvstore.shared.runtime.json_log import STANDARD_OUTPUT
 from wal.errors import error_message
@@ -38,7 +37,7 @@ async def startup_errors(config: ServerConfig, data_directories: Mapping[str, st
     loop = asyncio.get_running_loop()
     environment = real_environment(config, loop)
     checks: list[FileCheck] = [
-        partial(_check_peer_ports, config),
+        partial(check_peer_ports, config),
         partial(_check_tls, config),
         partial(new_tokens, config, environment.read_file, loop.time, loop.time, environment.rng),
         partial(_check_audit_log, config.audit_log),
@@ -46,6 +45,8 @@ async def startup_errors(config: ServerConfig, data_directories: Mapping[str, st
         partial(check_overridden_data, config, environment, data_directories),
         partial(_check_data, config, environment),
     ]
+    for warning in listen_warnings(config):
+        log.warning("%s", warning)
     errors = []
     for check in checks:
         try:
@@ -53,34 +54,6 @@ async def startup_errors(config: ServerConfig, data_directories: Mapping[str, st
         except READ_ERRORS as error:
             errors.append(error_message(error))
     return list(dict.fromkeys(errors))
-
-
-def _check_peer_ports(config: ServerConfig) -> None:
-    """Reject a peer address that one of the member's other listeners also uses."""
-    others = _fixed_addresses(
-        [*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls]
-    )
-    for host, port in _fixed_addresses(config.listen_peer_urls):
-        if any(port == other_port and _overlap(host, other) for other, other_port in others):
-            raise ConfigError(
-                f"--listen-peer-urls: port {port} of {host} is also set for clients or metrics; "
-                "use different ports"
-            )
-
-
-def _overlap(host: str, other: str) -> bool:
-    """Return whether two hosts are equal, or one is the wildcard of the other's IP version."""
-    hosts = ["127.0.0.1" if each == "localhost" else each for each in (host, other)]
-    if not all(map(is_ip_address, hosts)):
-        return host == other
-    first, second = map(ip_address, hosts)
-    has_wildcard = first.is_unspecified or second.is_unspecified
-    return first == second or (has_wildcard and first.version == second.version)
-
-
-def _fixed_addresses(urls: Iterable[str]) -> list[tuple[str, int]]:
-    addresses = [host_and_port(url) for url in urls if socket_path(url) is None]
-    return [(host, port) for host, port in addresses if port != 0]
 
 
 def _check_tls(config: ServerConfig) -> None:
@@ -91,6 +64,8 @@ def _check_tls(config: ServerConfig) -> None:
             config = msgspec.structs.replace(config, data_dir=scratch)
         client, peer = tls_ports.client_port(config), tls_ports.peer_port(config)
         expiries = [*client.certificate_expiries().items(), *peer.certificate_expiries().items()]
+    for warning in client_warnings(config, tls_ports.Ports(client, peer)):
+        log.warning("%s", warning)
     now = datetime.now(UTC).timestamp()
     if expired := [flag for flag, expiry in expiries if expiry < now]:
         raise ConfigError(f"these files have expired; renew them: {', '.join(expired)}")

@@ -6,6 +6,7 @@ import logging
 import os
 import socket
 import stat
+import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -25,6 +26,8 @@ _OTHER_WILDCARD: Final = {
 }
 _FAMILY_DISABLED: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 _PROBE_SECONDS_MAX: Final = 1.0
+_PATH_BYTES_MAX: Final = 107 if sys.platform == "linux" else 103
+"""The size of ``sun_path``, without its terminator (unix(7))."""
 
 log = logging.getLogger("kvstore.listener")
 
@@ -79,6 +82,27 @@ def open_tcp(
         raise
     keep_alive(opened)
     return opened
+
+
+def check_tcp(host: str, port: int) -> None:
+    """Raise the ``OSError`` that ``open_tcp`` would raise if the port were free.
+
+    The sockets never listen, so they take no connection from a running server.
+    """
+    addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    unusable = []
+    for family, kind, protocol, _, address in addresses:
+        try:
+            with socket.socket(family, kind, protocol) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(address)
+        except OSError as error:
+            if error.errno in _FAMILY_DISABLED:
+                unusable.append(error)
+            elif error.errno != errno.EADDRINUSE:
+                raise
+    if len(unusable) == len(addresses):
+        raise unusable[-1]
 
 
 def dual_stack(
@@ -166,6 +190,17 @@ class SocketFile:
         with contextlib.suppress(OSError):
             if _identity(self._path) == self._made:
                 Path(self._path).unlink()
+
+
+def check_socket_file(path: str) -> None:
+    """Raise ``OSError`` if ``SocketFile`` would fail even without another listener on the path."""
+    file = Path(path)
+    if len(os.fsencode(path)) > _PATH_BYTES_MAX:
+        raise OSError(errno.ENAMETOOLONG, "the path is too long")
+    if not (file.parent.is_dir() and os.access(file.parent, os.W_OK)):
+        raise OSError(errno.EACCES, f"{file.parent} is not a writable directory")
+    if file.exists() and not file.is_socket():
+        raise OSError(errno.EEXIST, "the file exists and is not a socket")
 
 
 def _identity(path: str) -> tuple[int, int]:

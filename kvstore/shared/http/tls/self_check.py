@@ -6,13 +6,13 @@ import contextlib
 import ssl
 from typing import Final
 
-from kvstore.shared.http.tls.contexts import DialContext, reason
+from kvstore.shared.http.tls.contexts import reason
 
 ROUNDS_MAX: Final = 8
 """TLS 1.2 takes two round trips."""
 
 
-def check_handshake(server: ssl.SSLContext, dial: DialContext, host: str) -> str:
+def check_handshake(server: ssl.SSLContext, dial: ssl.SSLContext, host: str) -> str:
     """Return why a member could not connect to its own port, or "" if it could.
 
     Args:

@@ -21,10 +21,10 @@ def contents(directory: Path) -> dict[Path, int]:
 
 @pytest.fixture
 def check(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
-    """Yield the dry run of an encrypted member, which must change no file and use no port."""
+    """Yield the dry run of an encrypted member, which must change no file and open no port."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("kvstore.cli.common.logs.queue_stderr", lambda: None)
-    for method in ("bind", "connect"):
+    for method in ("listen", "connect"):
         monkeypatch.setattr(socket.socket, method, lambda *_: pytest.fail("used the network"))
     Path("backup").write_bytes(SAVED)
     Path("key").write_text("01" * 32)
@@ -109,3 +109,60 @@ def test_certificate_must_work(check: Run, tmp_path: Path) -> None:
     assert check_peer(cert, other_key)[0] == 1
     assert "does not work for 127.0.0.9" in check_peer(cert, key, "https://127.0.0.9:2380")[2]
     assert "have expired" in check_peer(expired_cert, other_key)[2]
+
+
+@pytest.mark.parametrize(
+    ("flags", "warning"),
+    [
+        ("--listen-client-urls=http://192.0.2.1:0", "cannot listen on http://192.0.2.1:0"),
+        ("--listen-metrics-urls=unix:///missing/socket", "not a writable directory"),
+        ("--listen-metrics-urls=unix://key", "is not a socket"),
+        (f"--listen-metrics-urls=unix://{'x' * 108}", "too long"),
+        ("--listen-client-urls=http://0.0.0.0:1,http://127.0.0.1:1", "port 1 twice"),
+        ("--listen-metrics-urls=http://localhost:2379", "port 2379 twice"),
+        ("--advertise-client-urls=https://localhost:2379", "use the same scheme"),
+    ],
+)
+def test_unusable_address_is_a_warning(check: Run, flags: str, warning: str) -> None:
+    code, _, err = check(flags)
+    assert code == 0, err
+    assert warning in err
+
+
+def test_occupied_addresses_and_a_proxy_are_no_findings(check: Run) -> None:
+    with socket.socket() as tcp, socket.socket(socket.AF_UNIX) as unix:
+        tcp.bind(("127.0.0.1", 0))
+        unix.bind("socket")
+        code, _, err = check(
+            f"--listen-client-urls=http://127.0.0.1:{tcp.getsockname()[1]},unix://socket",
+            "--advertise-client-urls=https://proxy.example:443",
+        )
+    assert (code, err) == (0, "")
+
+
+@pytest.mark.parametrize(("host", "is_rejected"), [("127.0.0.1", False), ("127.0.0.9", True)])
+def test_server_certificate_must_cover_the_advertised_host(
+    check: Run, tmp_path: Path, host: str, is_rejected: bool
+) -> None:
+    cert, key = Authority(tmp_path).pair("server")
+    code, _, err = check(
+        "--listen-client-urls=https://127.0.0.1:0",
+        f"--advertise-client-urls=https://{host}:2379",
+        f"--trusted-ca-file={Authority(tmp_path, 'clients').file}",
+        f"--cert-file={cert}",
+        f"--key-file={key}",
+    )
+    assert code == 0, err
+    assert ("clients would reject" in err) == is_rejected, err
+
+
+@pytest.mark.long
+def test_server_certificate_of_another_cluster_is_a_warning(check: Run, run: Run) -> None:
+    for directory in ("prod", "other"):
+        assert run("init", directory, "n1=127.0.0.1")[0] == 0
+    flags = "--config-file=prod/n1/kvstore.yaml", "--data-dir=new"
+    assert "clients would reject" not in check(*flags)[2]
+    Path("other/n1/server.pem").replace("prod/n1/server.pem")
+    code, _, err = check(*flags)
+    assert code == 0, err
+    assert "clients would reject" in err
