@@ -19,7 +19,7 @@ from tests.kvstore.tools.doctor.support import a_cluster, a_member
 def test_only_findings_about_load_are_tolerated(
     capsys: pytest.CaptureFixture[str], sync_seconds: float, figures: dict[str, Any], expected: bool
 ) -> None:
-    member = a_member(2, sync_p99_seconds=sync_seconds, **figures)
+    member = a_member(2, sync_p99_seconds=sync_seconds, sync_max_seconds=sync_seconds, **figures)
     diagnosis = Diagnosis(tuple(check_member(a_cluster(member), member)), (), [], ())
     doctor._show(diagnosis)
     output = capsys.readouterr().out

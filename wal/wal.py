@@ -54,6 +54,7 @@ class Wal:
         batches, bytes_written: Totals since the log was opened.
         last_sync_seconds: How long the disk took for the last write, which ended at ``synced_at``.
         sync_seconds, sync_counts: The sum and histogram of those times.
+        slowest_sync_seconds: The longest of those times since ``reset_slowest_sync``.
         queued_bytes: The bytes that are not yet durable.
         write_started: The start time of the in-flight write, or None.
         grown_bytes: The growth of the log since the newest snapshot mark.
@@ -91,6 +92,7 @@ class Wal:
         "metadata",
         "on_persisted",
         "queued_bytes",
+        "slowest_sync_seconds",
         "spares",
         "sync_counts",
         "sync_seconds",
@@ -155,6 +157,7 @@ class Wal:
         self.batches = 0
         self.bytes_written = 0
         self.last_sync_seconds = 0.0
+        self.slowest_sync_seconds = 0.0
         self.synced_at = 0.0
         self.sync_seconds = 0.0
         self.sync_counts = [0] * (len(SYNC_SECONDS_BOUNDS) + 1)
@@ -391,6 +394,10 @@ class Wal:
         started = self.write_started
         return 0.0 if started is None else self._lane.disk_seconds(self._clock() - started)
 
+    def reset_slowest_sync(self) -> None:
+        """Begin a new interval for ``slowest_sync_seconds``."""
+        self.slowest_sync_seconds = 0.0
+
     def _on_written(self, result: BaseException | None) -> None:
         out = self._writing
         started = self.write_started
@@ -433,6 +440,7 @@ class Wal:
         self.bytes_written += out.length
         self.queued_bytes -= out.size
         self.last_sync_seconds = seconds
+        self.slowest_sync_seconds = max(self.slowest_sync_seconds, seconds)
         self.sync_seconds += seconds
         self.sync_counts[bisect_left(SYNC_SECONDS_BOUNDS, seconds)] += 1
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from kvstore.tools.doctor.cluster_checks import state_formats
+from kvstore.tools.doctor.cluster_checks import differing_builds, state_formats
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import member_fault, member_problem
 from kvstore.types.batch import FORMAT_WITH_HINTS
@@ -72,6 +72,11 @@ def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
     current, newest = state_formats(members)
     if current < newest:
         return "run 'kvstore upgrade finalize' once you no longer need to roll back"
+    if differing_builds(members):
+        return (
+            f"the members run different builds of {target}; unless that is intended, install the "
+            "same build on each, and restart them one at a time, with the leader last"
+        )
     return f"nothing; every member runs {target}, and there is no newer format to finalize"
 
 

@@ -7,7 +7,8 @@ five minutes, so a test cannot wait for it to pass.
 import re
 from typing import Final
 
-SLOW_DISK_ID: Final = "disk-slow"
+SLOW_DISK_IDS: Final = ("disk-slow", "disk-stalled")
+_PAST_STALL: Final = re.compile(r"^info: The disk of \S+ stalled for", re.MULTILINE)
 _SLOW_DISK: Final = re.compile(r"^(?:warning|critical): The disk of \S+ is slow:", re.MULTILINE)
 
 
@@ -26,6 +27,6 @@ def check_healthy(exit_code: int, output: str) -> str:
 
 def reports_nothing(output: str) -> bool:
     """Return whether a healthy report has no informational finding either."""
-    if _SLOW_DISK.search(output):
-        return "\ninfo: " not in output
+    if _SLOW_DISK.search(output) or _PAST_STALL.search(output):
+        return "\ninfo: " not in _PAST_STALL.sub("", output)
     return "no problems found" in output

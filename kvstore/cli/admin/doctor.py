@@ -20,7 +20,12 @@ from kvstore.cli.common.manual import locate_page
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.param_types import cluster_option
 from kvstore.client import Client
-from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS, rollback_range, state_formats
+from kvstore.tools.doctor.cluster_checks import (
+    OLDEST_VERSIONS,
+    differing_builds,
+    rollback_range,
+    state_formats,
+)
 from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.encryption import encryption_summary
 from kvstore.tools.doctor.formatting import format_duration
@@ -110,6 +115,8 @@ def _show_status(diagnosis: Diagnosis) -> None:
         print(f"{escape_text(member.display_name)}: {state}{version}")
     for endpoint in diagnosis.endpoints:
         print(f"{endpoint.url}: {escape_text(endpoint.error) or 'reachable'}")
+    for build in differing_builds(diagnosis.members):
+        print(f"build of {escape_text(build)}")
     current, newest = state_formats(diagnosis.members)
     if 0 < current < newest:
         rollback = f"rollback is still possible, but {rollback_range(current)}"

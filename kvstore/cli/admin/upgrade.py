@@ -15,7 +15,7 @@ from kvstore.cli.common.output import show_lines, write_line, write_table
 from kvstore.cli.common.rollback import confirm_raise
 from kvstore.client import Client
 from kvstore.errors import ErrorKind
-from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS, state_formats
+from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS, differing_builds, state_formats
 from kvstore.tools.doctor.diagnose import survey
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import member_problem
@@ -72,6 +72,8 @@ def _write_progress(members: Sequence[MemberHealth]) -> None:
         for each in members
     ]
     write_table(("member", "role", "version", "status"), rows)
+    for build in differing_builds(members):
+        print(f"Build of {escape_text(build)}")
     current, newest = state_formats(members)
     print(f"State format: {current or 'unknown'}")
     if oldest := OLDEST_VERSIONS.get(current):
@@ -97,6 +99,7 @@ def _write_json(members: Sequence[MemberHealth]) -> None:
             "name": member.name,
             "role": member.role,
             "version": member.version,
+            "build": member.build,
             "problem": member_problem(member),
             "can_stop": not stop_obstacle(members, member),
         }

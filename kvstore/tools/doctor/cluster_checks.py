@@ -226,6 +226,17 @@ def _alarms(cluster: ClusterHealth) -> Iterator[Problem]:
         )
 
 
+def differing_builds(members: Sequence[MemberHealth]) -> list[str]:
+    """Describe who runs each build, if there are several. They may differ on purpose."""
+    names: dict[str, list[str]] = {}
+    for member in members:
+        if member.build:
+            names.setdefault(member.build, []).append(member.display_name)
+    if len(names) < 2:
+        return []
+    return [f"{listed(sorted(names[build]))}: {build}" for build in sorted(names)]
+
+
 def _versions(cluster: ClusterHealth) -> Iterator[Problem]:
     reachable = [member for member in cluster.members if member.reachable]
     versions = sorted({member.version for member in reachable}, key=version_order)

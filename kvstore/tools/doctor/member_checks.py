@@ -102,6 +102,7 @@ def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]
     yield from _alarms(member)
     yield from _quota(cluster, member)
     yield from _disk_speed(member)
+    yield from _past_stall(member)
     yield from _disk_space(member)
     yield from _corruption(member)
     yield from _certificates(member)
@@ -329,6 +330,23 @@ def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
         command="iostat -x 1",
         runbook=f"docs/runbooks/slow.md#{heading}",
     )
+
+
+def _past_stall(member: MemberHealth) -> Iterator[Problem]:
+    """Report a stall that has ended. It is one sample, so a busy disk's percentiles hide it."""
+    seconds = member.sync_max_seconds or 0.0
+    is_stalled_now = member.disk_waits_seconds > DISK_WAITS_SECONDS
+    if seconds > DISK_WAITS_SECONDS and not is_stalled_now:
+        yield Problem(
+            id="disk-stalled",
+            severity="info",
+            title=f"The disk of {member.display_name} stalled for {took(seconds)} in the last five "
+            "minutes",
+            advice="It responds again. Unless a volume snapshot or a pause of the machine explains "
+            "this, check the kernel log and SMART data.",
+            command="dmesg | tail",
+            runbook="docs/runbooks/slow.md#kvstorediskhangs",
+        )
 
 
 def _disk_space(member: MemberHealth) -> Iterator[Problem]:

@@ -103,4 +103,5 @@ def _detail(member: MemberHealth) -> tuple[bool, ...]:
         member.failed_checks is not None,
         bool(member.failed_checks),
         any(each.revocation_lists is not None for each in member.certificates),
+        bool(member.build),
     )

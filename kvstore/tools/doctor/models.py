@@ -118,6 +118,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         unreachable_seconds: How long it has been unreachable.
         response_seconds: How long its health report took to arrive.
         version: Its kvstore version. Empty if it is reachable but too old to report one.
+        build: Its release, processor, Python and TLS library; empty before version 0.11.0.
         state_format: The state format that it has applied.
         newest_format: The newest state format that it supports.
         leader: The ID of the leader that it currently knows, or empty.
@@ -130,7 +131,8 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         disk_free_bytes: Free space on the volume of its data directory.
         sync_seconds: Typical WAL fsync latency over the last few minutes.
         sync_p99_seconds: The 99th percentile of that latency.
-        syncs: The number of samples behind those two values.
+        sync_max_seconds: The slowest of those syncs.
+        syncs: The number of samples behind those three values.
         disk_waits_seconds: How long the current disk operation has been pending; 0 if idle.
         alarms: Its active alarms: ``NOSPACE`` or ``CORRUPT``.
         certificates: The certificates that it serves.
@@ -179,6 +181,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     unreachable_seconds: float | None = None
     response_seconds: float | None = None
     version: str = ""
+    build: str = ""
     state_format: int | None = None
     newest_format: int | None = None
     leader: str = ""
@@ -193,6 +196,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     disk_free_bytes: int | None = None
     sync_seconds: float | None = None
     sync_p99_seconds: float | None = None
+    sync_max_seconds: float | None = None
     syncs: int = 0
     disk_waits_seconds: float = 0.0
     alarms: tuple[str, ...] = ()

@@ -50,10 +50,13 @@ def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -
         health = route.fetch().json()
         for member in health["members"]:
             member["problem"] = "has a stalled disk"
+            member["build"] = f"rebuilt for {member['name']}"
         route.fulfill(json=health)
 
+    expect(card).not_to_contain_text("Build")
     page.route("**/v1/cluster/health", report_problems)
     expect(card.locator(".role.bad")).to_contain_text(", not ready")
+    expect(card).to_contain_text(f"rebuilt for {leader.name}")
     page.unroute_all(behavior="ignoreErrors")
 
 

@@ -15,7 +15,7 @@ import yaml
 
 from kvstore import connect
 from kvstore.tools.doctor.models import MemberHealth, Problem
-from tests.e2e.busy_host import SLOW_DISK_ID
+from tests.e2e.busy_host import SLOW_DISK_IDS
 from tests.e2e.commands import kvstore
 from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.drills.operator import Operator, blocks
@@ -26,7 +26,7 @@ PREFIX: Final = "config/shop/"
 KNOWN_KEY: Final = f"{PREFIX}known"
 PAUSE_SECONDS: Final = 0.3
 _DEPLOYMENT: Final = "operations/deployment.md"
-_OF_A_BUSY_HOST: Final = (SLOW_DISK_ID, "leader-changes", "member-slow", "own-clock-differs")
+_OF_A_BUSY_HOST: Final = (*SLOW_DISK_IDS, "leader-changes", "member-slow", "own-clock-differs")
 """Findings about the load of the test, rather than about the drill."""
 
 

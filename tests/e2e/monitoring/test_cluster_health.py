@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kvstore.errors import KvError
-from tests.e2e.busy_host import SLOW_DISK_ID
+from tests.e2e.busy_host import SLOW_DISK_IDS
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import KVSTORE, kvstore
 from tests.e2e.processes import wait_for
@@ -26,7 +26,7 @@ def doctor(*arguments: str) -> tuple[int, dict[str, Any]]:
 
 
 def ids(report: dict[str, Any]) -> list[str]:
-    return [problem["id"] for problem in report["problems"] if problem["id"] != SLOW_DISK_ID]
+    return [problem["id"] for problem in report["problems"] if problem["id"] not in SLOW_DISK_IDS]
 
 
 def test_doctor_tracks_cluster_from_healthy_to_down(cluster: Cluster) -> None:

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from kvstore.member.config.exposure import exposure_of
 from kvstore.member.config.server import ServerConfig, field_of
 from kvstore.member.node.backup.snapshot_export import SnapshotExports
+from kvstore.member.node.maintenance.build import BUILD
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.storage.bootstrap import layout
@@ -131,6 +132,7 @@ class MemberHealthSampler:
         self.lags: dict[int, deque[int]] = {}
         self._started = view.now()
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
+        self._slowest_syncs: deque[float] = deque(maxlen=SAMPLES_MAX - 1)
         self._next_sample = 0.0
         self._free_bytes: int | None = None
         self._next_space_check = 0.0
@@ -147,6 +149,8 @@ class MemberHealthSampler:
         if now >= self._next_sample:
             self._next_sample = now + SAMPLE_SECONDS
             self._samples.append(self._sample(now))
+            self._slowest_syncs.append(self._wal.slowest_sync_seconds)
+            self._wal.reset_slowest_sync()
             self._record_lags()
         if now >= self._next_space_check:
             self._next_space_check = now + FREE_SPACE_SECONDS
@@ -198,6 +202,7 @@ class MemberHealthSampler:
             role=view.role_name,
             reachable=True,
             version=KVSTORE_VERSION,
+            build=BUILD,
             state_format=machine.agreed_format or None,
             newest_format=FORMAT,
             leader="" if view.leader == NO_NODE else f"{view.leader:x}",
@@ -209,6 +214,7 @@ class MemberHealthSampler:
             disk_free_bytes=self._free_bytes,
             sync_seconds=quantile(syncs, 0.5),
             sync_p99_seconds=quantile(syncs, 0.99),
+            sync_max_seconds=max([*self._slowest_syncs, self._wal.slowest_sync_seconds]) or None,
             syncs=sum(syncs),
             disk_waits_seconds=self._wal.waiting_seconds(),
             certificates=self.certificates(),

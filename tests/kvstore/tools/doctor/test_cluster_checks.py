@@ -114,6 +114,12 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
         a_cluster(a_member(2, sync_p99_seconds=1.2)),
         [("disk-slow", "critical", "n2")],
     ),
+    "one short delay": (a_cluster(a_member(2, sync_max_seconds=1.0)), []),
+    "a stall that has ended": (
+        a_cluster(a_member(2, sync_max_seconds=85.0)),
+        [("disk-stalled", "info", "n2")],
+    ),
+    "different builds": (a_cluster(a_member(1, build="a"), a_member(2, build="b")), []),
     "one slow sync of few": (a_cluster(a_member(2, sync_p99_seconds=1.2, syncs=5)), []),
     "a disk that hangs": (
         a_cluster(a_member(2, disk_waits_seconds=4.0, sync_p99_seconds=1.2)),

@@ -58,21 +58,24 @@ function clusterFacts({ members, leader, revision }) {
   ];
 }
 
-function memberFacts(member) {
+function memberFacts(member, { members }) {
   const { db_size_bytes: used, db_quota_bytes: quota, disk_free_bytes: free } = member;
   const { sync_seconds: usual, sync_p99_seconds: slow, clock_seconds: clock } = member;
   const share = quota ? ` of ${size(quota)} (${Math.round((100 * used) / quota)}%)` : "";
   const ends = member.certificates.map(({ seconds_left: left }) => left);
+  const builds = new Set(members.map(({ build }) => build).filter(Boolean));
   return [
     ["Replication lag", lagOf(member)],
     ["Free disk space", free === null ? null : size(free)],
     ["WAL sync", usual === null ? null : `${duration(usual)}, p99 ${duration(slow)}`],
+    ["Slowest recent sync", member.sync_max_seconds ? duration(member.sync_max_seconds) : null],
     ["Clients", member.connections === null ? null : `${plural(member.connections, "connection")}, ${plural(member.watchers, "watcher")}`],
     ["Alarms", member.alarms.join(", ") || null],
     ["Certificate expires", ends.length ? `in ${duration(Math.max(0, Math.min(...ends)))}` : null],
     ["Clock", clock === null || Math.abs(clock) < 0.5 ? null : `${duration(Math.abs(clock))} ${clock > 0 ? "ahead" : "behind"}`],
     ["Started", member.up_seconds === null ? null : `${duration(member.up_seconds)} ago`],
     ["Version", member.version || null],
+    ["Build", builds.size > 1 ? member.build || null : null],
     // Last, because the meter below shows the same figure.
     ["DB size", used === null ? null : `${size(used)}${share}`],
   ];
@@ -103,7 +106,7 @@ function memberCard() {
       setText(name, called);
       setText(role, roleOf(member));
       role.className = `role ${!isFaulty(member) ? (member.role === "leader" ? "good" : "quiet") : "bad"}`;
-      showFacts(facts, memberFacts(member));
+      showFacts(facts, memberFacts(member, health));
       fill(plots, member.reachable ? plotsOf(member) : null);
       used.hidden = !member.db_quota_bytes || member.db_size_bytes === null;
       used.value = used.hidden ? 0 : member.db_size_bytes / member.db_quota_bytes;

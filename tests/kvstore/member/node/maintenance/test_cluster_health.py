@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from kvstore import types as t
+from kvstore.member.node.maintenance.build import BUILD
 from kvstore.member.node.maintenance.cluster_health import CALL_SECONDS_MAX
 from kvstore.member.node.maintenance.member_health import (
     SAMPLE_SECONDS,
@@ -64,6 +65,7 @@ async def test_each_member_reports_all_members(cluster: Cluster) -> None:
             assert report.term == leader.node.driver.raft.term
             assert report.db_size_bytes == other.machine.size_bytes
             assert report.disk_free_bytes
+            assert report.build == BUILD
             assert 0 < (report.sync_seconds or 0) <= (report.sync_p99_seconds or 0)
             assert abs(report.clock_seconds or 0) < 0.1
 
@@ -336,6 +338,27 @@ async def test_disk_is_slow_only_after_its_second_slow_sync(cluster: Cluster) ->
         await asyncio.sleep(1.0)
         assert (await members(leader))[slow.config.name].syncs in range(SYNCS_MIN, 100)
         assert ids(await ask(leader)) == expected
+
+
+@pytest.mark.long
+@scenario(1)
+async def test_stall_of_a_busy_disk_is_noted_for_five_minutes(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    slow, _ = await cluster.followers()
+    for _ in range(200):
+        await leader.put(b"k", b"v")
+        await asyncio.sleep(0.05)
+    usual, slow.disk_seconds = slow.disk_seconds, (20.0, 20.0)
+    await leader.put(b"k", b"v")
+    await asyncio.sleep(0.2)
+    slow.disk_seconds = usual
+    for seconds in (22.0, 260.0):
+        await asyncio.sleep(seconds)
+        (problem,) = (await ask(leader)).problems
+        assert problem.severity == "info"
+        assert f"{slow.config.name} stalled for 20.0 s" in problem.title
+    await asyncio.sleep(60.0)
+    assert ids(await ask(leader)) == []
 
 
 @pytest.mark.parametrize(
