@@ -3,6 +3,7 @@
 The archive has one directory, named like itself::
 
     NAME/          the self-contained folder, which runs only as /opt/kvstore/releases/NAME
+    deploy         a link to the alerts, dashboards, units and recipes in that folder
     RELEASE        NAME
     install.sh     last, so that an interrupted extraction cannot be installed
 """
@@ -41,6 +42,7 @@ def main(build_options: Sequence[str]) -> None:
         release = _copy_release(docker, directory)
         _add_installer(release)
         _write_sbom(syft, release)
+        _add_deployment_files(release)
         shutil.move(_pack(release), output / f"{name}.tar.gz")
         shutil.copy(release / SBOM, output / f"{name}.spdx.json")
     write_checksums(output)
@@ -80,6 +82,15 @@ def _add_installer(release: Path) -> None:
     shutil.copy(units / "install.sh", release.parent)
 
 
+def _add_deployment_files(release: Path) -> None:
+    """Add ``deploy/`` beside the installed manual, whose pages link to it."""
+    deploy = release / "share/doc/kvstore/deploy"
+    shutil.copytree(ROOT / "deploy", deploy, ignore=shutil.ignore_patterns("systemd"))
+    # The installer updates only those units that equal a release's own.
+    (deploy / "systemd").symlink_to(os.path.relpath(release / "systemd", deploy))
+    (release.parent / "deploy").symlink_to(deploy.relative_to(release.parent))
+
+
 def _write_sbom(syft: str, release: Path) -> None:
     _run(
         *(syft, "scan", f"dir:{release}", f"--base-path={release}"),
@@ -96,7 +107,9 @@ def _write_sbom(syft: str, release: Path) -> None:
 def _pack(release: Path) -> Path:
     directory = release.parent
     archive = directory.with_name("archive.tar.gz")
-    entries = [f"{directory.name}/{name}" for name in (release.name, "RELEASE", "install.sh")]
+    entries = [
+        f"{directory.name}/{name}" for name in (release.name, "deploy", "RELEASE", "install.sh")
+    ]
     permissions = ("--owner=0", "--group=0", "--mode=u=rwX,go=rX")
     _run("tar", "-czf", archive, *permissions, "-C", directory.parent, *entries)
     return archive

@@ -227,3 +227,8 @@ def test_invalid_arguments_switch_nothing(root: Path, arguments: str, error: str
     (root / "n1/data/member").mkdir(parents=True)
     assert error in shell(root, f"! ../archive/install.sh {arguments}")
     assert installed(root) == ["1", "unit 1", "unit 1"]
+
+
+def test_dry_run_script_outlasts_a_rollback(root: Path) -> None:
+    shell(root, "../archive/install.sh; ../opt/kvstore/install.sh original")
+    assert os.access(root / "opt/kvstore/dry-run.sh", os.X_OK)

@@ -37,6 +37,13 @@ warn() {
   echo "warning: $*" >&2
 }
 
+# Usage: copy OPTIONS SOURCE TARGET. On a full disk, cp prints an error for every remaining file.
+copy() {
+  errors=$(cp "$@" 2>&1) ||
+    fail "$(printf '%s\n' "$errors" | sed -n 1p). The copy needs $(du -sh "$2" | cut -f1) in" \
+      "${3%/*}; correct that, and run this again."
+}
+
 is_root() {
   [ "$(id -u)" = 0 ]
 }
@@ -168,7 +175,7 @@ add_from_archive() {
   partial=$home/partial
   trap 'rm -rf "$partial"' EXIT
   rm -rf "$partial"
-  cp -RP "$here/$name" "$partial"
+  copy -RP "$here/$name" "$partial"
   # The archive may have been unpacked with a strict umask.
   chmod -R go=rX "$partial"
   sync -f "$partial"
@@ -260,7 +267,7 @@ copy_folder() {
   if [ -z "$(ls -A "$directory")" ]; then
     partial=$(mktemp -d "$directory.XXXXXX")
     trap 'rm -rf "$partial"' EXIT
-    cp -RL "$folder/." "$partial"
+    copy -RL "$folder/." "$partial"
     chmod -R go= "$partial"
     give_to_user "$partial"
     sync -f "$partial"
@@ -369,6 +376,9 @@ check_release
 switch_to "${release##*/}"
 # This copy outlasts the unpacked archive, and a rollback to a release with an older script.
 put 755 "$home/install.sh" <"$here/${0##*/}"
+if [ -f "$release/systemd/dry-run.sh" ]; then
+  put 755 "$home/dry-run.sh" <"$release/systemd/dry-run.sh"
+fi
 if is_archive; then
   link_command
 fi

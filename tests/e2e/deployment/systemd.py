@@ -24,7 +24,7 @@ UNITS: Final = Path("/run/units")
 VARIABLES: Final = (
     "HOME=/var/lib/home",
     "XDG_RUNTIME_DIR=/run/user/0",
-    f"SYSTEMD_UNIT_PATH={UNITS}",
+    f"SYSTEMD_UNIT_PATH={UNITS}:/run/systemd/system",
 )
 _SYSTEMCTL: Final = ("env", "-i", *VARIABLES, "systemctl", "--user")
 # The manager takes over every process in its control group, so it gets a new one and sees no other.
@@ -45,6 +45,18 @@ def systemctl(*arguments: str) -> str:
         shlex.join([*_SYSTEMCTL, "status", "*.service"])
     )
     return done.stdout
+
+
+def run_script(script: Path) -> subprocess.CompletedProcess[str]:
+    """Run a shell script whose ``systemctl`` controls this manager."""
+    command = f'systemctl() {{ {shlex.join(_SYSTEMCTL)} "$@"; }}; . "$0"'
+    return subprocess.run(
+        ["sh", "-c", command, script],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=2 * READY_SECONDS,
+    )
 
 
 def show(unit: str, *names: str) -> list[str]:

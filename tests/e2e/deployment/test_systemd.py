@@ -16,7 +16,15 @@ from typing import Final
 import pytest
 
 from kvstore import connect
-from tests.e2e.deployment.systemd import SYSTEMD, install, show, systemctl, user_manager
+from tests.e2e.deployment.systemd import (
+    SYSTEMD,
+    UNITS,
+    install,
+    run_script,
+    show,
+    systemctl,
+    user_manager,
+)
 from tests.e2e.pods import in_namespaces
 from tests.e2e.processes import READY_SECONDS, read_url, wait_for
 from tests.support.chart import DEPLOY
@@ -114,3 +122,48 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         assert show("run@8001", "StatusText") == [""]
         assert len(db.instances("web")) == 1
         stop_cleanly("run@8001", "kvstore", "kvstore-agent")
+
+
+def dry_run(drop_in: str) -> tuple[int, str]:
+    """Replace the member's drop-in, and return the exit code and output of the dry run."""
+    (UNITS / "kvstore.service.d").mkdir(exist_ok=True)
+    (UNITS / "kvstore.service.d/override.conf").write_text(f"[Service]\n{drop_in}")
+    done = run_script(DEPLOY / "systemd/dry-run.sh")
+    assert os.listdir("/run/systemd/system") == []
+    return done.returncode, done.stdout + done.stderr
+
+
+@in_namespaces
+def test_dry_run_uses_the_installed_unit_and_leaves_the_member_alone(tmp_path: Path) -> None:
+    with user_manager():
+        unit = (DEPLOY / "systemd/kvstore.service").read_text()
+        install("kvstore.service", f"{unit}[Service]\nRuntimeDirectory=%N\n")
+        audit_log = "Environment=KVSTORE_AUDIT_LOG=/var/lib/audit.log"
+        code, output = dry_run(audit_log)
+        assert code == 1, output
+        assert "--audit-log: cannot write" in output
+        assert dry_run(f"{audit_log}\nReadWritePaths=/var/lib")[0] == 0
+
+        systemctl("start", "kvstore")
+        running = show("kvstore", "MainPID")
+        code, output = dry_run("ExecStartPre=false\n[Unit]\nRequires=missing.service")
+        assert code == 0, output
+        assert "cannot listen" not in output
+        program = Path(sys.executable).with_name("kvstore")
+        command = f"-{program} \\\n# comment\n  serve --snapshot-count=%N-%%n"
+        code, output = dry_run(f"ExecStart=\nExecStart={command}")
+        assert code == 2, output
+        assert "kvstore-%n" in output
+        for drop_in, error in (
+            (f"ExecStart=\nExecStart={tmp_path}/wrapper", "does not run 'kvstore serve'"),
+            ("User=nobody", "User= has changed"),
+            ("EnvironmentFile=/missing", "systemd could not run"),
+        ):
+            code, output = dry_run(drop_in)
+            assert code == 1, output
+            assert error in output
+        assert show("kvstore", "MainPID") == running
+        assert Path("/run/user/0/kvstore").is_dir()
+        assert "dry_run" not in systemctl("list-units", "--all")
+        # Otherwise, `systemctl reload-or-restart` would not restart the member.
+        assert show("kvstore", "CanReload") == ["no"]

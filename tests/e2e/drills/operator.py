@@ -3,6 +3,7 @@
 A command marked ``# on n2`` runs on that machine, and any other on the operator's. All machines
 have one user, so the options that change the user or the owner are dropped. They have no
 release archive, so ``install.sh`` selects this source tree; ``test_install_script.py`` tests it.
+They run only members, so copies for other units are skipped; ``test_archive.py`` makes those.
 
 ``rsync`` ignores timestamps here, as if every file had changed within a second of its last copy.
 """
@@ -22,9 +23,10 @@ from tests.e2e.processes import READY_SECONDS, environment, wait_for
 
 _COMMAND: Final = re.compile(r"^ *\$ (.*)$", re.MULTILINE)
 _OTHER_USER: Final = re.compile(
-    "runuser -u kvstore -- |(?<=-r)og(?= )|-og |--chown=kvstore:kvstore |-[og] kvstore "
+    "runuser -u kvstore -- |(?<=-r)og(?= )|-og |--chown=[a-z:-]+ |-[og] kvstore "
 )
 _REMOTE_PATH: Final = re.compile(r"root@([^:]+):")
+_OTHER_UNIT: Final = re.compile(r"root@\S+:/etc/kvstore-")
 _WAITING: Final = re.compile(r"waiting for member \w+ to start")
 
 
@@ -92,13 +94,15 @@ class Operator:
         """Run commands in order. One that waits for a new member keeps its own terminal."""
         waiting, output = [], ""
         for line in lines:
+            if _OTHER_UNIT.search(line):
+                continue
             sys.stdout.write(f"$ {line}\n")
             command, _, place = _OTHER_USER.sub("", line).partition("# on ")
             machines = [self._machines[name] for name in re.findall(r"n\d", place)]
-            if command.startswith("systemd-run "):
-                options, _, command = command.partition(" serve ")[2].partition(" && ")
+            if command.startswith("/opt/kvstore/dry-run.sh && "):
+                command = command.partition(" && ")[2]
                 for machine in machines:
-                    output += self._open(f"{machine.unit_command()} {options}").finish()
+                    output += self._open(f"{machine.unit_command()} --dry-run").finish()
             if command.startswith("systemctl "):
                 assert machines, f"the docs do not say where to run: {line}"
                 for machine in machines:
