@@ -63,22 +63,38 @@ class Machines:
         """Boot the members from an image. Give the operator the archive, and SSH access."""
         subnet = ("--subnet=10.0.0.0/24", "--gateway=10.0.0.254")
         self._call("network", "create", "--ignore", "--internal", "--disable-dns", *subnet, "site")
-        for name in (*MEMBERS, OPERATOR):
-            self._call(
-                *("run", "--detach", f"--name={name}", f"--hostname=host-{name}"),
-                *("--network=site", f"--ip=10.0.0.{name[1:]}", "--dns=none", "--http-proxy=false"),
-                # The units' sandboxes mount file systems, and map users through a hidden /proc.
-                "--cap-add=SYS_ADMIN,SYS_PTRACE",
-                *(BARE if name == OPERATOR else image, "/sbin/init"),
-            )
+        self._start(OPERATOR, BARE)
+        for name in MEMBERS:
+            self._start(name, image)
         self._call("cp", str(self._archive), f"{OPERATOR}:root")
-        key = self.run(
+        self.run(
             "mkdir -p .ssh; echo StrictHostKeyChecking accept-new >.ssh/config;"
-            "ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/id_ed25519.pub"
+            "ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"
         )
         for name in MEMBERS:
-            self.run(f"mkdir -p .ssh; echo {shlex.quote(key)} >.ssh/authorized_keys", on=name)
-            self.wait("systemctl is-active ssh", on=name)
+            self._admit_operator(name)
+
+    def reinstall(self, name: str) -> None:
+        """Replace a machine with a bare one at the same address."""
+        self._call("rm", "--force", "--time=0", name)
+        self._start(name, BARE)
+        self._admit_operator(name)
+
+    def _start(self, name: str, image: str) -> None:
+        self._call(
+            *("run", "--detach", f"--name={name}", f"--hostname=host-{name}"),
+            *("--network=site", f"--ip=10.0.0.{name[1:]}", "--dns=none", "--http-proxy=false"),
+            # The other machines' ARP caches outlast a reinstallation.
+            f"--mac-address=02:00:00:00:00:0{name[1:]}",
+            # The units' sandboxes mount file systems, and map users through a hidden /proc.
+            "--cap-add=SYS_ADMIN,SYS_PTRACE",
+            *(image, "/sbin/init"),
+        )
+
+    def _admit_operator(self, name: str) -> None:
+        key = self.run("cat .ssh/id_ed25519.pub")
+        self.run(f"mkdir -p .ssh; echo {shlex.quote(key)} >.ssh/authorized_keys", on=name)
+        self.wait("systemctl is-active ssh", on=name)
 
     def remove(self) -> None:
         """Print the end of each journal, and remove the machines."""
@@ -107,11 +123,15 @@ class Machines:
         )
 
     def follow(self, lines: Iterable[str]) -> str:
-        """Run commands of the documentation, each on the machine that its comment names."""
+        """Run commands of the documentation, each on the machines that its comment names."""
         output = ""
         for line in lines:
-            place = re.search(r"# on (n\d)$", line)
-            output += self.run(self.fill_in(line), on=place[1] if place else OPERATOR)
+            command, _, place = self.fill_in(line).partition("# on ")
+            if "kvstore recover " in command:
+                # It asks for confirmation at a terminal.
+                command = f"script -qec {shlex.quote(command)} /dev/null <<<y"
+            for name in re.findall(r"n\d", place) or [OPERATOR]:
+                output += self.run(command, on=name)
         return output
 
     def fill_in(self, line: str) -> str:

@@ -1,8 +1,9 @@
-"""The release archive installs, upgrades and rolls back as documented, under real systemd."""
+"""The release archive is installed, maintained and restored as documented, under real systemd."""
 
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import sys
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from tests.containers.machines import (
 from tests.containers.project import WAIT_SECONDS, Project
 from tests.e2e.busy_host import is_healthy
 from tests.e2e.drills.operator import blocks
+from tests.e2e.drills.scenarios import RECOVERY, TLS, for_member
 from tests.e2e.processes import wait_for
 from tests.support.tools import needs
 
@@ -113,7 +115,8 @@ def test_sbom_lists_the_bundled_libraries(archive: Path) -> None:
         assert "distro=debian-13" in str(packages[name]["externalRefs"])
 
 
-def test_guide_installs_a_secure_cluster_on_bare_machines(machines: Machines) -> None:
+def install_cluster(machines: Machines) -> None:
+    """Follow the guide on bare machines."""
     machines.boot(BARE)
     assert machines.attempt("command -v python python3 git pip", on="n1").stdout == ""
     commands, *_ = blocks(DEPLOYMENT, "systemd")
@@ -127,18 +130,107 @@ def test_guide_installs_a_secure_cluster_on_bare_machines(machines: Machines) ->
     assert machines.run(state, on="n1").split() == ["inactive", "disabled"]
     machines.follow(installation[-3:])
     wait_healthy(machines, doctor)
-
-    fingerprint = "systemctl show -p MainPID kvstore; sha256sum /etc/kvstore/* /etc/default/kvstore"
-    before = machines.run(fingerprint, on="n1")
-    assert "warning" not in machines.run("kvstore-*/install.sh --member n1", on="n1")
-    assert machines.run(fingerprint, on="n1") == before
-
     machines.run(USE_ADMIN)
-    for block in blocks(DEPLOYMENT, "Run a gateway"):
-        machines.follow(block)
-    machines.wait("kvstore get --prefix --keys-only gateway/members/ | grep .")
-    machines.run(f"{PYTHON} -c 'import s3fs, uvloop, opentelemetry.exporter.otlp.proto.http'")
-    machines.run("test -s /opt/kvstore/releases/*/python/licenses/common-licenses/LGPL-2.1")
+
+
+@pytest.fixture(scope="class")
+def cluster(engine: podman.Podman, archive: Path) -> Iterator[Machines]:
+    site = Machines(engine, archive)
+    try:
+        install_cluster(site)
+        yield site
+    finally:
+        site.remove()
+
+
+def wait_http_ok(machines: Machines, port: int, path: str, on: str) -> None:
+    request = rf"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"
+    send = f"exec 3<>/dev/tcp/127.0.0.1/{port}; printf '{request}' >&3"
+    machines.wait(f"{send}; head -1 <&3 | grep ' 200 '", on=on)
+
+
+class TestInstalledCluster:
+    """These tests share one installation from the guide, and each leaves it healthy."""
+
+    def test_second_installation_changes_nothing(self, cluster: Machines) -> None:
+        state = "systemctl show -p MainPID kvstore; sha256sum /etc/kvstore/* /etc/default/kvstore"
+        before = cluster.run(state, on="n1")
+        cluster.run("scp -r prod/n1 root@10.0.0.1:")
+        assert "warning" not in cluster.run("kvstore-*/install.sh --member n1", on="n1")
+        assert cluster.run(state, on="n1") == before
+
+    def test_release_has_extras_licenses_and_monitoring_files(self, cluster: Machines) -> None:
+        cluster.run(f"{PYTHON} -c 'import s3fs, uvloop, opentelemetry.exporter.otlp.proto.http'")
+        cluster.run("test -s /opt/kvstore/releases/*/python/licenses/common-licenses/LGPL-2.1")
+        page = (podman.ROOT / "docs/runbooks/README.md").read_text()
+        table = page.partition("| File in `deploy/`")[2].partition("\n\n")[0]
+        names = set(re.findall(r"`(\S+)`", table))
+        assert "kvstore-alerts.yaml" in names
+        for folder in ("kvstore-*", "/opt/kvstore/releases/*/share/doc/kvstore"):
+            assert names <= set(cluster.run(f"ls {folder}/deploy/").split())
+
+    def test_member_reports_its_release_as_its_build(self, cluster: Machines) -> None:
+        first, *_ = json.loads(cluster.run("kvstore upgrade status -w json"))["members"]
+        assert first["build"].startswith(f"{running_release(cluster, 'n1')} (")
+
+    def test_full_disk_is_one_error(self, cluster: Machines) -> None:
+        cluster.run("mkdir small; mount -t tmpfs -o size=1m small small")
+        done = cluster.attempt("DESTDIR=$PWD/small kvstore-*/install.sh")
+        assert done.returncode == 1
+        (error,) = done.stdout.splitlines()
+        assert "No space left on device" in error
+        assert cluster.run("find small ! -type d") == ""
+
+    def test_dry_run_has_the_drop_ins_and_the_sandbox(self, cluster: Machines) -> None:
+        [[dry_run]] = blocks("reference/configuration.md", "Check before a restart")
+        (verdict,) = cluster.run(dry_run, on="n2").splitlines()
+        assert verdict.endswith("of n2 in /var/lib/kvstore are valid")
+        folder = "/etc/systemd/system/kvstore.service.d"
+        drop_in = (
+            "[Service]\nEnvironment=KVSTORE_AUDIT_LOG=/srv/audit/log "
+            "KVSTORE_LISTEN_METRICS_URLS=http://127.0.0.1:81"
+        )
+        cluster.run(f"mkdir {folder}; echo '{drop_in}' >{folder}/override.conf", on="n2")
+        done = cluster.attempt(f"install -d -o kvstore /srv/audit; {dry_run}", on="n2")
+        cluster.run(f"rm -r {folder}; systemctl daemon-reload", on="n2")
+        assert done.returncode == 1
+        assert "cannot write to /srv/audit" in done.stdout
+        assert "cannot listen on http://127.0.0.1:81" in done.stdout
+
+    def test_new_ca_reaches_a_gateway_a_backup_host_and_an_agent(self, cluster: Machines) -> None:
+        for block in blocks(DEPLOYMENT, "Run a gateway"):
+            cluster.follow(block)
+        cluster.follow(*blocks("reference/agent.md", "Deployment"))
+        schedule_encrypted_backups(cluster)
+        settings = "/etc/kvstore/kvstore.yaml /etc/kvstore-*/client.yaml"
+        edited = cluster.run(f"sed -i '1i # edited' {settings}; cat {settings}", on="n3")
+
+        (commands,) = blocks(TLS, "Replace the CA")
+        for step in ("trust", "issue", "finish"):
+            cluster.follow(line.replace("trust", step) for line in commands)
+        assert cluster.run(f"cat {settings}", on="n3") == edited
+
+        # Open connections would hide a client that trusts only the old CA.
+        cluster.run("systemctl stop kvstore-gateway kvstore-agent", on="n3")
+        cluster.run("systemctl stop kvstore-backup; rm -f /var/lib/kvstore-backup/*", on="n1")
+        cluster.run("kvstore del --prefix gateway/members/")
+        cluster.run("systemctl start kvstore-gateway kvstore-agent", on="n3")
+        cluster.run("systemctl start kvstore-backup", on="n1")
+        cluster.wait("kvstore get --prefix --keys-only gateway/members/ | grep .")
+        check_encrypted_backup(cluster, "/var/lib/kvstore-backup")
+        token = cluster.run("cat prod/clients/gateway/token").strip()
+        wait_http_ok(cluster, 8500, f"/v1/kv/gateway/members/?keys&token={token}", on="n3")
+
+    def test_reinstalled_machines_restore_a_backup(self, cluster: Machines) -> None:
+        cluster.run("kvstore put kept value; kvstore snapshot save backup.db")
+        (installation,) = blocks(RECOVERY, "Reinstalling a machine")
+        # n1 loads the backup, and n2 joins it.
+        for member in ("n1", "n2"):
+            cluster.reinstall(member)
+            cluster.follow(for_member(member, installation))
+        cluster.follow(*blocks(RECOVERY, "Restoring"))
+        wait_healthy(cluster, "kvstore doctor")
+        assert cluster.run("kvstore get kept").split() == ["kept", "value"]
 
 
 @pytest.mark.release

@@ -14,6 +14,7 @@ from tests.e2e.drills.operator import blocks
 from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
 from tests.e2e.versions import source_of
+from tests.support.length import only_release
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -23,6 +24,9 @@ OLD_FOLDERS_RELEASE = "85b42300"
 DRILL_SECONDS = 280.0
 UPGRADED_DRILL = scenarios.credentials_and_recoveries.__name__
 NEW_DRILLS = [name for name in scenarios.DRILLS if name != UPGRADED_DRILL]
+CI_DRILLS = ["lost_disk", "lost_majority", "lost_majority_with_the_survivor_down", "undone_restore"]
+"""These guard against a valid lost certificate, an empty cluster, and lost writes."""
+RELEASE_DRILLS = only_release(name for name in NEW_DRILLS if name not in CI_DRILLS)
 REPEATED_DRILLS = [
     pytest.param(name, marks=pytest.mark.search) for name in NEW_DRILLS if name != "upgrade"
 ]
@@ -45,14 +49,14 @@ def run_drill(name: str, origin: str, tmp_path: Path) -> None:
     subprocess.run(command, cwd=ROOT, env=environment(), check=True, timeout=DRILL_SECONDS)
 
 
-@pytest.mark.parametrize("name", NEW_DRILLS)
+@pytest.mark.parametrize("name", [*CI_DRILLS, *RELEASE_DRILLS])
 def test_drill(name: str, tmp_path: Path) -> None:
     if name == "upgrade":
         source_of(PREVIOUS_RELEASE, tmp_path / "former")
     run_drill(name, "new", tmp_path)
 
 
-@pytest.mark.parametrize("name", [UPGRADED_DRILL, *REPEATED_DRILLS])
+@pytest.mark.parametrize("name", [*only_release([UPGRADED_DRILL]), *REPEATED_DRILLS])
 def test_drill_on_an_upgraded_cluster(name: str, tmp_path: Path) -> None:
     source_of(OLD_FOLDERS_RELEASE, tmp_path / "former")
     run_drill(name, "upgraded", tmp_path)
