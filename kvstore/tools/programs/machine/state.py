@@ -34,7 +34,7 @@ The generated tests check these invariants:
 - A program that has exited is neither registered nor ready, in any phase.
 - ``/livez`` fails only for a program that does not respond, and never during a start or reload.
   With an HTTP check, a start ends at ``--ready-timeout`` if no other values are left to try.
-- A slow start says which check fails, and a program that serves reports no such problem.
+- A slow start logs which check fails, and a program that serves reports no such problem.
 - After any bad values, crashes and kills, the program serves again.
 """
 

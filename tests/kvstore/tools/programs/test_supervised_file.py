@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -11,7 +12,9 @@ import pytest
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.programs.delivery.folder import File, Folder
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor
+from kvstore.types.redaction import MASK
 
+SECRET = "hunter2hunter2"
 MODES = {"restart": (None, False), "signal": (signal.SIGHUP, False), "watch": (None, True)}
 
 
@@ -65,23 +68,27 @@ class Command:
             self.feed.source.has_candidates = "@" in step
             self.views = [] if step == "commit" else [view_of(step)]
 
-    def run(self, steps):
+    def run(self, steps, ready_seconds=0):
         first, *self.steps = steps.split()
         number, watches_file = MODES[self.mode]
         child: Any = self
         return Supervisor(
-            RunOptions(["server"], number, signal.SIGTERM, 0, 0, 0, 0, watches_file),
+            RunOptions(["server"], number, signal.SIGTERM, 0, 0, 0, ready_seconds, watches_file),
             self.feed,
             lambda view: {self.path.name: File(view.layers[0][b"v"])},
             child,
             folder=Folder(self.path.parent, self.path.name),
-            readiness=mock.Mock(poll=lambda _: not self.is_hung, monitor=lambda _: ""),
+            readiness=mock.Mock(
+                poll=lambda _: not self.is_hung,
+                monitor=lambda _: "",
+                problem=f"wrong password {SECRET}",
+            ),
         ).run(view_of(first))
 
 
 def view_of(step):
     value, _, rollout = step.partition("@")
-    return ConfigView(1, ({b"v": value.encode()},), rollout)
+    return ConfigView(1, ({b"v": value.encode()},), rollout, secret_values=(SECRET.encode(),))
 
 
 @pytest.fixture(params=MODES)
@@ -112,3 +119,19 @@ def test_crash_with_stable_values_ends_the_command(command, steps):
 def test_command_that_cannot_reload_a_rollback_restarts_without_the_candidates(command):
     assert (command.run("a b@1 hang a"), command.starts[-1], command.is_hung) == (0, "a", False)
     command.feed.applied.assert_called_with(view_of("a"))
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_reported"),
+    [("a hang b@1", True), ("a@1 hang b@2", True), ("a hang b", False), ("a@1 hang b@1,2", False)],
+)
+def test_slow_reload_is_logged_and_reported_only_to_rollouts_that_await_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], steps: str, is_reported: bool
+) -> None:
+    command = Command(tmp_path / "config", "signal")
+    with mock.patch("kvstore.tools.programs.machine.steps.EXPLAIN_SECONDS", 0):
+        command.run(steps, ready_seconds=3600)
+    problem = f"wrong password {MASK.decode()}"
+    assert f"for server to be ready: {problem}" in capsys.readouterr().err
+    reported = {call.args[1] for call in command.feed.source.describe.call_args_list}
+    assert reported == ({"", problem} if is_reported else {""})
