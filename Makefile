@@ -134,7 +134,7 @@ lint: $(DEV_STAMP) ## Check lint rules and formatting
 		|| { echo 'Some files are not formatted: run `make format`.' >&2; exit 1; }
 
 lint-ci: ## Check the GitHub workflow and the shell scripts (needs actionlint and shellcheck)
-	@actionlint .github/workflows/*.yml && shellcheck .ci/run deploy/systemd/install.sh tests/kubelet/*.sh
+	@actionlint .github/workflows/*.yml && shellcheck .ci/run deploy/systemd/*.sh tests/kubelet/*.sh
 
 lint-js: release/lint/node_modules/.package-lock.json ## Lint and type-check new JavaScript and TypeScript files (needs Node.js)
 	@node release/lint/check.js

@@ -33,7 +33,7 @@ def test_doctor_tracks_cluster_from_healthy_to_down(cluster: Cluster) -> None:
     everywhere = f"--endpoints={','.join(cluster.urls)}"
     cluster.leader()
     code, report = doctor(everywhere)
-    assert (code, report["problems"]) == (0, [])
+    assert (code, ids(report)) == (0, [])
     assert [each["error"] for each in report["endpoints"]] == ["", "", ""]
     one, other, last = cluster.members
     one.kill()
