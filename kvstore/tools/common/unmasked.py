@@ -11,7 +11,7 @@ from kvstore.util.quoting import NAMES_MAX, escape_bytes, some_of
 
 
 def unmasked_warnings(keys: Iterable[bytes], evidence: str, policies: Policies) -> Iterator[str]:
-    """Name the keys that are not secret. ``evidence``, such as "has a private key", says why."""
+    """Name the keys that are not secret. ``evidence`` is a phrase like "has a private key"."""
     exposed = [key for key in keys if not policies.is_secret(key)]
     for key in exposed[:NAMES_MAX]:
         policy = policies.match(key)
