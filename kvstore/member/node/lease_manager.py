@@ -220,6 +220,9 @@ class LeaseManager:
 
     def _on_role(self, change: RoleChange) -> None:
         self._elected_at_index = self._view.raft.last_index
+        if change.leader != NO_NODE:
+            # A frozen leader's link stays up for several election timeouts, so retry its calls now.
+            self._peers.abandon(self._handlers, except_to=change.leader)
         if self._serving and (change.role != Role.LEADER or change.term != self.served_term):
             self.served_term = 0
             self._lessor.demote()

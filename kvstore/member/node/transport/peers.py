@@ -12,7 +12,7 @@ Together with ``framing.py``, this defines kvstore-raft/1, which is negotiated i
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
@@ -78,7 +78,7 @@ class Peers:
         self._on_message = on_message
         self._on_unreachable = on_unreachable
         self._handlers: dict[str, CallHandler] = {}
-        self._calls: dict[int, tuple[int, CallReply, asyncio.TimerHandle]] = {}
+        self._calls: dict[int, tuple[int, str, CallReply, asyncio.TimerHandle]] = {}
         self._next_call = first_call
         self.sent_bytes_total: dict[int, int] = {}
         self.received_bytes_total: dict[int, int] = {}
@@ -134,7 +134,7 @@ class Peers:
         if not up:
             self.broken_links_total[member] += 1
             self._on_unreachable(member)
-            broken = [call for call, (callee, _, _) in self._calls.items() if callee == member]
+            broken = [call for call, (callee, *_) in self._calls.items() if callee == member]
             for call in broken:
                 self._settle(call, ErrorKind.TIMEOUT_CONNECTION_LOST.error())
 
@@ -161,7 +161,7 @@ class Peers:
             reply(ErrorKind.NO_LEADER.error())
             return
         timer = self._loop.call_later(timeout_seconds, self._time_out, call)
-        self._calls[call] = (member, reply, timer)
+        self._calls[call] = (member, method, reply, timer)
 
     def call_each(
         self,
@@ -184,13 +184,19 @@ class Peers:
         if not members:
             reply(responses)
 
+    def abandon(self, methods: Container[str], *, except_to: int) -> None:
+        """Fail the calls of these methods as if their links had broken, except to one peer."""
+        for call, (callee, method, _, _) in list(self._calls.items()):
+            if method in methods and callee != except_to:
+                self._settle(call, ErrorKind.TIMEOUT_CONNECTION_LOST.error())
+
     def _time_out(self, call: int) -> None:
         self._settle(call, ErrorKind.TIMEOUT.error())
 
     def _settle(self, call: int, response: "bytes | KvError") -> None:
         waiting = self._calls.pop(call, None)
         if waiting is not None:
-            _, reply, timer = waiting
+            _, _, reply, timer = waiting
             timer.cancel()
             reply(response)
 

@@ -226,3 +226,14 @@ def test_lease_queries_honor_the_callers_timeout_on_an_isolated_leader(
         assert leader.leads, "the member must still consider itself the leader"
 
     run_scenario(work, 1)
+
+
+@scenario(1)
+async def test_keep_alive_leaves_a_frozen_leader_as_soon_as_a_put(cluster: Cluster) -> None:
+    leader, followers = await cluster.wait_leader(), await cluster.followers()
+    lease = (await leader.grant(30)).ID
+    leader.pause(20)
+    renewals = asyncio.gather(*[each.keep_alive(lease) for each in followers])
+    await followers[0].put(b"k", b"v")
+    async with asyncio.timeout(0.3):
+        assert await renewals == [30, 30]
