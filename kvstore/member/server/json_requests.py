@@ -113,3 +113,8 @@ class BlockingRequest(JsonRequest):
 
     def _on_error(self, error: BaseException) -> None:
         self(self._expected(error))
+
+
+def is_brief_call(request: object) -> bool:
+    """Return whether a request is a JSON call that ends on its own, such as a heartbeat."""
+    return isinstance(request, JsonRequest) and not isinstance(request, BlockingRequest)

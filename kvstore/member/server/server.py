@@ -33,6 +33,7 @@ from kvstore.member.server.grpc.server import GrpcServer
 from kvstore.member.server.heads import Planner, RequestHeads
 from kvstore.member.server.inflight import idle_timeout
 from kvstore.member.server.inflight_request import Shared
+from kvstore.member.server.json_requests import is_brief_call
 from kvstore.member.server.renewals import is_renewal
 from kvstore.member.server.routes import Routes
 from kvstore.member.server.send_away import send_away_gradually
@@ -138,6 +139,7 @@ class ClientServer:
         self._client_listeners: list[Listener] = []
         self._metrics_listeners: list[Listener] = []
         self._tls = tls
+        self._has_tls_clients = False
 
     def counted(self) -> Clients:
         """Return the client counters for ``/metrics``."""
@@ -168,6 +170,7 @@ class ClientServer:
         Raises:
             OSError: An address is in use or is not local.
         """
+        self._has_tls_clients = any(map(is_https, (*urls, *http_urls)))
         if urls or http_urls:
             await self._shared.aiohttp.start(self._application.web)
             http = self._fast_path(self._routes.clients, checks_access=True)
@@ -237,14 +240,14 @@ class ClientServer:
         for server in self._servers:
             for connection in server.connections:
                 assert isinstance(connection, ServerConnection), "HTTP/2 belongs to gRPC's server"
-                if connection.is_busy:
+                if connection.is_busy and not is_brief_call(connection.receiver):
                     # Its client leaves when the request ends. A long one is already in the list.
                     connection.close_after_response()
                 else:
                     clients.append(connection.close_after_response)
         if self._grpc is not None:
             clients += self._grpc.departures()
-        await send_away_gradually(clients)
+        await send_away_gradually(clients, has_tls=self._has_tls_clients)
 
     def _reject_new_clients(self) -> None:
         for listener in self._client_listeners:

@@ -326,6 +326,11 @@ class ServerConnection(asyncio.Protocol):
         else:
             self.abort()
 
+    @property
+    def receiver(self) -> Receiver | None:
+        """The handler of the request in flight."""
+        return self._receiver
+
     def close_after_response(self) -> None:
         """Close after the current or next response. Unlike an idle close, this fails no request."""
         self._may_keep_alive = False

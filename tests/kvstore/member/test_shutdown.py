@@ -75,6 +75,9 @@ class HttpClient(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_closed = True
 
+    def send(self, data: bytes) -> None:
+        self._transport.write(data)
+
     def get(self, target: bytes) -> None:
         self.received = b""
         self._transport.write(b"GET %b HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n" % target)
@@ -189,6 +192,23 @@ async def test_idle_http_client_gets_one_more_response_instead_of_a_closed_conne
         assert b'{"health":"false","reason":"STOPPING"}' in staying[0].received
 
 
+@scenario()
+async def test_client_with_a_call_in_flight_stays_until_its_turn(cluster):
+    async with members(cluster) as (_, member, _):
+        clients = [await member.http_client() for _ in range(CLIENTS)]
+        for client in clients:
+            client.send(b"POST /v3/lease/keepalive HTTP/1.1\r\nHost: 127.0.0.1\r\n")
+            client.send(b'Content-Length: 8\r\n\r\n{"ID":1')
+        await asyncio.sleep(0.5)
+        leaving = member.leave()
+        await asyncio.sleep(2.0)
+        for client in clients:
+            client.send(b"}")
+        await leaving
+        assert all(client.received.startswith(b"HTTP/1.1 200") for client in clients)
+        assert 18 <= sum(client.is_closed for client in clients) <= 22
+
+
 async def has_left_quickly(member: Member) -> bool:
     leaving = member.leave()
     await asyncio.sleep(0.5)
@@ -254,8 +274,9 @@ async def test_second_signal_asks_to_hurry():
         loop.remove_signal_handler(signal.SIGINT)
 
 
-@pytest.mark.parametrize("count", [0, FEW_CLIENTS, FEW_CLIENTS + 1, 3_000, 100_000])
-def test_any_number_of_clients_leaves_within_the_limit(count):
+@pytest.mark.parametrize("count", [0, FEW_CLIENTS, FEW_CLIENTS + 1, 900, 3_000, 100_000])
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_any_number_of_clients_leaves_within_the_limit(count, has_tls):
     async def run(loop):
         began, times = loop.time(), []
 
@@ -263,10 +284,11 @@ def test_any_number_of_clients_leaves_within_the_limit(count):
             times.append(loop.time() - began)
 
         loop.clock_cost_seconds = 0.0
-        await send_away.send_away_gradually([record] * count)
+        await send_away.send_away_gradually([record] * count, has_tls=has_tls)
         paced = max(0, count - FEW_CLIENTS)
         assert len(times) == paced
-        seconds = min(paced / CLIENTS_PER_SECOND, SECONDS_MAX)
+        rate = send_away.TLS_CLIENTS_PER_SECOND if has_tls else CLIENTS_PER_SECOND
+        seconds = min(paced / rate, SECONDS_MAX)
         assert loop.time() - began == pytest.approx(seconds, abs=0.06)
         assert sum(at < seconds / 2 for at in times) == pytest.approx(paced / 2, rel=0.02, abs=1)
 
