@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import urlsplit
 
@@ -68,6 +69,15 @@ class Address:
         """The token for which stream sharing failed. Some proxies block WebSockets, and etcd 3.4
         ignores a WebSocket's token.
         """
+
+    @property
+    def is_resolved(self) -> bool:
+        """Whether connecting needs no wait for a first lookup of the host."""
+        try:
+            ipaddress.ip_address(self.host)
+        except ValueError:
+            return bool(RESOLVER.known(self.host))
+        return True
 
     def is_current(self, ip: str) -> bool:
         """Return whether a connection to this IP address should still be used."""

@@ -15,10 +15,11 @@ from typing import Any
 
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.base import Connection, Failover, Rest
+from kvstore.client.transport.dials import CONNECT_SECONDS, Dials, may_outlast_request
 from kvstore.client.transport.error_text import is_certificate_alert
 from kvstore.client.transport.heartbeat import Heartbeat
 from kvstore.client.transport.http1 import CHUNK_BYTES, HttpConnection
-from kvstore.client.transport.pool import CONNECT_SECONDS, CONNECTIONS_MAX, is_idle
+from kvstore.client.transport.pool import CONNECTIONS_MAX, is_idle
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import track_forks
 from kvstore.client.transport.tls import TlsOption
@@ -124,14 +125,114 @@ class AsyncEndpoint(Address):
     """A member's address. Its connections belong to an event loop; see ``LoopState``."""
 
 
+class AsyncPool:
+    """The connections to one endpoint in one event loop. ``dials.py`` explains how it grows."""
+
+    def __init__(self) -> None:
+        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
+        self._idle: list[AsyncConnection] = []
+        self._dials = Dials()
+        self._changed = asyncio.Event()
+        self._late: set[asyncio.Task[AsyncConnection]] = set()
+        """The dials whose requests have left, and whose connections the pool will keep."""
+
+    async def take(
+        self, transport: AsyncTransport, endpoint: AsyncEndpoint, seconds: float
+    ) -> AsyncConnection:
+        """Return the most recently used idle connection, or a new one.
+
+        Raises:
+            OSError: Connecting failed.
+        """
+        dials, clock = self._dials, asyncio.get_running_loop().time
+        began = now = clock()
+        while (connection := self._pop_idle(endpoint)) is None:
+            left = dials.seconds_left(began, seconds, now)
+            if dials.may_start:
+                connection = await self._open(transport, endpoint, left)
+                dials.opened_at = clock()
+                break
+            self._changed.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(left):
+                    await self._changed.wait()
+            now = clock()
+        dials.in_use += 1
+        return connection
+
+    def give_back(self, connection: AsyncConnection, *, is_reusable: bool) -> None:
+        """Keep or close a connection from ``take``."""
+        self._dials.in_use -= 1
+        if is_reusable:
+            self._idle.append(connection)
+            self._changed.set()
+        else:
+            connection.close()
+
+    def clear(self) -> list[AsyncConnection]:
+        """Cancel the dials that no request awaits, and close and return the idle connections."""
+        while self._late:
+            self._late.pop().cancel()
+        idle, self._idle = self._idle, []
+        for connection in idle:
+            connection.close()
+        return idle
+
+    def _pop_idle(self, endpoint: AsyncEndpoint) -> AsyncConnection | None:
+        while self._idle:
+            connection = self._idle.pop()
+            if endpoint.is_current(connection.ip) and connection.is_idle():
+                return connection
+            connection.close()
+        return None
+
+    async def _open(
+        self, transport: AsyncTransport, endpoint: AsyncEndpoint, seconds: float
+    ) -> AsyncConnection:
+        self._dials.pending += 1
+        if not may_outlast_request(endpoint, seconds):
+            try:
+                # A slow lookup continues in the background, while the next endpoint is tried.
+                return await transport.reconnect(endpoint, seconds)
+            finally:
+                self._end_dial()
+        dial = asyncio.create_task(transport.reconnect(endpoint, CONNECT_SECONDS))
+        is_in_time = False
+        try:
+            await asyncio.wait([dial], timeout=seconds)
+            is_in_time = dial.done()
+        finally:
+            if not is_in_time:
+                self._late.add(dial)
+                dial.add_done_callback(self._on_late)
+        if not is_in_time:
+            raise TimeoutError("timed out")
+        self._end_dial()
+        try:
+            return dial.result()
+        finally:
+            del dial  # The traceback of its error refers to this frame.
+
+    def _on_late(self, dial: asyncio.Task[AsyncConnection]) -> None:
+        if not dial.cancelled() and dial.exception() is None:
+            if dial in self._late:
+                self._dials.opened_at = dial.get_loop().time()
+                self._idle.append(dial.result())
+            else:
+                dial.result().close()
+        self._late.discard(dial)
+        self._end_dial()
+
+    def _end_dial(self) -> None:
+        self._dials.pending -= 1
+        self._changed.set()
+
+
 class LoopState:
     """A transport's connections and tasks in one event loop, which no other loop can use."""
 
     def __init__(self) -> None:
-        self.idle: defaultdict[Address, list[AsyncConnection]] = defaultdict(list)
-        self.slots: defaultdict[Address, asyncio.Semaphore] = defaultdict(
-            lambda: asyncio.Semaphore(CONNECTIONS_MAX)
-        )
+        self.pools: defaultdict[Address, AsyncPool] = defaultdict(AsyncPool)
         self.streams: dict[Address, OpenStream] = {}
         self.heartbeat = Heartbeat()
         self.login: asyncio.Task[str] | None = None
@@ -149,18 +250,14 @@ class LoopState:
     def release(self, endpoints: Sequence[Address]) -> None:
         """Close these endpoints' idle connections, and forget those that are retired."""
         for endpoint in endpoints:
-            for connection in self.idle.pop(endpoint, ()):
-                connection.close()
+            self.pools[endpoint].clear()
             if endpoint.is_retired:
-                self.slots.pop(endpoint, None)
+                del self.pools[endpoint]
                 self.streams.pop(endpoint, None)
 
     async def close(self) -> None:
         """Close the idle connections."""
-        connections = [connection for idle in self.idle.values() for connection in idle]
-        self.idle.clear()
-        for connection in connections:
-            connection.close()
+        connections = [each for pool in self.pools.values() for each in pool.clear()]
         for connection in connections:
             await connection.wait_closed()
 
@@ -219,30 +316,26 @@ class AsyncTransport(Failover[AsyncEndpoint]):
     @contextlib.asynccontextmanager
     async def borrow(self, endpoint: AsyncEndpoint, seconds: float) -> AsyncIterator[Connection]:
         """Borrow a pooled connection for one request."""
-        state = self._state
-        slots = state.slots[endpoint]
+        pool = self._state.pools[endpoint]
+        began, is_full = self.call_clock(), pool.slots.locked()
         try:
             async with asyncio.timeout(seconds):
-                await slots.acquire()
+                await pool.slots.acquire()
         except TimeoutError as error:
             raise TimeoutError(f"all {CONNECTIONS_MAX} connections were busy") from error
-        connection = None
+        if is_full:
+            seconds -= self.call_clock() - began
+        connection, is_reusable = None, False
         try:
-            while state.idle[endpoint] and connection is None:
-                connection = state.idle[endpoint].pop()
-                if not (endpoint.is_current(connection.ip) and connection.is_idle()):
-                    connection.close()
-                    connection = None
-            # A slow lookup continues in the background, while the next endpoint is tried.
-            connection = connection or await self.reconnect(endpoint, min(seconds, CONNECT_SECONDS))
+            connection = await pool.take(self, endpoint, seconds)
             yield connection
-            if connection.kept and not (self._closed or endpoint.is_retired):
-                state.idle[endpoint].append(connection)
-                connection = None
+            is_reusable = connection.kept
         finally:
-            slots.release()
+            pool.slots.release()
             if connection is not None:
-                connection.close()
+                pool.give_back(connection, is_reusable=is_reusable)
+            if self._closed or endpoint.is_retired:
+                pool.clear()
 
     async def dial(self, endpoint: AsyncEndpoint, seconds: float) -> Connection:
         """Open a dedicated connection."""

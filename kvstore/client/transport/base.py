@@ -548,7 +548,7 @@ class Failover(ABC, Generic[A]):
                 try:
                     seconds = remaining / (len(order) - tried) if safe else remaining
                     response = await self._attempt(
-                        endpoint, path, body, token, seconds, shares_max, safe=is_read
+                        endpoint, path, body, token, seconds, shares_max, deadline, safe=is_read
                     )
                 except KvError as error:
                     was_busy = was_busy or is_busy(error)
@@ -616,25 +616,29 @@ class Failover(ABC, Generic[A]):
         token: str,
         seconds: float,
         shares_max: int = 1,
+        deadline: float = -math.inf,
         *,
         safe: bool,
     ) -> bytes:
+        """Try one endpoint for ``seconds``, or up to ``deadline`` if it connects late."""
         until = self.call_clock() + seconds
-        ip, shares = "", 1
+        ip, shares, result = "", 1, None
+        fields = headers(token)
+        if not safe:
+            fields.update(attribution_headers())
         try:
             async with self.borrow(endpoint, seconds) as connection:
-                if self.call_clock() >= until:
-                    raise TimeoutError("timed out while connecting")
-                ip, shares = endpoint.ip, min(endpoint.count_members(), shares_max)
-                if shares > 1:
-                    until -= (until - self.call_clock()) * (1 - 1 / shares)
-                fields = headers(token)
-                if not safe:
-                    fields.update(attribution_headers())
-                request = (path, body, fields)
-                status, response = await self._exchange(
-                    endpoint, connection, request, until, safe=safe
-                )
+                now = self.call_clock()
+                # The member has just responded, and the next one would cost another handshake.
+                until = max(until, min(now + seconds / 2, deadline))
+                # Without time for the request, the connection stays in the pool for the next one.
+                if now < until:
+                    ip, shares = endpoint.ip, min(endpoint.count_members(), shares_max)
+                    until = now + (until - now) / shares
+                    request = (path, body, fields)
+                    result = await self._exchange(endpoint, connection, request, until, safe=safe)
+            if result is None:
+                raise TimeoutError("timed out while connecting")
         except OSError as error:
             endpoint.is_unresolved = isinstance(error, socket.gaierror)
             raise _unreached(endpoint.url, error) from error
@@ -643,6 +647,7 @@ class Failover(ABC, Generic[A]):
             if shares > 1 and isinstance(error, UnreachableError):
                 error.retryable = error.retryable or isinstance(error.__cause__, TimeoutError)
             raise
+        status, response = result
         if status != http.HTTPStatus.OK:
             failure = error_from_response(status, response, safe=safe)
             if failure.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):

@@ -12,13 +12,14 @@ from typing import Final
 
 from kvstore._lazy import ssl
 from kvstore.client.transport.address import Address
+from kvstore.client.transport.dials import CONNECT_SECONDS, Dials, may_outlast_request
 from kvstore.client.transport.error_text import is_certificate_alert
 from kvstore.client.transport.http1 import CHUNK_BYTES, HttpConnection
 from kvstore.client.transport.liveness import CHECK_INTERVAL_SECONDS
+from kvstore.client.transport.sync_bridge import forbids_threads
 from kvstore.client.transport.tls import TlsOption
 from kvstore.resolver import RESOLVER, open_socket
 
-CONNECT_SECONDS: Final = 2.0
 TLS_ALERT_SECONDS: Final = 0.1
 CONNECTIONS_MAX: Final = 32
 """The limit on concurrent requests per endpoint. Further requests wait."""
@@ -76,6 +77,19 @@ class BlockingConnection(HttpConnection):
                 return error if is_certificate_alert(error) else None
         return None
 
+    def is_idle(self) -> bool:
+        """Return whether the connection can be reused, because the server has not closed it."""
+        if is_idle(self.socket):
+            return True
+        if isinstance(self.socket, ssl.SSLSocket):
+            # TLS 1.3 sends session tickets after the handshake, so an unused socket is readable.
+            self.socket.settimeout(0)
+            try:
+                self.socket.recv(1)
+            except OSError as error:
+                return isinstance(error, ssl.SSLWantReadError)
+        return False
+
     def close(self) -> None:
         """Close the connection, waking any thread that is reading from it."""
         with contextlib.suppress(OSError):
@@ -83,6 +97,16 @@ class BlockingConnection(HttpConnection):
             socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
         with self._reading:
             self.socket.close()
+
+
+class _Dial:
+    """An attempt to connect. Once its request has left, the connection goes to the pool."""
+
+    def __init__(self, closings: int) -> None:
+        self.closings = closings
+        self.is_awaited = True
+        self.outcomes: list[BlockingConnection | BaseException] = []
+        """The outcome, until the request takes it."""
 
 
 class Endpoint(Address):
@@ -98,10 +122,12 @@ class Endpoint(Address):
 
     def forget(self) -> None:
         """Reset the pool without closing its connections, which a forked parent still uses."""
-        self._changed = threading.Condition(threading.Lock())
+        lock = threading.Lock()
+        self._slot_freed, self._changed = threading.Condition(lock), threading.Condition(lock)
         self._idle: list[BlockingConnection] = []
         self._borrowed = 0
         self._closings = 0
+        self._dials = Dials()
 
     @contextlib.contextmanager
     def borrow(self, seconds: float) -> Iterator[BlockingConnection]:
@@ -111,36 +137,120 @@ class Endpoint(Address):
             OSError: No connection is available; nothing was sent.
         """
         closings = self._closings
-        connection = self._acquire_slot(seconds)
-        is_reusable = False
+        seconds -= self._acquire_slot(seconds)
+        connection, is_reusable = None, False
         try:
-            if connection is not None and not (
-                self.is_current(connection.ip) and is_idle(connection.socket)
-            ):
-                connection.close()
-                connection = None
-            # A slow lookup continues in the background, while the next endpoint is tried.
-            connection = connection or self.reconnect(min(seconds, CONNECT_SECONDS))
+            connection = self._take(seconds)
             yield connection
-            is_reusable = connection.kept and not self.is_retired
+            is_reusable = connection.kept
         finally:
             with self._changed:
                 self._borrowed -= 1
-                self._changed.notify()
-                is_reusable = is_reusable and closings == self._closings
-                if connection is not None and is_reusable:
-                    self._idle.append(connection)
-            if connection is not None and not is_reusable:
-                connection.close()
+                self._slot_freed.notify()
+            if connection is not None:
+                self._give_back(connection, closings, is_reusable=is_reusable)
 
-    def _acquire_slot(self, seconds: float) -> BlockingConnection | None:
-        """Wait for a free slot, and return the most recently used idle connection, if any."""
-        with self._changed:
-            free = self._changed.wait_for(lambda: self._borrowed < CONNECTIONS_MAX, seconds)
-            if not free:
-                raise TimeoutError(f"all {CONNECTIONS_MAX} connections were busy")
+    def _acquire_slot(self, seconds: float) -> float:
+        """Wait for a free slot, and return how long that took."""
+        waited = 0.0
+        with self._slot_freed:
+            if self._borrowed >= CONNECTIONS_MAX:
+                began = time.monotonic()
+                if not self._slot_freed.wait_for(lambda: self._borrowed < CONNECTIONS_MAX, seconds):
+                    raise TimeoutError(f"all {CONNECTIONS_MAX} connections were busy")
+                waited = time.monotonic() - began
             self._borrowed += 1
-            return self._idle.pop() if self._idle else None
+        return waited
+
+    def _take(self, seconds: float) -> BlockingConnection:
+        """Return the most recently used idle connection, or a new one."""
+        dials = self._dials
+        began = now = time.monotonic()
+        while True:
+            with self._changed:
+                while not (self._idle or dials.may_start):
+                    self._changed.wait(dials.seconds_left(began, seconds, now))
+                    now = time.monotonic()
+                if not self._idle:
+                    seconds = dials.seconds_left(began, seconds, now)
+                    dials.pending += 1
+                    break
+                connection = self._idle.pop()
+                dials.in_use += 1
+            if self.is_current(connection.ip) and connection.is_idle():
+                return connection
+            self._give_back(connection, self._closings, is_reusable=False)
+        return self._open(seconds)
+
+    def _open(self, seconds: float) -> BlockingConnection:
+        """Start a dial that is already counted as pending, and wait for it."""
+        dial = _Dial(self._closings)
+        if not (may_outlast_request(self, seconds) and self._start_thread(dial)):
+            # A slow lookup continues in the background, while the next endpoint is tried.
+            self._run(dial, seconds)
+        with self._changed:
+            try:
+                self._changed.wait_for(lambda: dial.outcomes, seconds)
+            finally:
+                dial.is_awaited = False
+        outcome = dial.outcomes.pop() if dial.outcomes else TimeoutError("timed out")
+        if not isinstance(outcome, BaseException):
+            return outcome
+        try:
+            raise outcome
+        finally:
+            del outcome  # Its traceback refers to this frame.
+
+    def _start_thread(self, dial: _Dial) -> bool:
+        if forbids_threads():
+            return False
+        try:
+            threading.Thread(target=self._run, args=(dial, CONNECT_SECONDS), daemon=True).start()
+        except RuntimeError:
+            # The interpreter is exiting, or the process has too many threads.
+            return False
+        return True
+
+    def _run(self, dial: _Dial, seconds: float) -> None:
+        try:
+            connection = self.reconnect(seconds)
+        except BaseException as error:  # noqa: BLE001 - the request raises it
+            self._finish(dial, error)
+        else:
+            self._finish(dial, connection)
+
+    def _finish(self, dial: _Dial, outcome: BlockingConnection | BaseException) -> None:
+        with self._changed:
+            self._dials.pending -= 1
+            self._changed.notify_all()
+            if dial.is_awaited:
+                dial.outcomes.append(outcome)
+            if isinstance(outcome, BaseException):
+                return
+            self._dials.opened_at = time.monotonic()
+            if dial.is_awaited:
+                self._dials.in_use += 1
+                return
+            is_kept = self._keep(outcome, dial.closings)
+        if not is_kept:
+            outcome.close()
+
+    def _give_back(
+        self, connection: BlockingConnection, closings: int, *, is_reusable: bool
+    ) -> None:
+        with self._changed:
+            self._dials.in_use -= 1
+            self._changed.notify_all()
+            is_kept = is_reusable and self._keep(connection, closings)
+        if not is_kept:
+            connection.close()
+
+    def _keep(self, connection: BlockingConnection, closings: int) -> bool:
+        """Pool a connection, unless the pool was closed since. The caller holds the lock."""
+        if self.is_retired or closings != self._closings:
+            return False
+        self._idle.append(connection)
+        return True
 
     def reconnect(self, seconds: float) -> BlockingConnection:
         """Open a new connection.

@@ -283,7 +283,7 @@ def test_retries_stop_at_the_timeout(monkeypatch):
     transport = Transport([A, B], 2.0, clock=lambda: now[0], pause=pause)
     attempts = []
 
-    def attempt(self, endpoint, path, body, token, seconds, shares_max, *, safe):
+    def attempt(self, endpoint, path, body, token, seconds, shares_max, deadline, *, safe):
         attempts.append(endpoint.url)
         raise ErrorKind.NO_LEADER.error()
 

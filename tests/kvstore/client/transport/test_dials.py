@@ -1,0 +1,154 @@
+"""Requests share their attempts to connect, and a connection that opens late is used."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest import mock
+
+import pytest
+import trustme
+
+from kvstore.client import UnreachableError
+from kvstore.client.transport import dials
+from kvstore.client.transport.aio import AsyncConnection, AsyncTransport
+from kvstore.client.transport.pool import CONNECTIONS_MAX, BlockingConnection, Endpoint, is_idle
+from tests.e2e.processes import wait_for
+from tests.support.virtual_loop import run_virtual
+
+URLS = [f"http://127.0.0.1:{port}" for port in (1, 2, 3)]
+
+
+class SlowTransport(AsyncTransport):
+    """Takes the given virtual times to connect and to respond, without any sockets."""
+
+    def __init__(self, urls: list[str], dial_seconds: float, call_seconds: float = 0.01) -> None:
+        super().__init__(urls, 60, clock=asyncio.get_running_loop().time)
+        self._dial_seconds, self._call_seconds = dial_seconds, call_seconds
+        self.dialed: list[str] = []
+        self.opened = 0
+
+    async def reconnect(self, endpoint: Any, seconds: float) -> Any:
+        self.dialed.append(endpoint.url)
+        async with asyncio.timeout(seconds):
+            await asyncio.sleep(self._dial_seconds)
+        self.opened += 1
+        return mock.Mock(AsyncConnection, ip="", kept=True)
+
+    async def _exchange(self, endpoint, connection, request, until, *, safe):
+        async with asyncio.timeout_at(until):
+            await asyncio.sleep(self._call_seconds)
+        return 200, b"{}"
+
+    async def read(self, seconds: float = 60) -> bytes:
+        return await self.request("/", b"", safe=True, seconds=seconds)
+
+
+def test_concurrent_requests_share_a_slow_dial():
+    async def work(_):
+        transport = SlowTransport(URLS, 1.5)
+        reads = asyncio.gather(*[transport.read() for _ in range(6)])
+        await asyncio.sleep(1.4)
+        assert transport.dialed == URLS[:1]
+        await reads
+        assert transport.dialed == 2 * URLS[:1]
+
+    run_virtual(work, 100)
+
+
+def test_burst_of_long_requests_fills_the_pool_of_a_distant_member():
+    async def work(loop):
+        transport, began = SlowTransport(URLS, 1, call_seconds=10), loop.time()
+        await asyncio.gather(*[transport.read() for _ in range(CONNECTIONS_MAX)])
+        assert transport.dialed == CONNECTIONS_MAX * URLS[:1]
+        assert loop.time() - began == pytest.approx(6 + 10, abs=0.1)
+
+    run_virtual(work, 100)
+
+
+def test_waiting_requests_leave_a_frozen_member_together():
+    async def work(_):
+        transport = SlowTransport(URLS, 99)
+        writes = [transport.request("/", b"", safe=False, seconds=3) for _ in range(6)]
+        for error in await asyncio.gather(*writes, return_exceptions=True):
+            assert f"{URLS[1]}: timed out" in str(error)
+        await transport.close()
+        await asyncio.sleep(0.1)
+
+    run_virtual(work, 100)
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_dial_outlasts_its_request_but_not_its_client(is_closed):
+    async def work(loop):
+        transport, began = SlowTransport(URLS[:1], 1.5), loop.time()
+        with pytest.raises(UnreachableError, match="timed out"):
+            await transport.read(1)
+        assert loop.time() - began == pytest.approx(1, abs=0.01)
+        await (transport.close() if is_closed else transport.read(1))
+        await asyncio.sleep(5)
+        assert len(transport.dialed) == 1
+        assert transport.opened == (0 if is_closed else 1)
+
+    run_virtual(work, 100)
+
+
+def test_late_connection_gets_time_for_its_request_within_the_timeout():
+    async def work(loop):
+        transport = SlowTransport(URLS, 0.9, call_seconds=0.4)
+        await transport.read(3)
+        assert transport.dialed == URLS[:1]
+        began = loop.time()
+        with pytest.raises(UnreachableError):
+            await SlowTransport(URLS[:1], 0.9, call_seconds=0.4).read(1)
+        assert loop.time() - began == pytest.approx(1, abs=0.01)
+
+    run_virtual(work, 100)
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_blocking_requests_share_a_dial_that_outlasts_them(monkeypatch, is_closed):
+    endpoint, may_open, connection = Endpoint(URLS[0]), threading.Event(), mock.Mock(ip="")
+    dial = mock.Mock(side_effect=lambda _: may_open.wait(60) and connection)
+    monkeypatch.setattr(endpoint, "reconnect", dial)
+    monkeypatch.setattr(dials, "CONNECT_SECONDS", 60)
+    for _ in range(3):
+        with pytest.raises(TimeoutError), endpoint.borrow(0.001):
+            pass
+    if is_closed:
+        endpoint.close()
+        may_open.set()
+        wait_for("the connection is closed", lambda: connection.close.called, 60)
+    else:
+        may_open.set()
+        with endpoint.borrow(60) as borrowed:
+            assert borrowed is connection
+    dial.assert_called_once()
+
+
+def test_request_dials_by_itself_if_no_thread_can_start(monkeypatch):
+    endpoint, dial = Endpoint(URLS[0]), mock.Mock()
+    monkeypatch.setattr(endpoint, "reconnect", dial)
+    with mock.patch("threading.Thread.start", side_effect=RuntimeError), endpoint.borrow(0.5):
+        dial.assert_called_once_with(0.5)
+
+
+def test_unused_tls_connection_is_idle_despite_its_session_tickets():
+    authority = trustme.CA()
+    server, client = map(ssl.SSLContext, (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+    authority.issue_cert("a").configure_cert(server)
+    authority.configure_trust(client)
+    near, far = socket.socketpair()
+    with ThreadPoolExecutor() as pool:
+        accepted = pool.submit(server.wrap_socket, far, server_side=True)
+        connection = BlockingConnection(client.wrap_socket(near, server_hostname="a"), "a")
+    with contextlib.closing(connection):
+        with accepted.result():
+            assert not is_idle(connection.socket), "the tickets have arrived"
+            assert connection.is_idle()
+        assert not connection.is_idle()
