@@ -18,12 +18,23 @@ from typing import Final
 
 import msgspec
 
-from kvstore.types import ExpiredInstance, ExpiriesResponse, KeyValue, PutRequest
+from kvstore.types import (
+    Compare,
+    CompareTarget,
+    ExpiredInstance,
+    ExpiriesResponse,
+    KeyValue,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
 from kvstore.types.service_health import KEEP_SECONDS, UNCHECKED, registered_status
 from kvstore.types.service_instance import AGENT_STATE, MANUAL, MARK, ORIGINAL
 
 OUTAGE_SECONDS_MAX: Final = 3600
 """The longest outage that a heartbeat's drain, or a pending deregistration, outlasts."""
+END_DRAIN_TTL_SECONDS: Final = 10
+"""The TTL of the lease for ``end_drain``. It completes a deregistration that was interrupted."""
 
 _MARK_BYTES: Final = MARK.encode()
 _CRITICAL: Final = rb"\"status\":\"critical\""
@@ -110,6 +121,25 @@ def deregistered(value: bytes) -> bytes:
         ValueError: The value is neither an address nor a JSON object.
     """
     return draining(clear_draining(value))
+
+
+def has_leased_drain(value: bytes, lease: int) -> bool:
+    """Return whether a registrant may restore a manual drain after its key is deleted."""
+    return bool(lease) and _MARK_BYTES in value
+
+
+def end_drain(key: bytes, value: bytes, revision: int, new_lease: int) -> TxnRequest:
+    """Return the write that precedes the deletion of such a key, unless it has changed since.
+
+    A registrant restores any drain that has its own lease, such as that of ``service leave``. The
+    new lease tells it that this version is not its own.
+
+    Raises:
+        ValueError: The value is neither an address nor a JSON object.
+    """
+    same = Compare(target=CompareTarget.MOD, key=key, mod_revision=revision)
+    put = PutRequest(key, deregistered(value), new_lease)
+    return TxnRequest([same], [RequestOp(request_put=put)])
 
 
 def merge_registration(before: bytes, after: bytes) -> bytes:

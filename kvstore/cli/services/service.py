@@ -34,10 +34,18 @@ from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import report_busy
-from kvstore.types import ExpiriesRequest, calls
-from kvstore.types.service_drain import clear_draining, deregistered, draining, mark_draining
+from kvstore.types import ExpiriesRequest, LeaseGrantRequest, calls
+from kvstore.types.service_drain import (
+    END_DRAIN_TTL_SECONDS,
+    clear_draining,
+    deregistered,
+    draining,
+    end_drain,
+    has_leased_drain,
+    mark_draining,
+)
 from kvstore.types.service_health import DRAINING, KEPT, registered_status
-from kvstore.types.service_instance import AGENT_STATE, MARK
+from kvstore.types.service_instance import AGENT_STATE
 
 START_SECONDS: Final = 60.0
 """How long ``register`` waits for a store that is still starting."""
@@ -242,9 +250,10 @@ def deregister(client: Client, name: str, instance: str, *, dry_run: bool) -> No
         check_writable(transport, [key])
         write_lines(f"would deregister {escape_bytes(key)}")
         return
-    if item is not None and item.lease and MARK.encode() in item.value:
+    if item is not None and has_leased_drain(item.value, item.lease):
+        lease = client.call(calls.LEASE_GRANT, LeaseGrantRequest(END_DRAIN_TTL_SECONDS)).ID
         with suppress(ValueError, RecursionError):
-            save(store, key, deregistered(item.value), item)
+            client.call(calls.TXN, end_drain(key, item.value, item.revision, lease))
     if not store.delete(key):
         run(drain_expired(transport, key, deregistered))
     write_lines(f"deregistered {escape_bytes(key)}")

@@ -304,6 +304,7 @@ class BaseConfigFeed:
         if forbids_threads():
             return
         if self._reporter.name:
+            self._transport.heartbeat.may_be_worker = self._may_be_worker
             self._sender = ReportSender(self._transport, self._reporter, self._ttl, self._turns)
             self._sender.describe(self._service, "")
         self._stop = self._transport.start(self._follow)

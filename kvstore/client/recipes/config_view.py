@@ -187,19 +187,28 @@ class ViewReader:
             self.disconnect()
         connection = self._connection
         if connection is None:
-            self._endpoint = transport.ordered_endpoints()[0]
-            try:
-                connection = self._connection = await transport.dial(self._endpoint, SLACK_SECONDS)
-            except ConnectionRefusedError:
-                # A stopping member still serves the pooled connection, so reads would stay on it.
-                transport.order.prefer(transport.order.after(self._endpoint))
-                raise
+            connection = self._connection = await self._dial()
         if self._closed:
             return None
         connection.allow(WAIT_SECONDS + SLACK_SECONDS)
         body = json_codec.encode(self._request(WAIT_SECONDS))
         await connection.send(json_codec.path_of(calls.CONFIG_VIEW), body, headers(token))
         return await connection.read() if await connection.status() == http.HTTPStatus.OK else None
+
+    async def _dial(self) -> Connection:
+        """Connect to the member that serves the client's calls, or to another if it is stopping.
+
+        A stopping member refuses connections, but still serves the open ones. The heartbeats stay
+        there until it sends them away, so that they do not wait behind the long polls' handshakes.
+        """
+        first, *others = self._transport.ordered_endpoints()
+        # The member of the previous poll, which has failed, comes last.
+        others.sort(key=lambda each: each is self._endpoint)
+        for endpoint in (first, *others):
+            self._endpoint = endpoint
+            with contextlib.suppress(ConnectionRefusedError):
+                return await self._transport.dial(endpoint, SLACK_SECONDS)
+        raise ConnectionRefusedError("no member accepts connections")
 
     async def _accept(
         self, response: t.ConfigViewResponse, seconds: float | None = None

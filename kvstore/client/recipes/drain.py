@@ -31,7 +31,9 @@ RETRY_SECONDS: Final = 1.0
 HISTORY_PAGES_MAX: Final = 10
 
 
-async def last_version(transport: Failover[Any], key: bytes, after: int = 0) -> Item | None:
+async def last_version(
+    transport: Failover[Any], key: bytes, after: int = 0, seconds: float | None = None
+) -> Item | None:
     """Return a key's last write after a revision, or None if its history is unavailable.
 
     It shows a drain that the caller missed, because the key has expired since.
@@ -39,7 +41,8 @@ async def last_version(transport: Failover[Any], key: bytes, after: int = 0) -> 
     last: Item | None = None
     for _ in range(HISTORY_PAGES_MAX):
         try:
-            page = await transport.invoke(calls.HISTORY, t.HistoryRequest(key, after, reveal=True))
+            request = t.HistoryRequest(key, after, reveal=True)
+            page = await transport.invoke(calls.HISTORY, request, seconds=seconds)
         except KvError as error:
             if is_transient(error):
                 raise

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict
 
 import msgspec
@@ -28,8 +29,18 @@ from kvstore.client.transport.heartbeat import Renewable
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.client.transport.retry import is_transient, is_unknown_call
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
+from kvstore.client.watch.wait import first_event
+from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import LookupRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, calls
+from kvstore.types import (
+    LookupRequest,
+    PutRequest,
+    RangeRequest,
+    RangeResponse,
+    RequestOp,
+    WatchCreateRequest,
+    calls,
+)
 from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.load_options import ignored_options
 from kvstore.types.reports import Renewal, RenewalResult
@@ -54,6 +65,8 @@ OVERLOADED_REPORT_WAIT: Final = 0.7
 """The fraction of the TTL after which a registration stops waiting for a report to renew it."""
 REPORT_CHECK: Final = 0.05
 """The fraction of the TTL between its checks of whether that report has failed."""
+QUIET_WATCH_SECONDS: Final = 24 * 3600.0
+"""The idle timeout of a watch whose failure the reports would make up for."""
 
 _ADDRESS: Final = re.compile(r"""[^\s"']+""")
 
@@ -214,6 +227,8 @@ class BaseRegistration(BaseEphemeralKey):
     """Until when the renewal is left to a report."""
     _revision_seen = 0
     """The revision of the last version of the key that was read."""
+    _is_held_by_another = False
+    """Whether that version has the lease of another process."""
     _revision_reported: int | None = None
     """The key's revision in the response to a report, until ``_wait_for_change`` takes it."""
 
@@ -249,9 +264,11 @@ class BaseRegistration(BaseEphemeralKey):
         own = Instance.of(Item(self.key.encode(), self.value, 0, 0, 0))
         if stored is not None:
             self._revision_seen = stored.revision
+            self._is_held_by_another = stored.lease not in (self.id, self._lease_seen)
             instance = Instance.of(stored)
-            # Another process with the same key may have drained only itself.
-            is_own = stored.lease in (self.id, self._lease_seen) or MARK in instance.metadata
+            # Another process with the same key may have drained only itself. A deregistration also
+            # uses another lease, in order to end the drain.
+            is_own = not self._is_held_by_another or MARK in instance.metadata
             is_drained = is_own and instance.draining and instance.address == own.address
             self._drained = stored.value if is_drained else None
         return self.value if own.draining else self._drained or self.value
@@ -324,16 +341,48 @@ class BaseRegistration(BaseEphemeralKey):
         return due
 
     async def _wait_for_change(self, revision: int, rest: Rest) -> None:
-        while self._is_carried():
-            await self._reported.wait(self.ttl)
-            reported, self._revision_reported = self._revision_reported, None
-            # Without a response for a whole TTL, the key is read too.
-            if not reported or reported != self._revision_seen:
-                return
-        await super()._wait_for_change(revision, rest)
+        if not self._is_carried():
+            await super()._wait_for_change(revision, rest)
+            return
+        with self._watch_quietly(revision) as watcher:
+            while self._is_carried() and not watcher.closed:
+                await self._reported.wait(self.ttl)
+                reported, self._revision_reported = self._revision_reported, None
+                # Without a response for a whole TTL, the key is read too.
+                if not reported or reported != self._revision_seen:
+                    return
+
+    @contextlib.contextmanager
+    def _watch_quietly(self, revision: int) -> Iterator[ResumingWatch]:
+        """Watch a key that may be shared. A change closes the watcher and sets ``_reported``.
+
+        Another worker can take over the key and delete it between two reports. The watch has a
+        stream of its own, because the liveness checks of the shared one would add idle messages.
+        """
+        watcher = ResumingWatch(
+            self._transport,
+            WatchCreateRequest(self.key.encode(), start_revision=revision + 1),
+            cluster_id=0,
+            idle_seconds=QUIET_WATCH_SECONDS,
+            is_shared=False,
+        )
+
+        async def follow(rest: Rest) -> None:
+            # A watch that fails is replaced after the next report.
+            with contextlib.suppress(KvError):
+                await first_event(watcher)
+                if await rest(0):
+                    self._reported.set()
+
+        with contextlib.ExitStack() as stack:
+            stack.callback(watcher.close)
+            if self._heartbeat.may_be_worker or self._is_held_by_another:
+                stack.callback(self._transport.start(follow))
+            yield watcher
 
     async def _missed_version(self) -> Item | None:
-        if not self._is_carried():
+        # Even with a watch, a deregistration's last write and its deletion can precede the read.
+        if not self._is_carried() and self._drained is None:
             return None
         return await last_version(self._transport, self.key.encode(), self._revision_seen)
 

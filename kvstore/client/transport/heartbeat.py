@@ -34,12 +34,14 @@ class Heartbeat:
         senders: The open senders of reports.
         registrations: The open registrations.
         is_active: Whether the last report reached a member that renews registrations.
+        may_be_worker: Whether other processes of the program may register the same key.
     """
 
     def __init__(self) -> None:
         self.senders: list[object] = []
         self.registrations: list[Renewable] = []
         self.is_active = False
+        self.may_be_worker = True
 
     def registration_of(self, sender: object) -> Renewable | None:
         """Return the registration that a sender's reports should renew."""

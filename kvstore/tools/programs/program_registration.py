@@ -8,6 +8,7 @@ from typing import Final
 from kvstore.client import Instance, Item, KvError, Registration
 from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
+from kvstore.client.recipes.drain import last_version
 from kvstore.types import RangeRequest, calls
 from kvstore.types.service_drain import mark_draining
 from kvstore.types.service_instance import MARK
@@ -24,15 +25,22 @@ class ProgramRegistration(Registration):
 
     def read_drain(self) -> None:
         """Update ``has_manual_drain``, which otherwise lags by up to one heartbeat."""
-        request = RangeRequest(self.key.encode())
         with suppress(KvError):
-            for each in run(self._transport.invoke(calls.RANGE, request, seconds=READ_SECONDS)).kvs:
-                self._note(item_of(each))
+            if stored := run(self._read_last_version()):
+                self._note(stored)
+
+    async def _read_last_version(self) -> Item | None:
+        transport, key = self._transport, self.key.encode()
+        response = await transport.invoke(calls.RANGE, RangeRequest(key), seconds=READ_SECONDS)
+        if response.kvs:
+            return item_of(response.kvs[0])
+        return await last_version(transport, key, self._revision_seen, READ_SECONDS)
 
     def _note(self, stored: Item) -> None:
         instance = Instance.of(stored)
         # The drain before a restart overwrites the mark, but does not undo it.
-        is_marked = self.has_manual_drain or MARK in instance.metadata
+        is_own_write = stored.value == self.value and stored.lease in (self.id, self._lease_seen)
+        is_marked = MARK in instance.metadata or (self.has_manual_drain and is_own_write)
         self.has_manual_drain = instance.draining and is_marked
 
     def _restored(self, stored: Item | None) -> bytes:

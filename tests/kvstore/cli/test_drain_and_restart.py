@@ -114,3 +114,21 @@ def test_known_drain_outlasts_a_restart_that_cannot_read_the_key(
         registrar.deregister()
     register(registrar)
     assert is_drained(db)
+
+
+@pytest.mark.parametrize("is_restored", [True, False])
+def test_deregistration_ends_the_drain(
+    run: Run, db: Any, registrar: Registrar, monkeypatch: pytest.MonkeyPatch, is_restored: bool
+) -> None:
+    pause = 0.01 if is_restored else 600
+    monkeypatch.setattr("kvstore.client.recipes.ephemeral_key.RETRY_SECONDS", pause)
+    assert run(*DRAIN)[0] == 0
+    registrar.drain()
+    register(registrar)
+    assert run("service", "deregister", "web", "a")[0] == 0
+    if is_restored:
+        wait_for("the key is restored", lambda: db.get(KEY), 60.0)
+        assert not is_drained(db)
+    registrar.drain()
+    register(registrar)
+    assert not is_drained(db)

@@ -24,6 +24,7 @@ from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.keys import delete, renewed, stored
 from kvstore.member.api.rest.modes import Mode
+from kvstore.member.api.rest.preconditions import conditions_of
 from kvstore.member.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
 from kvstore.member.api.rest.registration import Registration, registration_problems, value_to_store
 from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, decode_key
@@ -51,8 +52,11 @@ from kvstore.member.rpc.service import Service
 from kvstore.types.health_check import from_stored
 from kvstore.types.rows import Rest
 from kvstore.types.service_drain import (
+    END_DRAIN_TTL_SECONDS,
     clear_draining,
     deregistered,
+    end_drain,
+    has_leased_drain,
     last_write,
     mark_draining,
     merge_registration,
@@ -327,6 +331,19 @@ class RestServices(Handlers):
                 return stored(revision_of(result), is_new=False)
         raise KvError(Code.ABORTED, "too many concurrent updates to the instance", retryable=True)
 
+    async def _end_drain(self, key: bytes, caller: CallContext) -> None:
+        """End a manual drain before its key is deleted, which a registrant may undo at once."""
+        service = self._service
+        item = service.machine.store.get(key)
+        if item is None or not has_leased_drain(item.value, item.lease):
+            return
+        # The deletion needs fewer permissions and no free space, so it decides the response.
+        with suppress(KvError, ValueError, RecursionError):
+            request = t.LeaseGrantRequest(END_DRAIN_TTL_SECONDS)
+            grant = await response_to(service.lease_grant, request, caller)
+            write = end_drain(key, item.value, item.mod_revision, grant.ID)
+            await response_to(service.txn, write, caller)
+
     async def _write_briefly(self, put: t.PutRequest, caller: CallContext) -> int:
         """Add a version to a missing key's history, and return its revision, or 0 if it exists."""
         service = self._service
@@ -350,6 +367,8 @@ class RestServices(Handlers):
         service.heartbeats.release(key)
         pending = delete(service, _as_key(request, b""), caller)
         check_deadline(caller)
+        if conditions_of(request) == (None, None):
+            await self._end_drain(key, caller)
         response = await await_response(pending)
         last = service.heartbeats.ended(key, service.machine.store.revision)
         if last and last.lease and response.status != 412:

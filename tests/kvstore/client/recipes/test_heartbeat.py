@@ -22,7 +22,7 @@ from kvstore.client.transport import tracker
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.reports import Reports
-from kvstore.types.service_drain import draining
+from kvstore.types.service_drain import draining, mark_draining
 from tests.kvstore.client.virtual import VirtualConnection, serve_all, store
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
@@ -56,7 +56,9 @@ class Instance:
 
 
 @contextlib.asynccontextmanager
-async def running(cluster: Cluster, ttl: int = 10) -> AsyncIterator[Instance]:
+async def running(
+    cluster: Cluster, ttl: int = 10, *, may_be_worker: bool = True
+) -> AsyncIterator[Instance]:
     await upgraded(cluster)
     hosts = await serve_all(cluster)
     probe, on_lost = mock.AsyncMock(return_value=ProbeResult(200)), mock.Mock()
@@ -71,7 +73,13 @@ async def running(cluster: Cluster, ttl: int = 10) -> AsyncIterator[Instance]:
                 tracker.ClusterTracker(mock.Mock(settings=settings), db.transport.clock)
             )
             async with (
-                ConfigFeed(db.transport, ["shop/"], instance="a", format_name="json") as feed,
+                ConfigFeed(
+                    db.transport,
+                    ["shop/"],
+                    instance="a",
+                    format_name="json",
+                    may_be_worker=may_be_worker,
+                ) as feed,
                 db.register(
                     "web", "127.0.0.1:1", instance="a", ttl=ttl, health="/", on_lost=on_lost
                 ) as registration,
@@ -128,7 +136,7 @@ async def test_change_of_health_members_or_policies_causes_one_call(cluster: Clu
 
 @scenario()
 async def test_deleted_key_returns_with_its_drain_within_one_heartbeat(cluster: Cluster) -> None:
-    async with running(cluster) as instance:
+    async with running(cluster, may_be_worker=False) as instance:
         drained = draining(instance.record.value)
         await instance.leader.call("put", t.PutRequest(KEY, drained, ignore_lease=True))
         await instance.delete()
@@ -215,7 +223,9 @@ async def test_lease_that_the_cluster_has_kept_is_not_replaced(cluster: Cluster)
 
 
 @scenario()
-async def test_instance_leaves_a_member_that_accepts_no_new_connections(cluster: Cluster) -> None:
+async def test_only_the_poll_leaves_a_member_that_accepts_no_new_connections(
+    cluster: Cluster,
+) -> None:
     async with running(cluster) as instance:
         transport, reader = instance.db.transport, instance.feed._reader
         stopping, dial = transport.ordered_endpoints()[0], transport.dial
@@ -230,4 +240,55 @@ async def test_instance_leaves_a_member_that_accepts_no_new_connections(cluster:
             reader.disconnect()
             await asyncio.sleep(BEAT_SECONDS)
         assert attempts.call_count == 2
-        assert transport.ordered_endpoints()[0] is not stopping
+        assert transport.ordered_endpoints()[0] is stopping
+        await instance.feed.next()
+        await instance.leader.put(b"shop/a", b"1")
+        assert await instance.feed.next(0.1)
+
+
+@scenario()
+async def test_change_arrives_without_waiting_for_a_heartbeat(cluster: Cluster) -> None:
+    async with running(cluster) as instance:
+        await instance.feed.next()
+        for number in range(5):
+            await instance.leader.put(b"shop/a", b"%d" % number)
+            assert await instance.feed.next(0.1)
+
+
+@pytest.mark.parametrize(("may_be_worker", "lifetime"), [(True, 0.1), (False, BEAT_SECONDS)])
+def test_address_returns_as_soon_as_another_worker_exits(
+    may_be_worker: bool, lifetime: float
+) -> None:
+    async def work(cluster: Cluster) -> None:
+        async with (
+            running(cluster, may_be_worker=may_be_worker) as instance,
+            store(instance.leader) as other,
+        ):
+            for _ in range(3):
+                async with other.register("web", "127.0.0.1:1", instance="a"):
+                    await asyncio.sleep(lifetime)
+                await asyncio.sleep(0.3)
+                assert instance.record.lease == instance.registration.id
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize("may_be_worker", [True, False])
+def test_deregistration_ends_a_drain_that_a_plain_deletion_keeps(may_be_worker: bool) -> None:
+    async def work(cluster: Cluster) -> None:
+        async with running(cluster, may_be_worker=may_be_worker) as instance:
+            value = instance.record.value
+            drained = mark_draining(value)
+            await instance.leader.call("put", t.PutRequest(KEY, drained, ignore_lease=True))
+            await instance.delete()
+            await asyncio.sleep(BEAT_SECONDS)
+            assert instance.record.value == drained
+
+            transport: Any = instance.db.transport
+            with contextlib.closing(await transport.dial(transport.endpoints[0], 1)) as connection:
+                connection.post(b"DELETE /v1/%b HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n" % KEY)
+                assert await connection.status() == 204
+            await asyncio.sleep(BEAT_SECONDS)
+            assert instance.record.value == value
+
+    run_scenario(work, 1)
