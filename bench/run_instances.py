@@ -31,7 +31,7 @@ from kvstore.client.recipes.config_feed import BaseConfigFeed
 from kvstore.client.recipes.probe import ProbeResult
 from kvstore.client.recipes.turns import Turns
 from kvstore.client.transport.aio import AsyncConnection, AsyncEndpoint, AsyncTransport
-from kvstore.client.transport.pool import CONNECT_SECONDS
+from kvstore.client.transport.dials import CONNECT_SECONDS
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.errors import KvError
@@ -45,6 +45,8 @@ STARTING_MAX: Final = 16
 """Few instances connect together, so that a slow machine only prolongs the start."""
 HANDSHAKES_MAX: Final = 16
 """Real instances have their own cores. Here, more TLS handshakes would time each other out."""
+TLS_GROUP: Final = "prime256v1"
+"""P-256. Some systems prefer P-384, whose handshakes cost four to six times as much."""
 
 T = TypeVar("T")
 counters: Final = Counter[str]()
@@ -88,6 +90,7 @@ class HostTransport(AsyncTransport):
             streams = await asyncio.open_connection(
                 endpoint.host, endpoint.port, ssl=endpoint.context, local_addr=(self.host, 0)
             )
+        counters["connections"] += 1
         connection = CountedConnection(*streams, f"{endpoint.host}:{endpoint.port}")
         connection.ip = endpoint.ip = endpoint.host
         return connection
@@ -169,6 +172,8 @@ def _print_counters() -> None:
 async def main(options: argparse.Namespace, tokens: Sequence[str]) -> None:
     """Start the instances at a steady rate, and run until the input ends."""
     context = ssl.create_default_context(cafile=options.ca) if options.ca else None
+    if context is not None:
+        context.set_ecdh_curve(TLS_GROUP)
     starting = asyncio.Semaphore(STARTING_MAX)
     asyncio.get_running_loop().add_reader(sys.stdin, _print_counters)
     async with asyncio.TaskGroup() as tasks:

@@ -20,7 +20,7 @@ from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, bus
 from bench.parts.secure import write_certificates
 from bench.systems import System, free_first_port, ours
 
-SIZES: Final = (250, 500, 1_000, 1_500, 2_000, 3_000)
+SIZES: Final = (1_000, 2_000, 3_000)
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
@@ -30,7 +30,7 @@ One process runs the product's client code for many instances of `kvstore run --
 --health`, with TLS and the default TTL of {TTL_SECONDS} s. A service has {CLIENTS_PER_SERVICE}
 instances and one token. One shared value changes, and every instance drains and restarts in its
 turn. Then the three members restart in turn. They share the cores with the instances, which
-open at most 16 connections at a time."""
+open at most 16 connections at a time. The TLS key exchange uses the group P-256."""
 
 
 class Run(NamedTuple):
@@ -44,6 +44,8 @@ class Run(NamedTuple):
     late_in_change: int
     late_in_restart: int
     expired_in_restart: int
+    connections_in_restart: int
+    stop_seconds: float
     lag_seconds: float
 
     @property
@@ -82,8 +84,8 @@ def run(base_dir: Path, instances: int) -> Run:
             delivery = time.monotonic() - began if fleet.wait_for("version 1") else None
             turns = time.monotonic() - began if fleet.wait_for("runs 1") else None
             late, registered = fleet.count("late"), data.registrations()
-            for position in range(len(system.urls)):
-                rolling_restart.restart_node(system, position)
+            connections = fleet.count("connections")
+            stops = [rolling_restart.restart_node(system, each) for each in range(len(system.urls))]
             # A missed renewal shows only when the TTL ends.
             time.sleep(TTL_SECONDS + 2)
             return Run(
@@ -95,6 +97,8 @@ def run(base_dir: Path, instances: int) -> Run:
                 late_in_change=late,
                 late_in_restart=fleet.count("late") - late,
                 expired_in_restart=instances - len(registered & data.registrations()),
+                connections_in_restart=fleet.count("connections") - connections,
+                stop_seconds=max(stops),
                 lag_seconds=fleet.count("lag ms") / 1000,
             )
 
@@ -119,8 +123,7 @@ def section_of(runs: Sequence[Run]) -> Section:
     table = Table(
         header=["Instances", *(f"{each.instances:,}" for each in runs)],
         rows=[[name, *(each[name] for each in columns)] for name in columns[0]],
-        caption="A renewal is late if its instance had to assume that the registration expired. "
-        "The generator makes all TLS handshakes on one core, which limits the rolling restart.",
+        caption="A renewal is late if its instance had to assume that the registration expired.",
     )
     messages = runs[0].messages_per_minute
     goal = Goal(
@@ -149,6 +152,8 @@ def _cells(result: Run) -> dict[str, str]:
         "start and change: late renewals": f"{result.late_in_change:,}",
         "rolling restart: late renewals": f"{result.late_in_restart:,}",
         "rolling restart: expired registrations": f"{result.expired_in_restart:,}",
+        "rolling restart: new connections": f"{result.connections_in_restart:,}",
+        "rolling restart: longest stop, s": _seconds(result.stop_seconds),
         "generator's longest lag, s": _seconds(result.lag_seconds),
     }
 
