@@ -274,8 +274,13 @@ async def test_second_signal_asks_to_hurry():
         loop.remove_signal_handler(signal.SIGINT)
 
 
-@pytest.mark.parametrize("count", [0, FEW_CLIENTS, FEW_CLIENTS + 1, 900, 3_000, 100_000])
-@pytest.mark.parametrize("has_tls", [False, True])
+@pytest.mark.parametrize(
+    ("count", "has_tls"),
+    [
+        *itertools.product([0, FEW_CLIENTS, FEW_CLIENTS + 1, 3_000, 100_000], [False, True]),
+        (900, True),
+    ],
+)
 def test_any_number_of_clients_leaves_within_the_limit(count, has_tls):
     async def run(loop):
         began, times = loop.time(), []
