@@ -44,7 +44,7 @@ def arguments_of(unit: str, replacements: dict[str, str]) -> list[str]:
 
 def create_client(site: Site, name: str) -> Path:
     """Run the guide's commands that create a role and its client configuration."""
-    commands = rf"(?m)^\$ kvstore ((?:role \S+|init client \./prod) {name}\b[^#\n]*)"
+    commands = rf"(?m)^\$ kvstore (init client \./prod {name}\b[^#\n]*)"
     (block,) = (
         each
         for each in GUIDE.split("```")

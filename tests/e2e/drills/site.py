@@ -26,6 +26,12 @@ PREFIX: Final = "config/shop/"
 KNOWN_KEY: Final = f"{PREFIX}known"
 PAUSE_SECONDS: Final = 0.3
 _DEPLOYMENT: Final = "operations/deployment.md"
+_FORMER_CLIENT: Final = (
+    "kvstore role add shop",
+    "kvstore role grant-permission shop read --prefix config/shop/",
+    "kvstore init client ./prod shop --role shop --expires 90d",
+)
+"""The guide's ``init client --read``, for releases before 0.8.0, which lack that option."""
 _OF_A_BUSY_HOST: Final = (*SLOW_DISK_IDS, "leader-changes", "member-slow", "own-clock-differs")
 """Findings about the load of the test, rather than about the drill."""
 
@@ -120,7 +126,8 @@ class Site:
         [init, *_], client, *_ = blocks(_DEPLOYMENT, "Create a cluster")
         if self._is_upgraded:
             source = self.directory / "former"
-            init, *client = [f"PYTHONPATH=former {line}" for line in (init, *client)]
+            commands = (init, *_FORMER_CLIENT, *client[1:])
+            init, *client = [f"PYTHONPATH=former {line}" for line in commands]
         self.operator.run([init])
         if is_previous_release:
             # The previous release's `init` did not write this setting, and its members reject it.
