@@ -12,7 +12,7 @@ import pytest
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.programs.delivery.folder import File, Folder
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor
-from kvstore.types.redaction import MASK
+from kvstore.types.policy import MASK
 
 SECRET = "hunter2hunter2"
 MODES = {"restart": (None, False), "signal": (signal.SIGHUP, False), "watch": (None, True)}
