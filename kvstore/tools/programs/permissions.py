@@ -1,4 +1,4 @@
-"""The permissions of files and the rights of users, as plain values."""
+"""The permissions of files and the users that they apply to, as plain values."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ class Installer:
         """The manifest that is on disk."""
 
     def _suffix(self, folder: str) -> str:
-        """Return the suffix that tells this manifest's temporary files from all others."""
+        """Return the suffix that only this manifest's temporary files have."""
         if not self._is_exclusive:
             return ""
         return ".tmp" + digest_of(os.fsencode(f"{folder}/{self.state.only}"))[:8]

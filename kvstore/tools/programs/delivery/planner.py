@@ -208,8 +208,10 @@ class Planner:
         if entry.recognizes(old) and entry.is_adopted:
             plan.copies[adopted_name(name)] = old.private_copy()
             return replace(entry, original=digest_of(old.content))
-        is_first = original is None and not (entry.is_written or entry.is_adopted)
-        if is_first or _have_same_content(original, old):
+        is_first = not (entry.is_written or entry.is_adopted)
+        # A killed process may have restored the original without recording that.
+        is_original = is_first or entry.original == digest_of(old.content)
+        if (is_original and original is None) or _have_same_content(original, old):
             copy, entry = original_name(name), replace(entry, original=digest_of(old.content))
         else:
             copy = edited_name(name)
@@ -236,7 +238,7 @@ class Planner:
         elif entry.is_adopted:
             self._retire_adopted(name, entry, old)
         elif not entry.is_written:
-            plan.staying[name] = "kvstore did not write it"
+            self._release(name, entry, old)
         elif original is None:
             self._remove(name, entry, old)
         else:
@@ -254,7 +256,7 @@ class Planner:
             if entry.is_written and copies:
                 self._restore(name, entry, old, copies[0])
             else:
-                plan.staying[name] = "it was there before its key"
+                self._release(name, entry, old)
         elif view.is_cached:
             self._retain(name, entry, "the cached values may be outdated")
         elif not trust.can_recreate(state, state.user, name, old.permissions):
@@ -274,6 +276,13 @@ class Planner:
         if original is not None and original.is_readable:
             self._plan.copies[adopted_name(name)] = original.private_copy()
             self._plan.discards.append(original_name(name))
+
+    def _release(self, name: str, entry: Entry, old: DiskFile) -> None:
+        """Leave a file to the user, with the mode that it had before a secret key matched it."""
+        self._plan.staying[name] = "kvstore did not write it"
+        mode = entry.with_mode_of(old).open_mode
+        if mode != old.mode and self._is_own(entry) and not entry.is_written:
+            self._plan.modes[name] = DiskFile(old.content, old.permissions.with_mode(mode))
 
     def _retain(self, name: str, entry: Entry, reason: str) -> None:
         self._retained[name] = entry

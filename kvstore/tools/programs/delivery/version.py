@@ -30,7 +30,7 @@ Files: TypeAlias = Mapping[str, File]
 
 @dataclass(frozen=True)
 class Origin:
-    """The source of a version, which tells a deleted key from one that the version never had.
+    """The source of a version, which distinguishes a deleted key from one that it never had.
 
     Attributes:
         keys: The first layer that has each key, by relative key.

@@ -203,7 +203,7 @@ def test_temporary_files_of_live_processes_stay(
     os.utime(old, (0, 0))
     rename = os.replace
 
-    def install_meanwhile(*arguments: Any, **options: Any) -> None:
+    def install_concurrently(*arguments: Any, **options: Any) -> None:
         monkeypatch.setattr(os, "replace", rename)
         deliver(root, {}, b"q/")
         Folder(root / "d").install({"c": File(b"")})
@@ -211,7 +211,7 @@ def test_temporary_files_of_live_processes_stay(
 
     deliver(root, {"d/b": "1"})
     monkeypatch.setattr(locks, "WAIT_SECONDS", 0)
-    monkeypatch.setattr(os, "replace", install_meanwhile)
+    monkeypatch.setattr(os, "replace", install_concurrently)
     deliver(root, {"d/b": "2"})
     assert (root / "d/b").read_text() == "2"
     assert recent.exists()

@@ -169,7 +169,7 @@ class History:
             if ".kvstore-" in name:
                 assert (file.mode, file.uid) == (0o600, SERVICE), name
 
-    def perhaps_kill(self) -> dict[str, int]:
+    def perhaps_kill(self) -> dict[str, Any]:
         return self.rng.choice([{}, {"kill_after": self.rng.randrange(20)}])
 
     # --- Steps ---
@@ -239,13 +239,14 @@ def check_history(workers: Workers, root: Path, seed: int) -> None:
     assert history.contents() == history.users | keys
 
 
-@pytest.mark.parametrize("seed", range(12))
+# Seed 42 rolls back a secret that equals a file, and 45 is killed after it restores an original.
+@pytest.mark.parametrize("seed", [*range(10), 42, 45])
 def test_folder_follows_the_model(workers: Workers, root: Path, seed: int) -> None:
     check_history(workers, root, seed)
 
 
 @pytest.mark.search
-@pytest.mark.parametrize("seed", range(12, 120))
+@pytest.mark.parametrize("seed", range(46, 120))
 def test_folder_follows_the_model_with_more_seeds(workers: Workers, root: Path, seed: int) -> None:
     check_history(workers, root, seed)
 
