@@ -49,6 +49,8 @@ from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.tools.gitops.sources import DIRTY, SourcePoller
 from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.gitops.validation import check_plan
+from kvstore.tools.rollout.api import RolloutApi
+from kvstore.tools.rollout.kept_files import check_deletions
 from kvstore.tools.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
 from kvstore.types import InstanceReport
 from kvstore.util.quoting import some_of
@@ -192,6 +194,9 @@ def _wait(
     )
     listed = some_of(list(map(escape_text, names)))
     print_status(f"applied by {counted(len(names), 'instance')}: {listed}")
+    changes = [each.for_rollout() for each in plan.changes]
+    for warning in check_deletions(RolloutApi(store.transport), plan.prefix, changes):
+        print_status(f"warning: {escape_text(warning)}")
 
 
 class Written(NamedTuple):

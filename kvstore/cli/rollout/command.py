@@ -53,6 +53,7 @@ from kvstore.tools.rollout.api import RolloutApi, after_takeover
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.driver import Driver
 from kvstore.tools.rollout.follower import Follower, approval_hint
+from kvstore.tools.rollout.kept_files import check_deletions
 from kvstore.tools.rollout.wait import no_instances
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
@@ -200,7 +201,7 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
         return 0
     stored = store(dry_run=False).rollout
     assert stored is not None, "response has no rollout"
-    return _detached(stored) if options["detach"] else _drive(api, stored, options["check"])
+    return _detached(api, stored) if options["detach"] else _drive(api, stored, options["check"])
 
 
 @rollout.command(forms=("simple", "json"))
@@ -244,7 +245,7 @@ def resume(client: Client, prefix: bytes, check: str, no_check: bool, detach: bo
     api = RolloutApi(client.transport)
     paused = _select(run(api.status(prefix)).rollouts, prefix)
     if not paused.in_progress:
-        return _nothing_to_resume(paused)
+        return _nothing_to_resume(api, paused)
     if paused.has_check and not (check or no_check):
         raise click.UsageError(
             "this rollout was started with --check, and the command is not stored: "
@@ -259,7 +260,7 @@ def resume(client: Client, prefix: bytes, check: str, no_check: bool, detach: bo
             no_check=no_check,
         )
         paused = run(after_takeover(api, lambda: api.update(request), _say))
-    return _detached(paused) if detach else _drive(api, paused, check)
+    return _detached(api, paused) if detach else _drive(api, paused, check)
 
 
 @rollout.command(forms=("simple",))
@@ -404,10 +405,10 @@ def _select(rollouts: Sequence[t.Rollout], prefix: bytes, *, latest: bool = Fals
     return max(matches, key=lambda each: each.revision)
 
 
-def _detached(stored: t.Rollout) -> int:
+def _detached(api: RolloutApi, stored: t.Rollout) -> int:
     """Say what happens next to a rollout that the leader drives."""
     if not stored.in_progress:
-        return _concluded(stored)
+        return _concluded(api, stored)
     print(approval_hint(stored) if stored.awaits_approval else "the leader drives the rollout")
     print(_follow_hint(stored))
     return 0
@@ -436,31 +437,33 @@ def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
                 print_status(f"the rollout is paused unless it has ended; {resume_hint(stored)}")
                 run(driver.pause())
             raise
-    return _exit_status(ended)
+    return _exit_status(api, ended)
 
 
-def _nothing_to_resume(last: t.Rollout) -> int:
+def _nothing_to_resume(api: RolloutApi, last: t.Rollout) -> int:
     """Give the result only to a caller that names its prefix, as after ``--detach``."""
     when = f" at {timestamp(last.time)}" if last.time else ""
     notice = f"{_NONE_IN_PROGRESS}; start one with 'kvstore rollout DIR'. The last one ended{when}"
     if click.get_current_context().get_parameter_source("prefix") is ParameterSource.DEFAULT:
         raise click.ClickException(f"{notice}: {outcome_of(last)}")
     print_status(f"{notice}:")
-    return _concluded(last)
+    return _concluded(api, last)
 
 
-def _concluded(ended: t.Rollout) -> int:
+def _concluded(api: RolloutApi, ended: t.Rollout) -> int:
     """Report a rollout that this command has not followed."""
     if ended.unjudged:
         _warn(ended.unjudged)
-    return _exit_status(ended)
+    return _exit_status(api, ended)
 
 
-def _exit_status(ended: t.Rollout) -> int:
+def _exit_status(api: RolloutApi, ended: t.Rollout) -> int:
     if ended.state is not t.RolloutState.COMMITTED:
         raise click.ClickException(outcome_of(ended))
     if ended.reason:
         print(f"in total: {escape_text(ended.reason)}")
+    for warning in check_deletions(api, ended.prefix, ended.changes):
+        _warn(warning)
     print(outcome_of(ended))
     return 0
 
