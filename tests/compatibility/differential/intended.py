@@ -17,6 +17,19 @@ class Intended(NamedTuple):
     added: str = ""
 
 
+CORRECTED_STEPS: Final = {
+    "9f9a255b": {
+        # The address was missing until the next heartbeat of another worker.
+        "workers: the newest exits": "serving",
+        # Deregistering did not end a drain.
+        "deregistration: while drained": "serving",
+        "deregistration: restart": "serving",
+        # The program was stopped without a drain.
+        "late_reload: until the restart": "serving, drained",
+    },
+}
+"""The steps of ``lifecycles.py`` that a release got wrong, and their correct results."""
+
 INTENDED: Final[dict[str, list[Intended]]] = {
     "3d5b0532": [
         Intended(
