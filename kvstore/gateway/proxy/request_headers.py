@@ -16,8 +16,10 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.shared.http.trailers import read_trailers, trailer_lines
 
+_PATH_HEADERS: Final = frozenset({b"script_name", b"path_info"})
+"""gunicorn lets its proxy change the path with these, which would bypass a route's path rules."""
 _NOT_FORWARDED: Final = (
-    NOT_FORWARDED | HEADER_NAMES | {b"cdn-loop", b"expect", b"forwarded", b"host"}
+    NOT_FORWARDED | HEADER_NAMES | _PATH_HEADERS | {b"cdn-loop", b"expect", b"forwarded", b"host"}
 )
 _FORWARDED_HOST: Final = re.compile(rb"(?<=\nX-Forwarded-Host: )[^\r]*")
 _OWN_NAME: Final = b"kvstore-gateway"

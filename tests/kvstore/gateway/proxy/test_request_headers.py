@@ -5,8 +5,14 @@ import re
 import pytest
 
 from kvstore.gateway.auth.headers import ReservedHeaders
+from kvstore.gateway.config.route_parser import read_route
+from kvstore.gateway.dry_run import build_request_head
 from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.proxy.request_headers import GATEWAYS_MAX, forwarded_request_headers
+from kvstore.gateway.proxy.request_headers import (
+    GATEWAYS_MAX,
+    forwarded_request_headers,
+    forwarded_trailers,
+)
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.shared.http.request_head import RequestHead
 
@@ -42,3 +48,18 @@ def test_forwarding_loop_is_detected():
         rounds += 1
     assert (rounds, lines.status) == (GATEWAYS_MAX, 508)
     assert loop.startswith(b"other, kvstore-gateway")
+
+
+@pytest.mark.parametrize("name", ["SCRIPT_NAME", "script_name", "Path_Info"])
+@pytest.mark.parametrize("is_set", [False, True])
+def test_only_the_route_can_set_a_header_that_changes_the_path(name: str, is_set: bool) -> None:
+    rewrite = f"rewrite: {{headers: {{{name}: /route}}}}" if is_set else ""
+    policy = read_route("shop", f"service: shop\n{rewrite}".encode()).policy
+    head = build_request_head("GET", "http://shop/", [f"{name}: /client", "api_version: 2"])
+    decision = Decision("shop", "shop", (), b"/", policy)
+    lines = forwarded_request_headers(head, decision, None, ReservedHeaders(policy.without))
+    assert isinstance(lines, bytes)
+    assert b"/client" not in lines
+    assert b"api_version: 2" in lines
+    assert (f"{name}: /route".lower().encode() in lines.lower()) == is_set
+    assert forwarded_trailers(f"{name}: /client\r\n".encode(), policy) == b""
