@@ -140,9 +140,9 @@ class Dispatcher:
         """Choose an instance for a request, or return None if all have been tried."""
         group = self.balancer.group(decision.instances)
         if decision.affinity is None:
-            return group.choose(self.now(), self.draw(), tried)
+            return group.choose(self.now(), self.draw(), tried, decision.other_versions)
         self.traffic.on_sticky(decision.service)
-        return group.choose_sticky(self.now(), decision.affinity, tried)
+        return group.choose_sticky(self.now(), decision.affinity, tried, decision.other_versions)
 
     def with_working_version(
         self, decision: Decision, tried: Sequence[InstanceState]
@@ -159,7 +159,7 @@ class Dispatcher:
         working = [
             (weight, instances)
             for weight, instances in decision.other_versions
-            if group_of(instances).can_take_over(now, tried)
+            if weight and group_of(instances).can_take_over(now, tried)
         ]
         if not working:
             return decision, None
@@ -168,7 +168,9 @@ class Dispatcher:
         bounds = list(accumulate(weight for weight, _ in working))
         draw = self.draw() if affinity is None else affinity / AFFINITIES
         _, instances = working[bisect_right(bounds, draw * bounds[-1])]
-        return replace(decision, instances=instances), None
+        # The failing version has no share of this request, but its instances still count.
+        versions = (*decision.other_versions, (0, decision.instances))
+        return replace(decision, instances=instances, other_versions=versions), None
 
     def with_current_instances(
         self, decision: Decision, request: Request, address: bytes
@@ -193,7 +195,9 @@ class Dispatcher:
         if decision.affinity is not None:
             return None
         group = self.balancer.group(decision.instances)
-        return group.choose_with_room(self.now(), self.draw(), tried, has_room)
+        return group.choose_with_room(
+            self.now(), self.draw(), tried, has_room, decision.other_versions
+        )
 
     def on_shed(self, instance: ServiceInstance) -> None:
         """Count a request that was never sent, because this instance and its peers had no room.

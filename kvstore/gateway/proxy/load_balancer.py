@@ -6,7 +6,8 @@ so all candidates that accept connections are used. A status or a slow response 
 instance that only returns server errors or hangs rests (``resting.py``), unless most candidates do.
 
 A route's weights choose a version first. If all of its instances are ejected or rest, it yields to
-the service's other versions, except for its trials. If those fail too, the weights apply.
+the service's other versions, except for its trials. If those fail too, the weights apply. The
+failing instances of a version count as "most" only if that also holds across all weighted versions.
 
 A new instance may start with a part of its weight (``slow_start.py``), and any instance may limit
 its concurrent requests (``request_limit.py``).
@@ -43,6 +44,7 @@ from kvstore.gateway.proxy import slow_start
 from kvstore.gateway.proxy.request_limit import RequestLimit, limit_of
 from kvstore.gateway.proxy.resting import ERRORS_MIN, Responses, Rest
 from kvstore.gateway.proxy.trials import TrialSchedule, private_memory
+from kvstore.gateway.routing.policy import Versions
 from kvstore.shared.http.client import Pool, TlsOptions
 from kvstore.shared.http.h2.client import Http2Pool
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
@@ -192,10 +194,20 @@ class InstanceState:
 
 
 class InstanceGroup:
-    """The instances that can serve a request."""
+    """The instances that can serve a request.
 
-    def __init__(self, states: Sequence[InstanceState]) -> None:
-        self._states = states
+    Args:
+        states: The instances.
+        group_of: Returns the group of one of the other ``versions`` that share a route's requests.
+    """
+
+    def __init__(
+        self,
+        states: Sequence[InstanceState],
+        group_of: Callable[[Sequence[ServiceInstance]], InstanceGroup],
+    ) -> None:
+        self.states = states
+        self._group_of = group_of
         self._bounds = _weight_bounds(states)
         self._preferred: dict[int, InstanceState] = {}
         """The first instance in the ranking, by affinity."""
@@ -208,7 +220,7 @@ class InstanceGroup:
     def health(self) -> Health:
         """The best health among the instances."""
         best = Health.FAILING
-        for state in self._states:
+        for state in self.states:
             if not state.health:
                 return state.health
             best = min(best, state.health)
@@ -216,7 +228,7 @@ class InstanceGroup:
 
     def can_serve(self, now: float, affinity: int | None, tried: Collection[InstanceState]) -> bool:
         """Return whether an untried instance is neither ejected nor resting for this client."""
-        for state in self._states:
+        for state in self.states:
             if state.ejected_until > now or state.is_starting or state in tried:
                 continue
             if not state.rest.is_resting or (affinity is not None and state.rest.spares(affinity)):
@@ -235,15 +247,15 @@ class InstanceGroup:
         return next((each for each in self._usable(now, tried) if each.rest.take_trial(now)), None)
 
     def _usable(self, now: float, tried: Collection[InstanceState]) -> Iterator[InstanceState]:
-        for state in self._states:
+        for state in self.states:
             if state.ejected_until <= now and not state.is_starting and state not in tried:
                 yield state
 
     def choose(
-        self, now: float, draw: float, tried: Collection[InstanceState]
+        self, now: float, draw: float, tried: Collection[InstanceState], versions: Versions = ()
     ) -> InstanceState | None:
         """Choose an instance, or return None if all have been tried."""
-        states = self._states
+        states = self.states
         if len(states) <= 1:
             return states[0] if states and states[0] not in tried else None
         if self._has_slow_start and now >= self._shares_due_at:
@@ -257,13 +269,13 @@ class InstanceGroup:
         if second.in_flight < first.in_flight and second.share >= first.share:
             first = second
         is_usable = first.ejected_until <= now and not first.is_starting and first not in tried
-        if is_usable and (not first.rest.errors or self._admits(first, now)):
+        if is_usable and (not first.rest.errors or self._admits(first, now, versions)):
             return first
-        untried = self._candidates(now, tried)
+        untried = self._candidates(now, tried, versions)
         if tried:
             untried = [state for state in untried if not state.is_down] or untried
         # The leading digits selected the unusable instance, so they would select its neighbor.
-        return _draw(self._without_resting(untried, now), draw * 251 % 1)
+        return _draw(self._without_resting(untried, now, versions), draw * 251 % 1)
 
     def choose_with_room(
         self,
@@ -271,70 +283,106 @@ class InstanceGroup:
         draw: float,
         tried: Collection[InstanceState],
         has_room: Callable[[RequestLimit | None], bool],
+        versions: Versions = (),
     ) -> InstanceState | None:
         """Choose an instance that is below its limit, or return None if there is none."""
-        untried = self._without_resting(self._candidates(now, tried), now)
+        untried = self._without_resting(self._candidates(now, tried, versions), now, versions)
         return _draw([state for state in untried if has_room(state.limit)], draw)
 
     def choose_sticky(
-        self, now: float, affinity: int, tried: Collection[InstanceState]
+        self, now: float, affinity: int, tried: Collection[InstanceState], versions: Versions = ()
     ) -> InstanceState | None:
         """Choose the instance for a sticky client, or return None if all have been tried."""
         if self._has_slow_start and now >= self._shares_due_at:
             self._update_shares(now)
         first = self._preferred.get(affinity)
-        if first is None and self._states:
-            first = min(self._states, key=partial(_distance, affinity))
+        if first is None and self.states:
+            first = min(self.states, key=partial(_distance, affinity))
             self._preferred[affinity] = first
         if first is None:
             return None
         is_usable = first.ejected_until <= now and not first.is_starting and first not in tried
         rest = first.rest
-        if is_usable and (not rest.errors or rest.spares(affinity) or self._admits(first, now)):
+        if is_usable and (
+            not rest.errors or rest.spares(affinity) or self._admits(first, now, versions)
+        ):
             return first
-        untried = self._without_resting(self._candidates(now, tried), now)
+        untried = self._without_resting(self._candidates(now, tried, versions), now, versions)
         return min(untried, key=partial(_distance, affinity), default=None)
 
     def _update_shares(self, now: float) -> None:
         self._shares_due_at = now + _SHARES_SECONDS
-        for state in self._states:
+        for state in self.states:
             state.share = state.share_at(now)
-        shares = [state.share for state in self._states]
+        shares = [state.share for state in self.states]
         if shares != self._shares:
-            self._shares, self._bounds = shares, _weight_bounds(self._states)
+            self._shares, self._bounds = shares, _weight_bounds(self.states)
             self._preferred.clear()
 
-    def _admits(self, state: InstanceState, now: float) -> bool:
+    def _admits(self, state: InstanceState, now: float, versions: Versions) -> bool:
         """Return whether an instance whose last response was a server error gets a request."""
-        return not state.rest.is_resting or state.rest.take_trial(now) or self._most_fail(now)
+        rest = state.rest
+        return not rest.is_resting or rest.take_trial(now) or self._holds(_most_fail, now, versions)
 
-    def _without_resting(self, states: list[InstanceState], now: float) -> list[InstanceState]:
+    def _without_resting(
+        self, states: list[InstanceState], now: float, versions: Versions
+    ) -> list[InstanceState]:
         """Omit the resting instances, unless they are needed."""
         others = [state for state in states if not state.rest.is_resting]
-        return others if 0 < len(others) < len(states) and not self._most_fail(now) else states
+        if 0 < len(others) < len(states) and not self._holds(_most_fail, now, versions):
+            return others
+        return states
 
-    def _most_fail(self, now: float) -> bool:
-        """Return whether most candidates return only server errors, so that none rests."""
-        candidates = self._candidates(now, ())
-        return 2 * sum(state.rest.errors >= ERRORS_MIN for state in candidates) > len(candidates)
-
-    def _candidates(self, now: float, tried: Collection[InstanceState]) -> list[InstanceState]:
+    def _candidates(
+        self, now: float, tried: Collection[InstanceState], versions: Versions
+    ) -> list[InstanceState]:
         """Return the untried instances that may get a request."""
-        best = Health.FAILING
-        for each in self._states:
-            if each.health is Health.PASSING and each.ejected_until <= now and not each.is_down:
-                best = Health.PASSING
-                break
-            if each.health is not Health.FAILING:
-                # A passing instance that is ejected or down is no better than a starting one.
-                best = Health.STARTING
-        wanted = _WANTED[best]
-        states = [each for each in self._states if each.health in wanted]
+        states = _healthiest(self.states, now)
         available = [state for state in states if state.ejected_until <= now]
-        if 2 * len(available) < len(states):
-            available = [each for each in states if not each.is_down] or states
+        if not available or self._holds(_most_are_ejected, now, versions):
+            available = _listening(states)
         untried = [state for state in available if state not in tried]
         return untried or [state for state in states if state not in tried]
+
+    def _holds(
+        self, test: Callable[[list[InstanceState], float], bool], now: float, versions: Versions
+    ) -> bool:
+        """Return whether a test holds for this group, and also together with the other versions."""
+        if not test(_healthiest(self.states, now), now):
+            return False
+        others = [state for _, instances in versions for state in self._group_of(instances).states]
+        return not others or test(_healthiest({*self.states, *others}, now), now)
+
+
+def _healthiest(states: Collection[InstanceState], now: float) -> list[InstanceState]:
+    """Return the instances whose health checks let them get requests."""
+    best = Health.FAILING
+    for each in states:
+        if each.health is Health.PASSING and each.ejected_until <= now and not each.is_down:
+            best = Health.PASSING
+            break
+        if each.health is not Health.FAILING:
+            # A passing instance that is ejected or down is no better than a starting one.
+            best = Health.STARTING
+    wanted = _WANTED[best]
+    return [each for each in states if each.health in wanted]
+
+
+def _listening(states: list[InstanceState]) -> list[InstanceState]:
+    return [each for each in states if not each.is_down] or states
+
+
+def _most_are_ejected(states: list[InstanceState], now: float) -> bool:
+    return 2 * sum(state.ejected_until > now for state in states) > len(states)
+
+
+def _most_fail(states: list[InstanceState], now: float) -> bool:
+    """Return whether most candidates return only server errors, so that none rests."""
+    if _most_are_ejected(states, now):
+        candidates = _listening(states)
+    else:
+        candidates = [state for state in states if state.ejected_until <= now]
+    return 2 * sum(state.rest.errors >= ERRORS_MIN for state in candidates) > len(candidates)
 
 
 class LoadBalancer:
@@ -516,7 +564,8 @@ class LoadBalancer:
             if len(self._groups) >= _GROUP_CACHE_SIZE_MAX:
                 self._groups.clear()
             current = [self._current(instance) for instance in instances]
-            group = InstanceGroup([self.of(each) for each in current if accepts_requests(each)])
+            states = [self.of(each) for each in current if accepts_requests(each)]
+            group = InstanceGroup(states, self.group)
             cached = self._groups[id(instances)] = (instances, group)
         return cached[1]
 

@@ -33,6 +33,8 @@ class Split:
     ) -> None:
         self.timers, self.rng, self._disconnects = Timers(), random.Random(1), disconnects
         self.dispatcher = Process("gateway", self.timers, self.rng).dispatcher
+        self.broken: list[str] = []
+        self.failures = 0
         sticky = "sticky: address" if is_sticky else ""
         route = read_route("split", f"targets: [{', '.join(targets)}]\n{sticky}".encode())
         instances = [
@@ -51,10 +53,12 @@ class Split:
         attempts = Attempts(self.dispatcher)
         attempts.begin(decision)
         version = attempts.instance[0]
-        if version in failing and self._disconnects:
+        fails = version in failing or attempts.instance in self.broken
+        self.failures += fails
+        if fails and self._disconnects:
             attempts.end("connection lost")
         else:
-            attempts.complete(500 if version in failing else 200)
+            attempts.complete(500 if fails else 200)
         return version
 
     def load(self, seconds: int, failing: str, *headers: str) -> Counter[str]:
@@ -101,6 +105,30 @@ async def test_version_yields_neither_to_weight_0_nor_to_another_service(disconn
     counts = Split(A, standby, "{service: shop}", disconnects=disconnects).load(10, "a")
     assert counts["a"] > 220
     assert counts["b"] == 0
+
+
+@each_failure
+@pytest.mark.parametrize("is_sticky", [False, True])
+@pytest.mark.parametrize(
+    ("other", "broken", "are_avoided"),
+    [
+        (B, "a0 a1", True),
+        (B, "a0 a1 a2 b0", True),
+        (B, "a0 a1 b0 b1", False),
+        ("{service: web, version: b, weight: 0}", "a0 a1", False),
+        ("{service: shop}", "a0 a1", False),
+    ],
+)
+async def test_majority_is_counted_across_the_weighted_versions(
+    other: str, broken: str, are_avoided: bool, is_sticky: bool, disconnects: bool
+) -> None:
+    split = Split(A, other, size=3, is_sticky=is_sticky, disconnects=disconnects)
+    split.broken = broken.split()
+    split.load(8, "")
+    split.failures = 0
+    split.load(4, "")
+    assert (split.failures < 15) == are_avoided
+    assert split.load(1, "", "X-Version: a") == {"a": 50}
 
 
 async def test_resting_canary_gets_a_trial_every_second() -> None:
