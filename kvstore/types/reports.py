@@ -273,6 +273,8 @@ class InstanceHealth(StoredRecord):
         last_traffic: Its requests and failures in the last 10, 20, 40 and 80 seconds before the
             rollout. Empty if a gateway or the member is older than version 0.7.0.
         is_drained: Whether it is draining or has no weight. Members before 0.10.0 do not set it.
+        is_standby: Whether the gateway's routes give its version no share. It is set only for an
+            affected instance, if the caller may read the routes, and never stored.
     """
 
     state: str = ""
@@ -288,6 +290,7 @@ class InstanceHealth(StoredRecord):
     is_sticky: bool = False
     last_traffic: list[Traffic] = []
     is_drained: bool = False
+    is_standby: bool = False
 
     @property
     def has_gateway(self) -> bool:

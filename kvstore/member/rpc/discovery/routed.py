@@ -1,4 +1,4 @@
-"""The services to which the gateway's routes send requests."""
+"""The services and versions to which the gateway's routes send requests."""
 
 import asyncio
 from collections.abc import Mapping
@@ -12,16 +12,46 @@ from kvstore.store.mvcc.keyrange import prefix_end
 ROUTES: Final = b"gateway/routes/"
 ROUTES_MAX: Final = 20_000
 
-_Targets: TypeAlias = Mapping[bytes, frozenset[str]]
-"""The services of each route, by its text."""
+
+class _Target(NamedTuple):
+    """A route's destination. An empty version stands for all."""
+
+    service: str
+    version: str
+    has_share: bool
+    is_used: bool
+
+
+_Targets: TypeAlias = Mapping[bytes, frozenset[_Target]]
+"""The targets of each route, by its text."""
 
 
 class Routing(NamedTuple):
-    """The number of stored routes, their services, and whether a limit cut off some."""
+    """The stored routes.
+
+    Attributes:
+        routes: Their number.
+        services: The services that they can send requests to.
+        more: Whether a limit cut off some.
+        weighted: The services and versions that have a share of some route's requests.
+        standby: Those that some route names, but gives no share.
+    """
 
     routes: int = 0
     services: frozenset[str] = frozenset()
     more: bool = False
+    weighted: frozenset[tuple[str, str]] = frozenset()
+    standby: frozenset[tuple[str, str]] = frozenset()
+
+    def avoids(self, service: str, version: str) -> bool:
+        """Return whether the routes send a service's traffic to its other versions.
+
+        A weight of 0 counts even if another route, such as a preview host, leads to the version.
+        """
+        if service not in self.services:
+            return False
+        has_share = (service, version) in self.weighted or (service, "") in self.weighted
+        return (service, version) in self.standby or not has_share
 
 
 class RoutedServices:
@@ -32,7 +62,7 @@ class RoutedServices:
         self._lock = asyncio.Lock()
         self._records: list[t.KeyValue] = []
         self._targets: _Targets = {}
-        self._services: frozenset[str] = frozenset()
+        self._routing = Routing()
 
     async def read(self) -> Routing:
         """Return the current routing. It does not authorize."""
@@ -41,17 +71,17 @@ class RoutedServices:
             page = await self._access.sliced(lambda budget: store.range(request, budget, 2**63))
             if page.kvs != self._records:
                 self._targets = await asyncio.to_thread(_parse, page.kvs, self._targets)
-                self._services = frozenset[str]().union(*self._targets.values())
+                self._routing = _routing_of(frozenset[_Target]().union(*self._targets.values()))
                 self._records = page.kvs
-            return Routing(page.count, self._services, page.more)
+            return self._routing._replace(routes=page.count, more=page.more)
 
 
 def _parse(records: list[t.KeyValue], known: _Targets) -> _Targets:
     values = (record.value for record in records)
-    return {text: known[text] if text in known else _services_of(text) for text in values}
+    return {text: known[text] if text in known else _targets_of(text) for text in values}
 
 
-def _services_of(text: bytes) -> frozenset[str]:
+def _targets_of(text: bytes) -> frozenset[_Target]:
     # Most members never need the gateway's parsers, which are slow to import.
     from kvstore.gateway.config.route_parser import read_route
 
@@ -59,4 +89,21 @@ def _services_of(text: bytes) -> frozenset[str]:
         route = read_route("route", text)
     except ConfigError:
         return frozenset()
-    return route.used_services
+    weighted = {(each.service, each.version) for each in route.targets if each.weight}
+    return frozenset(
+        _Target(
+            each.service,
+            each.version,
+            has_share=(each.service, each.version) in weighted or (each.service, "") in weighted,
+            is_used=each.service in route.used_services,
+        )
+        for each in route.targets
+    )
+
+
+def _routing_of(targets: frozenset[_Target]) -> Routing:
+    return Routing(
+        services=frozenset(each.service for each in targets if each.is_used),
+        weighted=frozenset((each.service, each.version) for each in targets if each.has_share),
+        standby=frozenset((each.service, each.version) for each in targets if not each.has_share),
+    )

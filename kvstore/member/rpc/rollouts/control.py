@@ -13,6 +13,7 @@ from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.authorization import STALE, AuthorContext
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
+from kvstore.member.rpc.discovery.routed import RoutedServices
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
@@ -75,7 +76,12 @@ class RolloutControl:
     ) -> None:
         self._access = access
         self._reader = partial(
-            StatusReader, access, index=index, states=states, gateways=GatewayReports()
+            StatusReader,
+            access,
+            index=index,
+            states=states,
+            gateways=GatewayReports(),
+            routed=RoutedServices(access),
         )
         self._kv = kv
         self._policies = policies

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
 from kvstore.member.rpc.departures import Departures
+from kvstore.member.rpc.discovery.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
@@ -51,11 +52,13 @@ class StatusReader:
         index: ReportIndex,
         states: States,
         gateways: GatewayReports,
+        routed: RoutedServices,
     ) -> None:
         self._access = access
         self._index = index
         self._states = states
         self._gateways = gateways
+        self._routed = routed
         self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
         self._visibility = Visibility(self._readable)
 
@@ -77,9 +80,12 @@ class StatusReader:
         reports, exits = await access.sliced(partial(self._list, request, keys, revision))
         instances = sorted(merged(reports, exits), key=lambda report: report.name)
         if registered := [each for each in instances if each.registration]:
+            # Only the choice of canaries needs the routes, and its requests name the changed keys.
+            reads_routes = request.keys and self._visibility.may_read([ROUTES])
+            routing = await self._routed.read() if reads_routes else Routing()
             read = t.RangeRequest(GATEWAYS, prefix_end(GATEWAYS))
             self._gateways.update((await access.read(read)).kvs)
-            await access.sliced(partial(self._add_health, request, registered))
+            await access.sliced(partial(self._add_health, request, registered, routing))
         visible = [rollout for rollout in rollouts if rollout.changes]
         header = access.backend.header(revision)
         skipped = self._visibility.skipped(request.prefix)
@@ -189,7 +195,11 @@ class StatusReader:
         )
 
     def _add_health(
-        self, request: t.RolloutStatusRequest, instances: list[t.InstanceReport], budget: Budget
+        self,
+        request: t.RolloutStatusRequest,
+        instances: list[t.InstanceReport],
+        routing: Routing,
+        budget: Budget,
     ) -> Sliced[None]:
         store = self._access.store
         for count, each in enumerate(instances, 1):
@@ -199,6 +209,7 @@ class StatusReader:
                 [state] = self._states([item])
                 each.health = self._gateways.health_of(store, each.registration, state)
                 each.health.is_drained = registered_status(item.key, item.value) == DRAINING
+                each.health.is_standby = each.affected and _is_standby(item, routing)
                 if not (request.own_checks or each.health.has_gateway):
                     each.health.state = ""
             else:
@@ -251,6 +262,16 @@ class StatusReader:
         record = self._access.store.get(key) if key and self._readable.covers(key) else None
         # A mapping may be merged with the one below it instead of replacing it.
         return record is not None and not _MAPPING.search(record.value[:4096])
+
+
+def _is_standby(registration: t.KeyValue, routing: Routing) -> bool:
+    if not routing.services:
+        return False
+    # A member without routes never imports the gateway.
+    from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+
+    entry = read_instance(registration.key, registration.value)
+    return isinstance(entry, ServiceInstance) and routing.avoids(entry.service, entry.version)
 
 
 def _is_near(stored: StoredRollout, prefix: bytes) -> bool:

@@ -132,7 +132,7 @@ def _uncovered_keys(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -
 
 def _preference(
     rollout: t.Rollout, instance: t.InstanceReport
-) -> tuple[bool, bool, bool, float, bytes]:
+) -> tuple[bool, bool, bool, bool, float, bytes]:
     """Return an instance's sort key.
 
     Healthy instances that get requests come first, so that a failure shows, and can be attributed
@@ -141,12 +141,13 @@ def _preference(
     """
     health = instance.health
     lacks_requests = instance.lacks_registration or instance.is_drained
+    is_standby = health is not None and health.is_standby
     is_starting = not instance.revision or instance.recycling
     is_unsettled = is_starting or bool(instance.error or instance.rollout)
     is_unhealthy = health is not None and health.state != t.HEALTH_PASSING
     failure_rate = health.failures / max(health.requests, 1) if health else 0
     tiebreaker = hashlib.blake2b(f"{rollout.id} {instance.id}".encode()).digest()
-    return lacks_requests, is_unsettled, is_unhealthy, failure_rate, tiebreaker
+    return lacks_requests, is_standby, is_unsettled, is_unhealthy, failure_rate, tiebreaker
 
 
 def _group_ids(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> dict[str, str]:
@@ -191,7 +192,9 @@ def _canary(
     if instance.health is None:
         return canary
     canary.was_registered = True
-    health = replace(instance.health, traffic=None, earlier_traffic=None, last_traffic=[])
+    health = replace(
+        instance.health, traffic=None, earlier_traffic=None, last_traffic=[], is_standby=False
+    )
     has_failures = health.is_failing or health.failures
     within_ms = LEFTOVER_MS if has_failures else IN_FLIGHT_MS
     if was_exposed(instance, rollout, status, within_ms):

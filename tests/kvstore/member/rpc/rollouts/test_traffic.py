@@ -189,3 +189,34 @@ async def test_record_keeps_the_counts_of_a_step_and_of_the_commit(cluster: Clus
     assert (await update(host, t.RolloutAction.STEP, step=1, reason="0 of 9")).reason == "0 of 9"
     await update(host, t.RolloutAction.COMMIT, reason="1 of 40")
     assert (await ended(host)).reason == "1 of 40"
+
+
+@scenario(size=1)
+async def test_listing_marks_a_version_without_a_share_if_routes_are_readable(
+    cluster: Cluster,
+) -> None:
+    host = await upgraded(cluster)
+    await report(host, service="shop")
+    await host.put(KEY.encode(), b'{"address":"host:80","version":"2"}')
+
+    async def is_standby(**options: Any) -> bool:
+        [instance] = (await status(host, b"shop/", keys=[b"shop/a"], **options)).instances
+        assert instance.health is not None
+        return instance.health.is_standby
+
+    assert not await is_standby()
+    old, new = "{service: shop, version: 1}", "{service: shop, version: 2, weight: %d}"
+    for targets, expected in (
+        ("{service: mail}", False),
+        (f"{old}, {new % 1}", False),
+        (f"{{service: shop}}, {new % 0}", False),
+        (old, True),
+        (f"{old}, {new % 0}", True),
+    ):
+        await host.put(b"gateway/routes/shop", f"targets: [{targets}]".encode())
+        assert await is_standby() == expected, targets
+    await host.put(b"gateway/routes/preview", f"host: preview\ntargets: [{new % 1}]".encode())
+    assert await is_standby()
+    await add_user(host, "ann", (READ, b"s", b"t"))
+    await enable(host)
+    assert not await is_standby(caller=await log_in(host, "ann"))

@@ -24,12 +24,19 @@ def test_only_peer_of_a_missing_canary_is_not_a_new_service() -> None:
 
 
 @pytest.mark.parametrize("drained", "abc")
-def test_drained_instance_is_chosen_last(drained: str) -> None:
+@pytest.mark.parametrize(
+    "idle",
+    [
+        t.InstanceHealth(t.HEALTH_PASSING, is_drained=True),
+        t.InstanceHealth(t.HEALTH_PASSING, is_standby=True),
+    ],
+)
+def test_instance_without_traffic_is_chosen_last(drained: str, idle: t.InstanceHealth) -> None:
     instances = []
     for name in "abc":
         # Only an instance that gets requests can fail some.
         serving = t.InstanceHealth(t.HEALTH_PASSING, requests=100, failures=1)
-        health = t.InstanceHealth(t.HEALTH_PASSING, is_drained=True) if name == drained else serving
+        health = idle if name == drained else serving
         instances.append(t.InstanceReport(name, applied_revision=1, affected=True, health=health))
     status, rollout = t.RolloutStatusResponse(instances=instances), t.Rollout(steps=["2", "100%"])
     rollout.canaries = choose(rollout, 1, status)
