@@ -17,6 +17,11 @@ _SYNONYMS: Final = (
 )
 """Names that other programs use for the same action, with the most likely command first."""
 
+ROUTE_ADVICE: Final = (
+    "store a route with 'kvstore gateway apply -f FILE'; 'kvstore gateway apply --help' has an "
+    "example, and 'kvstore gateway get' and 'delete' list and remove routes"
+)
+
 _COMMANDS: Final = {
     "check": "use 'etcdctl check perf' or 'etcdctl check datascale', which work with kvstore; "
     "'kvstore endpoint health --cluster' checks that all members respond",
@@ -49,6 +54,7 @@ _COMMANDS: Final = {
     ),
     **dict.fromkeys(("du", "df", "usage", "size"), "use 'kvstore top --once'"),
     "validate": "use 'kvstore policy set PREFIX --schema FILE'",
+    **dict.fromkeys(("route", "routes"), ROUTE_ADVICE),
     "apikey": "use 'kvstore gateway consumer add NAME' for a gateway's API key, "
     "or 'kvstore token create NAME' for access to the store",
 }

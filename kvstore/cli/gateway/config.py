@@ -69,12 +69,16 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
 
     Each file defines a route named after the file, or a consumer or issuer if it is in a directory
     named consumers or issuers. Stored documents that have no file are left unchanged. For example,
-    routes/web.yaml:
+    routes/web.yaml adds a route that forwards shop.example.com/api/cart to the service web as
+    /v1/cart, with an added header:
 
     \b
       service: web
       host: shop.example.com
-      path: /api
+      path: /api/*
+      rewrite:
+        path: /v1/*
+        headers: {x-site: shop}
       rate_limit: {requests: 100, per: 1m}
     """  # noqa: D301 - click does not wrap a paragraph that follows \b.
     documents = read_files(paths)

@@ -225,3 +225,16 @@ def test_conflicting_route_is_stored_with_a_warning(
         code, _, err = run("gateway", "apply", "-f", str(tmp_path / f"{name}.yaml"))
         assert code == 0
         assert (warning in err) == warns
+
+
+@pytest.mark.parametrize("guess", ["route add", "gateway route add --path /a", "gateway routes -h"])
+def test_guessed_command_leads_to_a_working_example(run, db, guess):
+    code, _, err = run(*guess.split())
+    assert code == 2
+    assert "'kvstore gateway apply --help'" in err
+    paragraphs = run("gateway", "apply", "--help")[1].decode().split("\n\n")
+    db.put("gateway/routes/web", next(each for each in paragraphs if "rewrite:" in each))
+    db.put("services/web/1", "10.0.0.7:80")
+    out = run("gateway", "explain", "GET", "http://shop.example.com/api/cart")[1]
+    assert b"GET /v1/cart" in out
+    assert b"x-site: shop" in out
