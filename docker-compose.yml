@@ -37,6 +37,8 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER_TOKEN: kvstore-compose
   ETCD_AUTO_COMPACTION_RETENTION: ${RETENTION:-0}
   KVSTORE_AUTO_COMPACTION_NEAR_QUOTA: ${COMPACT_NEAR_QUOTA:-false}
+  KVSTORE_INTERNAL_LOCAL_PAGES_ONLY: "1" # without authentication, reject the pages of other sites
+  ETCD_CORS: ${CORS:-} # except for these origins
   ETCD_ENABLE_DISTRIBUTED_TRACING: ${TRACING:-false}
   ETCD_DISTRIBUTED_TRACING_ADDRESS: jaeger:4318
   ETCD_DISTRIBUTED_TRACING_SAMPLING_RATE: 1000000 # trace every request in this demo

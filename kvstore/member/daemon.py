@@ -56,6 +56,7 @@ from kvstore.member.server.server import ClientServer
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.member.shutdown import leave, stop_on_signals
 from kvstore.member.start_notice import StartNotice, wait_started
+from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
@@ -369,7 +370,12 @@ def _client_server(
         limits,
         metrics.render,
         new_budget,
-        AccessRules(config.host_whitelist, config.cors, browsers),
+        AccessRules(
+            config.host_whitelist,
+            config.cors,
+            browsers,
+            local_pages_only=bool(os.environ.get(LOCAL_PAGES_ONLY)),
+        ),
         tls.client,
         Handlers(service, limits.watch_bytes_max, new_budget, limits.fields_max),
         ClockBudget(node.clock, READING_SECONDS),

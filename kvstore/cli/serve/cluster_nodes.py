@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,6 +15,7 @@ from kvstore.cli.common.import_path import runs_from_checkout
 from kvstore.cli.serve.processes import NodeProcess, port_is_free
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, KvError, KvstoreError
+from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
 
 HOST: Final = "127.0.0.1"
 CLIENT_PORTS: Final = (2379, 22379, 32379)
@@ -122,8 +124,9 @@ def check_ports(nodes: Sequence[LocalNode]) -> None:
 
 def start(nodes: Sequence[LocalNode], extra: Sequence[str] = ()) -> list[NodeProcess]:
     """Start all nodes, appending ``extra`` to each command line."""
+    environ = {**os.environ, LOCAL_PAGES_ONLY: "1"}
     return [
-        NodeProcess(node.name, [*serve_arguments(node, nodes), *extra], node.log_path)
+        NodeProcess(node.name, [*serve_arguments(node, nodes), *extra], node.log_path, environ)
         for node in nodes
     ]
 

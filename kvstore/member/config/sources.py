@@ -20,6 +20,7 @@ from kvstore.member.config.setting import Setting, check_range, clamp
 from kvstore.member.config.tls import tls_warnings
 from kvstore.member.config.unsupported import EXPERIMENTAL, UNSUPPORTED, check_unsupported
 from kvstore.shared.http.addresses import is_https
+from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
 
 PREFIXES: Final = ("KVSTORE_", "ETCD_")
 """Environment variable prefixes, in order of precedence."""
@@ -156,6 +157,8 @@ def load(
         warnings += [warning] if warning else []
         check_range(setting, value, raw.source)
         values[field] = value
+    if environ.get(LOCAL_PAGES_ONLY):
+        values.setdefault("cors", "")  # Only an explicit * admits every site.
     try:
         config = ServerConfig(**values)
     except ConfigError as error:
@@ -230,7 +233,7 @@ def _from_environ(environ: Mapping[str, str]) -> dict[str, RawValue]:
 
 def _unknown_variables(environ: Mapping[str, str]) -> list[str]:
     """Warn but do not fail: Kubernetes sets KVSTORE_PORT and others for a kvstore Service."""
-    known = set(CLIENT_VARIABLES)
+    known = {*CLIENT_VARIABLES, LOCAL_PAGES_ONLY}
     for flag in ("config-file", *rows(), *UNSUPPORTED):
         known.update(variables(flag))
     return [

@@ -31,6 +31,9 @@ def reject_forged(
 ) -> None:
     """Reject a write or a WebSocket from an untrusted page that uses the browser's credentials.
 
+    In a development cluster without authentication, being on the developer's machine is the only
+    credential, so other sites may not read either.
+
     Args:
         method: The request's method.
         path: Its path.
@@ -42,6 +45,13 @@ def reject_forged(
     Raises:
         KvError: The request is rejected, or a header is malformed.
     """
+    if not has_auth and (site := access.rejected_site(method, headers)) is not None:
+        message = (
+            f"cross-origin request rejected: the origin {site!r} may not use a development "
+            "cluster without authentication; add it to --cors"
+        )
+        hint = "Run 'kvstore cluster -- --cors=ORIGIN', or set CORS=ORIGIN for Docker Compose"
+        raise HttpStatusError(403, Code.PERMISSION_DENIED, message, hint=hint)
     origin = access.untrusted_origin(headers)
     if origin is None or is_read(method, headers):
         return

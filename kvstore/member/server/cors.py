@@ -11,7 +11,7 @@ from multidict import MultiMapping, istr
 
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.console.csrf import CsrfPolicy, private
-from kvstore.shared.http.origins import foreign_origin, is_own_origin
+from kvstore.shared.http.origins import foreign_origin, is_link, is_own_origin, remote_origin
 
 ALL: Final = "*"
 
@@ -36,14 +36,22 @@ class AccessRules:
         hosts: Comma-separated host names and addresses to serve, or ``*``.
         origins: Comma-separated origins whose scripts may read responses, or ``*``.
         browsers: Recognizes requests from the web console.
+        local_pages_only: Whether to reject the pages of other sites, unless ``origins`` has them.
     """
 
     def __init__(
-        self, hosts: str = ALL, origins: str = ALL, browsers: CsrfPolicy = _BROWSERS
+        self,
+        hosts: str = ALL,
+        origins: str = ALL,
+        browsers: CsrfPolicy = _BROWSERS,
+        *,
+        local_pages_only: bool = False,
     ) -> None:
         self._hosts = _names(hosts)
         self._origins = _names(origins)
-        self._listed = frozenset(name.strip() for name in origins.split(",")) - {ALL, ""}
+        names = frozenset(name.strip() for name in origins.split(","))
+        self._listed = names - {ALL, ""}
+        self._local_pages_only = local_pages_only and ALL not in names
         self.browsers = browsers
         self.is_open = self._hosts is None and self._origins is None
         """Whether everything is allowed, so the checks can be skipped."""
@@ -82,6 +90,13 @@ class AccessRules:
         As in CORS, ``*`` does not extend to credentials.
         """
         origin = foreign_origin(headers)
+        return None if origin in self._listed else origin
+
+    def rejected_site(self, method: str, headers: MultiMapping[str]) -> str | None:
+        """Return the origin of a page that may not use a cluster without authentication."""
+        if not self._local_pages_only or is_link(method, headers):
+            return None
+        origin = remote_origin(headers)
         return None if origin in self._listed else origin
 
     def head(self, head: bytes, headers: MultiMapping[str]) -> bytes:

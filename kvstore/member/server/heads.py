@@ -44,6 +44,7 @@ READ_HEADERS: Final = (
     "if-",
     "last-event-id:",
     "origin:",
+    "referer:",
     "sec-",
     "transfer-encoding:",
     "upgrade:",

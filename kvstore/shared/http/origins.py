@@ -10,12 +10,20 @@ from urllib.parse import urlsplit
 
 from multidict import MultiMapping, istr
 
+from kvstore.shared.http.addresses import is_loopback
+
 OTHER_SITES: Final = ("same-site", "cross-site")
 """The values of ``Sec-Fetch-Site`` for a page on another origin."""
 
+LOCAL_PAGES_ONLY: Final = "KVSTORE_INTERNAL_LOCAL_PAGES_ONLY"
+"""The variable that makes the members of a development cluster reject other sites' pages."""
+
+_DESTINATION: Final = istr("Sec-Fetch-Dest")
 _FORWARDED_HOST: Final = istr("X-Forwarded-Host")
 _HOST: Final = istr("Host")
+_MODE: Final = istr("Sec-Fetch-Mode")
 _ORIGIN: Final = istr("Origin")
+_REFERER: Final = istr("Referer")
 _SITE: Final = istr("Sec-Fetch-Site")
 _UPGRADE: Final = istr("Upgrade")
 
@@ -36,6 +44,33 @@ def foreign_origin(headers: MultiMapping[str]) -> str | None:
     if origin is None:
         return "null" if headers.get(_SITE) in OTHER_SITES else None
     return None if is_own_origin(origin, headers) else origin
+
+
+def remote_origin(headers: MultiMapping[str]) -> str | None:
+    """Like ``foreign_origin``, but also return None for a page on the browser's own machine."""
+    origin = foreign_origin(headers)
+    if origin is None:
+        return None
+    if _ORIGIN not in headers:
+        # Requests for images, scripts and frames have no Origin.
+        if headers.get(_SITE) == "same-site" and _is_local(f"//{headers.get(_HOST, '')}"):
+            return None
+        origin = "/".join(headers.get(_REFERER, origin).split("/")[:3])
+    return None if _is_local(origin) else origin
+
+
+def _is_local(url: str) -> bool:
+    try:
+        host = urlsplit(url).hostname or ""
+    except ValueError:
+        return False
+    return is_loopback(host) or host.endswith(".localhost")  # RFC 6761 §6.3
+
+
+def is_link(method: str, headers: MultiMapping[str]) -> bool:
+    """Check whether a browser follows a link or redirect, whose response only its user sees."""
+    is_top_level = headers.get(_DESTINATION, "document") == "document"
+    return is_read(method, headers) and headers.get(_MODE) == "navigate" and is_top_level
 
 
 def is_own_origin(origin: str | None, headers: MultiMapping[str]) -> bool:

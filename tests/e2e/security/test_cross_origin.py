@@ -7,10 +7,16 @@ import ssl
 from base64 import b64encode
 from contextlib import closing
 from http.client import HTTPConnection, HTTPSConnection
+from pathlib import Path
 
 import pytest
 
+from kvstore.cli.serve import cluster_nodes
+from kvstore.cli.serve.processes import stop_all
+from kvstore.client import Client
+from tests.e2e.cluster import free_ports
 from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.processes import wait_for
 from tests.support.certificates import Authority
 
 pytestmark = pytest.mark.e2e
@@ -107,3 +113,29 @@ def test_certificate_writes_only_from_trusted_origins(
         credential = {} if request is PREFLIGHT else token
         assert send(url, request, headers | credential | {"Origin": OTHER}, tls)[0] == success
     assert send(url, ("OPTIONS", "/etcdserverpb.KV/Put", ""), {"Origin": OTHER}, tls)[0] == 403
+
+
+@pytest.mark.long
+def test_local_cluster_rejects_other_sites_until_it_has_authentication(tmp_path: Path) -> None:
+    client_port, peer_port = free_ports(2)
+    [node] = cluster_nodes.plan(tmp_path, [client_port], [peer_port])
+    url, processes = node.client_url, cluster_nodes.start([node], ["--bcrypt-cost=4"])
+    try:
+        wait_for("a leader", lambda: cluster_nodes.ask(node).leads or None, 60)
+        with Client([url], timeout=60) as client:
+            client.put("a/b", "0")
+            for request in (TXN, PUT, PREFLIGHT, UPGRADE, ("GET", "/v1/kv/a/b", "")):
+                headers = SOCKET if request is UPGRADE else {}
+                status, body = send(url, request, headers | {"Origin": OTHER})
+                assert status == 403
+                assert "--cors" in body
+                assert send(url, request, headers | {"Origin": "http://localhost:1"})[0] in (
+                    101,
+                    200,
+                )
+            link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
+            assert send(url, ("GET", "/ui/", ""), link)[0] == 200
+            add_users(client)
+        assert send(url, TXN, {"Origin": OTHER, "Authorization": f"Bearer {log_in(url)}"})[0] == 200
+    finally:
+        stop_all(processes)
