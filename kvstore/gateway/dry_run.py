@@ -27,7 +27,7 @@ from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_rou
 from kvstore.gateway.discovery.instances import SERVICES, read_instance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.explain import STARTING, Explanation, explain
-from kvstore.gateway.routing.conflicts import route_conflicts
+from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable

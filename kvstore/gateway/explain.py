@@ -26,10 +26,10 @@ from kvstore.gateway.path_normalization import PathError, parts_of, split_target
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.reach.conflicts import route_conflicts
+from kvstore.gateway.reach.report import deletion_warnings, diversion_warnings
 from kvstore.gateway.routing.availability import by_name_advice
-from kvstore.gateway.routing.conflicts import route_conflicts
 from kvstore.gateway.routing.cors import preflight_of
-from kvstore.gateway.routing.exposure import deletion_warnings
 from kvstore.gateway.routing.matchers import host_of, shown
 from kvstore.gateway.routing.policy import Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute
@@ -115,7 +115,7 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
         instances: The instances of the relevant services.
         sent: The forwarded request, or None.
         warnings: The services that deleting the route would expose, a 503 behind a denial, the
-            route's conflicts and guards, and a version that yields its share.
+            route's conflicts and guards, a diverted call, and a version that yields its share.
     """
 
     route: str
@@ -159,9 +159,10 @@ def explain(
     service, rejection, sent = "", None, None
     caller, groups = (consumer.name, consumer.groups) if consumer else (None, ())
     is_denied = rules and table.access_policy(decision) and not rules.allow(caller, groups)
-    warnings = deletion_warnings(table, [matched])
-    involved = {matched, decision.route}
-    warnings += [each.message for each in route_conflicts(table) if each.names & involved]
+    warnings = deletion_warnings(table, [matched]) if rules else []
+    warnings += [each.message for each in route_conflicts(table, {matched, decision.route})]
+    if matched and not is_public:
+        warnings += diversion_warnings(table, table.routes.by_name[matched], host_of(head))
     if isinstance(decision, GatewayError):
         rejection = decision
         if is_denied:

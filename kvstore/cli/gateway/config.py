@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.consequences import print_warnings, warn_about_rollouts
 from kvstore.cli.common.dry_run import check_message, dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -35,8 +35,10 @@ from kvstore.gateway.config.document_types import (
     name_of,
 )
 from kvstore.gateway.config.older_gateways import NewField, new_fields
-from kvstore.tools.common.consequences import KeyChanges, Reader
-from kvstore.tools.common.consequences.gateway import public_service_notes
+from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.tools.common.consequences import KeyChanges, Reader, warnings_for
+from kvstore.tools.common.consequences.gateway import route_plan
+from kvstore.tools.common.consequences.reader import checked
 from kvstore.tools.common.permissions import check_writable
 from kvstore.types import Compare, RequestOp
 
@@ -83,7 +85,7 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     """  # noqa: D301 - click does not wrap a paragraph that follows \b.
     documents = read_files(paths)
     store = Store(client.transport)
-    _warn_about_files(store, documents)
+    _print_consequences(store, documents)
     revisions = write(store, documents)
     if not wait:
         return 0
@@ -99,7 +101,7 @@ def diff(client: Client, paths: tuple[Path, ...]) -> int:
     documents = read_files(paths)
     store = Store(client.transport)
     stored = read_documents(store, documents)
-    _warn_about_files(store, documents)
+    _print_consequences(store, documents)
     changed = False
     for key, data in documents.items():
         item = stored.get(key)
@@ -147,15 +149,16 @@ def delete(
 ) -> int:
     """Delete documents atomically; fail if any does not exist.
 
-    Warns if this exposes a service or revokes credentials. Use --dry-run to check first.
+    Reports who gains or loses access. Use --dry-run to check first.
     """
     store = Store(client.transport)
     keys = {_key_of(name): name for name in names}
-    warn_about(store.transport, KeyChanges.of((encoded(key), None) for key in keys))
     if dry_run:
         _require_existing(store, keys)
         check_writable(store.transport, map(str.encode, keys))
         check_message(client, [key.encode() for key in keys], message)
+    _print_consequences(store, dict.fromkeys(keys))
+    if dry_run:
         print(*(f"would delete {name_of(key)}" for key in keys), sep="\n")
         return 0
     with writing(store, keys):
@@ -168,10 +171,13 @@ def delete(
     return wait_until_applied(store, dict.fromkeys(keys, done)) if wait else 0
 
 
-def _warn_about_files(store: Store, documents: Mapping[str, bytes]) -> None:
+def _print_consequences(store: Store, documents: Mapping[str, bytes | None]) -> None:
     changes = KeyChanges.of((encoded(key), data) for key, data in documents.items())
-    warn_about(store.transport, changes)
-    for note in public_service_notes(Reader.of(store.transport), changes):
+    reader = Reader.of(store.transport)
+    print_warnings(warnings_for(reader, changes))
+    warn_about_rollouts(store.transport, changes)
+    question = "whether this makes a service public" if changes.puts else "who loses access"
+    for note in checked(question, route_plan(reader, changes), ROUTES):
         print(f"note: {note}", file=sys.stderr)
 
 

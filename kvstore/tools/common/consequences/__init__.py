@@ -8,10 +8,12 @@ works with etcd and older members. A check that cannot read what it needs report
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
 from typing import Final, TypeAlias
 
 from kvstore import types as t
+from kvstore.errors import KvError
 from kvstore.tools.common.consequences.changes import Delete, KeyChanges, Put
 from kvstore.tools.common.consequences.keys import key_warnings, lease_warnings
 from kvstore.tools.common.consequences.reader import Reader
@@ -61,11 +63,21 @@ def _warnings(reader: Reader, action: Action, with_readers: bool) -> Iterable[st
 
 
 def summary_of(reader: Reader, action: Action) -> list[str]:
-    """Describe whom a change to users, roles, tokens or issuers concerns; empty for other actions.
+    """Describe whom a change to users, roles, tokens, issuers or routes concerns, if any.
 
     Raises:
         KvError: The action would fail with this error.
     """
+    if isinstance(action, KeyChanges) and action.touches(b"gateway/routes/"):
+        from kvstore.tools.common.consequences.gateway import route_plan
+
+        # The warnings say why the routes cannot be read.
+        with suppress(KvError):
+            lines = list(route_plan(reader, action))
+            summary = [f"would change access: {line}" for line in lines[:WARNINGS_MAX]]
+            if len(lines) > WARNINGS_MAX:
+                summary.append(f"would change access through {len(lines)} routes in all")
+            return summary
     from kvstore.tools.common.consequences.access_summary import access_summary
 
     return access_summary(reader, action)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, TypeAlias, TypeVar
 
 from kvstore import types as t
-from kvstore.client import Item, KvError
+from kvstore.client import Item, KvError, prefix_end
 from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
@@ -20,12 +20,13 @@ from kvstore.gateway.config.last_known_good import last_valid_value, search_hist
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
 from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import build_table
+from kvstore.gateway.reach.access import Prober
+from kvstore.gateway.reach.conflicts import bypassing_routes, unused_routes
+from kvstore.gateway.reach.report import ReachReport
 from kvstore.gateway.routing.availability import has_instance, unavailable_error
-from kvstore.gateway.routing.conflicts import route_conflicts
-from kvstore.gateway.routing.exposure import exposure_warnings, publication_notes
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.consequences.changes import KeyChanges
-from kvstore.tools.common.consequences.reader import Reader, checked
+from kvstore.tools.common.consequences.reader import KEYS_MAX, Reader, checked
 from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_names
 
 D = TypeVar("D")
@@ -36,9 +37,9 @@ _TOKEN_SUBJECT: Final = "token subject"  # noqa: S105 - a label
 
 def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     """Yield the warnings about changing keys under ``gateway/``."""
+    conflicts = ", or whether the routes conflict with others" if changes.puts else ""
     for question, warnings, needs in (
-        ("whether this exposes a service", _route_warnings, ROUTES),
-        ("whether the routes conflict with others", _conflict_warnings, ROUTES),
+        (f"whether this exposes a service{conflicts}", _route_warnings, ROUTES),
         ("whether the routes have instances", _unavailable_routes, SERVICES.decode()),
         ("whether all gateways support these fields", _older_gateway_warnings, GATEWAYS),
         ("whether the routes read claim headers", _unverified_claims, ROUTES),
@@ -49,14 +50,14 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         yield from checked(question, map(escape_text, warnings(reader, changes)), needs)
 
 
-def public_service_notes(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    """Yield a note for each service that becomes public. That is often intended, so no warning."""
+def route_plan(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    """Yield the intended effect of each changed route.
 
-    def notes() -> Iterator[str]:
-        if after := _documents(reader, changes, ROUTES, read_route)[1]:
-            yield from map(escape_text, publication_notes(routing_table(reader), after))
-
-    return checked("whether this makes a service public", notes(), ROUTES)
+    Raises:
+        KvError: The routes cannot be read.
+    """
+    if changes.under(reader, ROUTES.encode()):
+        yield from map(escape_text, _reach_report(reader, changes).plan())
 
 
 def compaction_warnings(reader: Reader, revision: int) -> Iterator[str]:
@@ -139,38 +140,49 @@ def _invalid_documents(reader: Reader, changes: KeyChanges) -> Iterator[str]:
 
 
 def _route_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    before, after = _documents(reader, changes, ROUTES, read_route)
-    # Only a route that has allow, or has no valid version, can have protected a service.
-    changed = changes.under(reader, ROUTES.encode())
-    existing = {_name(key, ROUTES) for key, (old, _) in changed.items() if old is not None}
-    if any(name not in before or before[name].policy.rules for name in existing & after.keys()):
-        yield from exposure_warnings(routing_table(reader), after)
-
-
-def _conflict_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     puts = [put for put in changes.puts if put.key.startswith(ROUTES.encode())]
-    if not puts:
+    changed = changes.under(reader, ROUTES.encode())
+    if not (puts or changed):
         return
     written = {_name(put.key, ROUTES) for put in puts}
-    changed = _documents(reader, changes, ROUTES, read_route)[1]
     try:
-        table = routing_table(reader).with_routes(changed)
+        report = _reach_report(reader, changes)
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
             # A team that may not read all routes still learns of conflicts among those it writes.
-            own = build_table({put.key: put.resolve(reader) for put in puts})
-            yield from _conflicts_involving(own, written, changed)
+            own = {put.key: put.resolve(reader) for put in puts if put.key not in changed}
+            routes = _documents(reader, changes, ROUTES, read_route)[1]
+            prober = Prober(build_table(own).with_routes(routes))
+            conflicts = *unused_routes(prober, written), *bypassing_routes(prober, routes)
+            yield from (each.message for each in conflicts)
         raise
-    yield from _conflicts_involving(table, written, changed)
+    yield from report.warnings(written)
 
 
-def _conflicts_involving(
-    table: RoutingTable, written: Collection[str], changed: Collection[str]
-) -> Iterator[str]:
-    for conflict in route_conflicts(table):
-        # An open path below a protected one may be intended, so only a change repeats that warning.
-        if not conflict.names.isdisjoint(written if conflict.never_applies else changed):
-            yield conflict.message
+def _reach_report(reader: Reader, changes: KeyChanges) -> ReachReport:
+    reports = reader.once(_new_report_cache)
+    key = tuple(changes.under(reader, ROUTES.encode()).items())
+    if key not in reports:
+        routes = _documents(reader, changes, ROUTES, read_route)[1]
+        reports[key] = ReachReport(routing_table(reader), routes, _registered_services(reader))
+    return reports[key]
+
+
+def _new_report_cache(_: Reader) -> dict[object, ReachReport]:
+    return {}
+
+
+def _registered_services(reader: Reader) -> set[str] | None:
+    """Return the names under ``services/``, or None if they cannot all be read."""
+    request = t.RangeRequest(SERVICES, prefix_end(SERVICES), KEYS_MAX, keys_only=True)
+    try:
+        page = reader.read(request, t.RangeResponse)
+    except KvError as error:
+        if ErrorKind.PERMISSION_DENIED.matches(error):
+            return None
+        raise
+    names = {_name(pair.key, SERVICES.decode()).partition("/")[0] for pair in page.kvs}
+    return None if page.more else names - {""}
 
 
 def _unavailable_routes(reader: Reader, changes: KeyChanges) -> Iterator[str]:

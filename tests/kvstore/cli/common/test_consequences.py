@@ -25,6 +25,11 @@ PROTECTED = OPEN + "allow: {groups: [staff], consumers: [bob, 'id:eve']}\n"
 ROUTE = "gateway/routes/invoices"
 EXPOSED = "route invoices exposes service billing: any client can then "
 BY_NAME = f"{EXPOSED}call it by name, except on --listen-public"
+CLOSED = (
+    "changing route invoices blocks calls by name to service billing: any internal client loses "
+    "access to service billing at /* through billing.internal/*; to admit callers, add a route "
+    "with by_name: true and its own allow"
+)
 LAST = "service web loses its last available instance: gateways respond to its requests with 503"
 ISSUER = "issuer: https://id.test\naudience: shop\nkeys: []\n"
 
@@ -95,7 +100,7 @@ def test_restoring_an_open_version_of_a_route_warns(warned, db):
     opened, protected = db.put(ROUTE, OPEN), db.put(ROUTE, PROTECTED)
     assert f"changing {BY_NAME}" in warned(f"history {ROUTE} --restore {opened}")
     assert db.get(ROUTE).text == OPEN
-    assert warned(f"history {ROUTE} --restore {protected}") == []
+    assert warned(f"history {ROUTE} --restore {protected}") == [CLOSED]
 
 
 def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
@@ -109,8 +114,21 @@ def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
         db.put(ROUTE, PROTECTED)
         assert run("gateway", "diff", "-f", str(file))[2].count("warning: changing") == 2
         assert warned(command) == expected
-    assert warned(f"put {ROUTE} {shlex.quote(PROTECTED)}") == []
+    assert warned(f"put {ROUTE} {shlex.quote(PROTECTED)}") == [CLOSED]
     assert warned(f"put {ROUTE} {shlex.quote(PROTECTED + '# a comment')}") == []
+
+
+def test_commands_and_the_console_share_the_plan(db, run):
+    db.put(ROUTE, f"host: a.test\n{OPEN}")
+    line = (
+        "deleting route invoices no longer lets any client reach service billing at /invoices/* "
+        "through a.test/invoices/*"
+    )
+    assert run("gateway", "delete", "invoices", "--dry-run")[2] == f"note: {line}\n"
+    deletion = KeyChanges(deletes=[Delete(ROUTE.encode())])
+    assert consequences.summary_of(Reader.of(db.transport), deletion) == [
+        f"would change access: {line}"
+    ]
 
 
 def test_renaming_a_route_warns_only_if_it_stops_being_one(db):

@@ -16,8 +16,9 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 
 MEMBER = "gateway/members/x"
 PUBLIC = (
-    "note: route {0} makes service {0} public: any client can reach it on --listen-public; for "
-    "calls between services only, use by_name: true\n"
+    "note: route {0} lets any client reach service {0} at {1} through a.test{1}; it makes service "
+    "{0} public: any client can reach it on --listen-public; for calls between services only, use "
+    "by_name: true\n"
 )
 
 
@@ -30,8 +31,8 @@ def instances(db):
 @pytest.fixture
 def folder(tmp_path):
     (tmp_path / "consumers").mkdir()
-    (tmp_path / "shop.yaml").write_text("path: /a\nservice: shop\n")
-    (tmp_path / "api.json").write_text('{"path": "/b", "service": "api"}')
+    (tmp_path / "shop.yaml").write_text("host: a.test\npath: /a\nservice: shop\n")
+    (tmp_path / "api.json").write_text('{"host": "a.test", "path": "/b", "service": "api"}')
     (tmp_path / "consumers" / "ada.yml").write_text("groups: [staff]\n")
     (tmp_path / "README.md").write_text("no document")
     return tmp_path
@@ -41,7 +42,7 @@ def test_directory_is_applied_atomically_and_changes_are_printed(run, db, folder
     assert run("gateway", "apply", "-f", str(folder)) == (
         0,
         b"routes/api created\nconsumers/ada created\nroutes/shop created\n",
-        PUBLIC.format("api") + PUBLIC.format("shop"),
+        PUBLIC.format("api", "/b") + PUBLIC.format("shop", "/a"),
     )
     items = list(db.items("gateway/"))
     assert {item.key for item in items} == {
@@ -51,16 +52,16 @@ def test_directory_is_applied_atomically_and_changes_are_printed(run, db, folder
     }
     assert len({item.revision for item in items}) == 1
     assert run("gateway", "diff", "-f", str(folder)) == (0, b"", "")
-    (folder / "shop.yaml").write_text("path: /c\nservice: shop\n")
+    (folder / "shop.yaml").write_text("host: a.test\npath: /c\nservice: shop\n")
     code, out, _ = run("gateway", "diff", "-f", str(folder / "shop.yaml"))
-    assert (code, out.decode().splitlines()[-4:]) == (
+    assert (code, out.decode().splitlines()[-5:]) == (
         1,
-        ["@@ -1,2 +1,2 @@", "-path: /a", "+path: /c", " service: shop"],
+        ["@@ -1,3 +1,3 @@", " host: a.test", "-path: /a", "+path: /c", " service: shop"],
     )
     assert run("gateway", "apply", "-f", str(folder))[1] == (
         b"routes/api unchanged\nconsumers/ada unchanged\nroutes/shop changed\n"
     )
-    assert run("gateway", "get", "shop")[1] == b"path: /c\nservice: shop\n"
+    assert run("gateway", "get", "shop")[1] == b"host: a.test\npath: /c\nservice: shop\n"
     assert run("gateway", "get")[1] == b"routes/api\nroutes/shop\nconsumers/ada\n"
 
 
@@ -93,7 +94,7 @@ def test_transaction_limit_counts_only_changed_documents(run, db, tmp_path):
 
 def test_wait_names_the_gateways_that_are_behind(run, db, folder):
     apply = ("gateway", "apply", "--wait", "--command-timeout=0.1", "-f", str(folder / "shop.yaml"))
-    assert run(*apply)[2] == PUBLIC.format("shop") + "no gateways are running\n"
+    assert run(*apply)[2] == PUBLIC.format("shop", "/a") + "no gateways are running\n"
     revision = db.get("gateway/routes/shop").revision
     record = '{"address": "b:80", "revisions": {"services/": 99, "gateway/routes/": %d}}'
     db.put(MEMBER, record % (revision - 1))
@@ -106,11 +107,11 @@ def test_wait_names_the_gateways_that_are_behind(run, db, folder):
 @pytest.mark.parametrize("value", ["true", "false"])
 def test_buffer_warns_unless_all_gateways_support_it(run, db, tmp_path, value):
     file = tmp_path / "shop.yaml"
-    file.write_text(f"service: shop\nbuffer: {value}\n")
+    file.write_text(f"host: a.test\nservice: shop\nbuffer: {value}\n")
     diff = ("gateway", "diff", "-f", str(file))
     assert "no gateway is running; if you start any older than 0.7.0" in run(*diff)[2]
     db.put("gateway/members/new/1", '{"knows_buffer": true}')
-    assert run(*diff)[2] == PUBLIC.format("shop")
+    assert run(*diff)[2] == PUBLIC.format("shop", "/*")
     db.put("gateway/members/old/1", "{}")
     for command in (
         ("gateway", "apply", "-f", str(file)),

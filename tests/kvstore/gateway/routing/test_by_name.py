@@ -12,8 +12,8 @@ from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
+from kvstore.gateway.reach.report import ReachReport, deletion_warnings
 from kvstore.gateway.routing.availability import timeout_error
-from kvstore.gateway.routing.exposure import deletion_warnings, publication_notes
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
 from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
@@ -137,8 +137,9 @@ def test_route_list_marks_it() -> None:
 )
 def test_only_the_first_public_route_of_a_service_is_noted(fields: str, is_public: bool) -> None:
     change = {"new": read_route("new", f"service: web\n{fields}".encode())}
-    assert len(publication_notes(table_of(new=CALLS, all=OTHERS["all"]), change)) == is_public
-    assert not publication_notes(table_of(site=OTHERS["site"]), change)
+    first = ReachReport(table_of(new=CALLS, all=OTHERS["all"]), change).plan()
+    assert "".join(first).count("makes service web public") == is_public
+    assert "public" not in "".join(ReachReport(table_of(site=OTHERS["site"]), change).plan())
 
 
 @pytest.mark.parametrize("service", ["cart", "Cart", "cart.v2"])

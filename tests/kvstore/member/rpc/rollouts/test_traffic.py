@@ -200,7 +200,10 @@ async def test_listing_marks_a_version_without_a_share_if_routes_are_readable(
     await host.put(KEY.encode(), b'{"address":"host:80","version":"2"}')
 
     async def is_standby(**options: Any) -> bool:
-        [instance] = (await status(host, b"shop/", keys=[b"shop/a"], **options)).instances
+        # Virtual time would not wait for the parser's thread.
+        inline = mock.AsyncMock(side_effect=lambda work, *arguments: work(*arguments))
+        with mock.patch("asyncio.to_thread", inline):
+            [instance] = (await status(host, b"shop/", keys=[b"shop/a"], **options)).instances
         assert instance.health is not None
         return instance.health.is_standby
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.gateway.routing.exposure import deletion_warnings
+from kvstore.gateway.reach.report import deletion_warnings
 from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
 
 ADMIN = f"host: a.test\npath: /admin/*\nservice: web\n{ALLOW}"

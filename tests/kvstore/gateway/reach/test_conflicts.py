@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import explain
-from kvstore.gateway.routing import conflicts
+from kvstore.gateway.reach import bypasses, conflicts
 from tests.kvstore.gateway.routing.support import ALLOW, table_of
 
 NEVER, OPENS = "route b can never apply", "route b has no allow"
@@ -31,6 +31,7 @@ def messages(**fields: str) -> list[str]:
         (f"by_name: true, {ALLOW}", "path: /api/*", OPENS),
         (f"host: a.test, {ALLOW}", "host: a.test, path: /checkout/*", OPENS),
         (f"path: /admin/*, {ALLOW}", "host: '*.test'", OPENS),
+        (f"by_name: true, {ALLOW}", "host: site.test", "route b bypasses the allow"),
     ],
 )
 def test_conflict_names_both_routes(a: str, b: str, start: str) -> None:
@@ -44,7 +45,7 @@ def test_conflict_names_both_routes(a: str, b: str, start: str) -> None:
     [
         (f"path: /admin/*, {ALLOW}", "path: /*"),
         (f"host: web, path: /admin/*, {ALLOW}", f"by_name: true, {ALLOW}"),
-        (f"by_name: true, {ALLOW}", "host: site.test"),
+        (f"by_name: true, {ALLOW}", "host: site.test, allow: {groups: [customers]}"),
         (f"methods: PUT, {ALLOW}", "methods: GET"),
         ("host: [web, web.internal]", "by_name: true"),
         ("host: a.test", "host: [a.test, b.test]"),
@@ -61,7 +62,7 @@ def test_several_routes_shadow_another_only_if_they_cover_every_depth() -> None:
 
 
 def test_routes_beyond_the_limit_are_reported_as_unchecked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(conflicts, "PAIRS_MAX", 1)
+    monkeypatch.setattr(bypasses, "PAIRS_MAX", 1)
     (message,) = messages(a=f"path: /a, {ALLOW}", b="path: /b", c="path: /c")
     assert message == "route c may replace an allow: service web has too many routes to check"
 

@@ -1,0 +1,110 @@
+"""The service, path and callers that the router gives a sample request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+from typing import NamedTuple
+
+from kvstore.gateway.discovery.catalog import KnownServices
+from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance
+from kvstore.gateway.reach.samples import Sample
+from kvstore.gateway.routing.matchers import shown
+from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Rules
+from kvstore.gateway.routing.routes import RouteTarget
+from kvstore.gateway.routing.table import RoutingTable
+from kvstore.util.quoting import noun_with_names
+
+
+class Access(NamedTuple):
+    """Where a request goes, and who may send it.
+
+    Attributes:
+        route: The route's name, or empty for a call by name without one.
+        services: The services that may receive it.
+        path: The forwarded path.
+        rules: The ``allow`` of the route and of its guards. A caller must pass all of them.
+        is_public: Whether public addresses serve it.
+    """
+
+    route: str
+    services: frozenset[str]
+    path: bytes
+    rules: frozenset[Rules]
+    is_public: bool
+
+    def exceeds(self, rules: Rules) -> bool:
+        """Return whether it admits a caller whom these rules reject."""
+        return not any(is_within(own, rules) for own in self.rules)
+
+    @property
+    def callers(self) -> str:
+        """A description of the clients that it admits."""
+        if not self.rules:
+            return "any client" if self.is_public else "any internal client"
+        allowed = " and also ".join(sorted(map(_allowed, self.rules)))
+        return allowed if self.is_public else f"{allowed} (internal)"
+
+    @property
+    def destination(self) -> str:
+        """A description of the services and the path."""
+        return f"{noun_with_names('service', sorted(self.services))} at {shown(self.path)}"
+
+
+class Prober:
+    """Routes samples as if every service had instances, since those come and go.
+
+    Args:
+        table: The routes.
+        services: The services that exist besides those of the routes.
+    """
+
+    def __init__(self, table: RoutingTable, services: Iterable[str] = ()) -> None:
+        targets = {target for route in table.routes.by_name.values() for target in route.targets}
+        instances = {}
+        for target in (*targets, *map(RouteTarget, services)):
+            name = f"v{target.version.encode().hex()}"
+            instance = ServiceInstance(target.service, name, "sample:1", version=target.version)
+            instances[SERVICES + f"{target.service}/{name}".encode()] = instance
+        catalog = KnownServices(table.services.suffix).changed(instances)
+        self.table = RoutingTable(catalog, table.routes, table.invalid)
+        self.routes = table.routes.by_name
+        self._results: dict[Sample, Access | None] = {}
+
+    @cached_property
+    def depth(self) -> int:
+        """How many further segments take a sample past exact paths such as ``/a/{x}/{y}``."""
+        paths = (route.conditions.path for route in self.routes.values())
+        return 1 + max((path.parts.count(None) for path in paths if not path.is_open), default=0)
+
+    def access(self, sample: Sample) -> Access | None:
+        """Return where a request goes, or None if the gateway rejects it for every caller."""
+        if sample not in self._results:
+            self._results[sample] = self._decide(sample)
+        return self._results[sample]
+
+    def _decide(self, sample: Sample) -> Access | None:
+        decision = self.table.decide(sample.head, 0, is_public=True)
+        is_public = isinstance(decision, Decision)
+        if not is_public:
+            decision = self.table.decide(sample.head, 0)
+        if not isinstance(decision, Decision):
+            return None
+        route = self.routes.get(decision.route)
+        services = route.used_services if route else frozenset([decision.service])
+        guards = [self.routes[name].policy.rules for name in decision.guards]
+        rules = frozenset(filter(None, (decision.policy.rules, *guards)))
+        return Access(decision.route, services, decision.target, rules, is_public)
+
+
+def is_within(inner: Rules, outer: Rules) -> bool:
+    """Return whether ``outer`` allows everyone whom ``inner`` does, whatever their groups are."""
+    is_subset = inner.consumers <= outer.consumers and inner.groups <= outer.groups
+    return is_subset or EVERY_CONSUMER in outer.consumers
+
+
+def _allowed(rules: Rules) -> str:
+    if EVERY_CONSUMER in rules.consumers:
+        return "any consumer"
+    kinds = ("consumer", rules.consumers), ("group", rules.groups)
+    return " or ".join(noun_with_names(noun, sorted(names)) for noun, names in kinds if names)

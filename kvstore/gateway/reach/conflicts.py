@@ -1,0 +1,124 @@
+"""Warnings about valid routes that defeat each other: one never applies, or bypasses another."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+import msgspec
+
+from kvstore.gateway.reach.access import Prober
+from kvstore.gateway.reach.bypasses import Bypass, BypassSearch
+from kvstore.gateway.reach.samples import common_requests, entrances_of
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.routing.table import RoutingTable
+from kvstore.util.quoting import noun_with_names
+
+
+class Conflict(msgspec.Struct, frozen=True, gc=False):
+    """A warning about a route.
+
+    Attributes:
+        others: The routes that it conflicts with.
+    """
+
+    route: str
+    others: tuple[str, ...]
+    problem: str
+
+    @property
+    def message(self) -> str:
+        """The text of the warning."""
+        return f"route {self.route} {self.problem}"
+
+
+def route_conflicts(table: RoutingTable, names: Collection[str] | None = None) -> list[Conflict]:
+    """Return the conflicts among a table's routes, or only those that involve some of them."""
+    prober = Prober(table)
+    names = prober.routes.keys() if names is None else names
+    return [*unused_routes(prober, names), *bypassing_routes(prober, names)]
+
+
+def unused_routes(prober: Prober, names: Collection[str]) -> Iterator[Conflict]:
+    """Yield the routes that never apply, if they or the routes that cause it are in ``names``."""
+    for _, route in sorted(prober.routes.items()):
+        conflict = _unused_for_calls(prober.table, route) or _shadowed(prober, route)
+        if conflict and any(name in names for name in (route.name, *conflict.others)):
+            yield conflict
+
+
+def bypassing_routes(
+    prober: Prober, names: Collection[str], before: Prober | None = None
+) -> Iterator[Conflict]:
+    """Yield the bypasses that involve one of ``names``, and that are new since ``before``."""
+    search = BypassSearch(prober)
+    earlier = BypassSearch(before) if before else None
+
+    def is_new(service: str, bypass: Bypass) -> bool:
+        if before is None or earlier is None:
+            return True
+        pair = bypass.access.route, bypass.protected
+        if bypass.is_taken and any(before.routes.get(it) != prober.routes[it] for it in pair):
+            return True
+        return earlier.find(service, *pair) != bypass
+
+    for service in sorted(prober.table.routes.closed):
+        for name, bypasses in search.of_service(service, names):
+            if bypasses is None:
+                problem = f"may replace an allow: service {service} has too many routes to check"
+                yield Conflict(name, (), problem)
+            else:
+                yield from _described(name, service, [it for it in bypasses if is_new(service, it)])
+
+
+def _described(name: str, service: str, bypasses: list[Bypass]) -> Iterator[Conflict]:
+    if others := tuple(each.protected for each in bypasses if each.is_taken):
+        problem = (
+            f"has no allow and takes requests from {noun_with_names('route', others)}, so any "
+            f"client can send them to service {service}; add allow unless that is intended"
+        )
+        yield Conflict(name, others, problem)
+    if spellings := [each for each in bypasses if not each.is_taken]:
+        # The rule for the longest path is the most telling example.
+        spellings.sort(key=lambda each: -len(each.access.path))
+        others = tuple(each.protected for each in spellings)
+        access = spellings[0].access
+        problem = (
+            f"bypasses the allow of {noun_with_names('route', others)}: {access.callers} can reach "
+            f"{access.destination} through {spellings[0].sample}; give those requests the same "
+            "allow unless that is intended"
+        )
+        yield Conflict(name, others, problem)
+
+
+def _unused_for_calls(table: RoutingTable, route: GatewayRoute) -> Conflict | None:
+    if not route.is_by_name:
+        return None
+    service = route.targets[0].service
+    other = table.routes.for_calls[service].name
+    if other != route.name:
+        reason = f"also has by_name for service {service}, and its name sorts first; merge the two"
+    elif other := table.routes.closing_route(service):
+        reason = (
+            f"restricts access to service {service}, so all calls by name get 403; add allow to "
+            f"route {route.name}"
+        )
+    else:
+        return None
+    problem = f"can never apply: route {other} {reason}"
+    return Conflict(route.name, (other,), problem)
+
+
+def _shadowed(prober: Prober, route: GatewayRoute) -> Conflict | None:
+    winners = set()
+    for entrance in entrances_of(prober.table.services, route):
+        for sample in common_requests(entrance.conditions, entrance.conditions, prober.depth):
+            match = prober.table.routes.find(sample.host, sample.parts, sample.head)
+            if match is None or match is route:
+                return None
+            winners.add(match.name)
+    others = tuple(sorted(winners))
+    problem = (
+        f"can never apply: all of its requests go to {noun_with_names('route', others)}; merge "
+        "the routes, or give them different hosts or paths"
+    )
+    return Conflict(route.name, others, problem)

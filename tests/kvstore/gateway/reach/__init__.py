@@ -1,0 +1,1 @@
+"""Tests of the report about who can reach what."""

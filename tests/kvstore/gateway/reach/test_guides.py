@@ -1,0 +1,61 @@
+"""The routes of all guides work together."""
+
+from __future__ import annotations
+
+import re
+from itertools import product
+from pathlib import Path
+
+from kvstore.gateway.config.route_parser import read_route
+from kvstore.gateway.reach.access import Prober
+from kvstore.gateway.reach.conflicts import route_conflicts
+from kvstore.gateway.reach.report import ReachReport
+from kvstore.gateway.reach.samples import Sample
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.routing.table import RoutingTable
+
+DOCS = Path(__file__).parents[4] / "docs"
+PAGES = [*sorted((DOCS / "gateway").glob("*.md"), reverse=True), DOCS / "how-do-i.md"]
+DOCUMENT = re.compile(r"```yaml\n(.*?)```|(?:echo|printf) '([^']*)' > \S+\.yaml", re.DOTALL)
+
+
+def routes_of(text: str) -> list[GatewayRoute]:
+    """Return a page's routes. One for the same requests replaces an earlier one."""
+    routes = []
+    for block, line in DOCUMENT.findall(text):
+        document = (block or line.replace("\\n", "\n")).encode()
+        if b"service:" in document:
+            route = read_route("example", document)
+            hosts = b"+".join(route.conditions.hosts).decode() or min(route.services)
+            routes.append(
+                read_route(re.sub(r"\W", "-", hosts + route.conditions.path.text), document)
+            )
+    return routes
+
+
+def test_examples_leave_no_protected_path_open_and_explain_their_warnings() -> None:
+    table = RoutingTable()
+    for page in PAGES:
+        text = page.read_text("utf-8")
+        quoted = re.findall(r"`([a-z]+(?: [a-z]+){2,})`", text)
+        for route in routes_of(text):
+            for warning in ReachReport(table, {route.name: route}).warnings([route.name]):
+                is_explained = any(phrase in warning for phrase in quoted)
+                assert is_explained, f"{page.name}: {warning}"
+            if f"gateway delete {route.name.partition('-')[0]}`" not in text:
+                table = table.with_routes({route.name: route})
+    assert len(table.routes.by_name) >= 10
+    assert route_conflicts(table) == []
+
+    prober = Prober(table, ["cart"])
+    hosts = {host for route in prober.routes.values() for host in route.conditions.hosts}
+    prefixes = [(), (b"orders",), (b"shop",), (b"api",)]
+    for host, prefix in product({*hosts, b"gateway", b"cart.internal"}, prefixes):
+        access = prober.access(Sample(host, (*prefix, b"admin", b"refund"), b"POST", ()))
+        if host == b"cart.internal":
+            assert access is not None
+            assert access.services == {"cart"}
+        if access and not access.services.isdisjoint(table.routes.closed):
+            assert access.rules
+        if access and access.destination == "service orders at /admin/refund":
+            assert "group admins" in access.callers
