@@ -13,7 +13,6 @@ from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.authorization import STALE, AuthorContext
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
-from kvstore.member.rpc.discovery.routed import RoutedServices
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
@@ -34,6 +33,7 @@ from kvstore.member.rpc.rollouts import history, requirements, transactions
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.rollouts.routed import RoutedServices
 from kvstore.member.rpc.rollouts.status import States, StatusReader
 from kvstore.member.rpc.waiter import call_async
 from kvstore.member.rpc.write_guard import values_to_validate

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
 from kvstore.member.rpc.departures import Departures
-from kvstore.member.rpc.discovery.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
@@ -24,6 +23,7 @@ from kvstore.member.rpc.rollout_records import (
 from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
 from kvstore.store.auth.authorize import Identity, read_coverage

@@ -5,7 +5,8 @@ from typing import Any
 from unittest import mock
 
 from kvstore import types as t
-from kvstore.member.rpc.discovery import routed, summaries
+from kvstore.member.rpc.discovery import summaries
+from kvstore.member.rpc.rollouts import routed
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, upgraded
