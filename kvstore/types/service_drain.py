@@ -132,7 +132,7 @@ def end_drain(key: bytes, value: bytes, revision: int, new_lease: int) -> TxnReq
     """Return the write that precedes the deletion of such a key, unless it has changed since.
 
     A registrant restores any drain that has its own lease, such as that of ``service leave``. The
-    new lease tells it that this version is not its own.
+    new lease shows that this version is not its own.
 
     Raises:
         ValueError: The value is neither an address nor a JSON object.

@@ -198,7 +198,7 @@ class ViewReader:
     async def _dial(self) -> Connection:
         """Connect to the member that serves the client's calls, or to another if it is stopping.
 
-        A stopping member refuses connections, but still serves the open ones. The heartbeats stay
+        A stopping member rejects connections, but still serves the open ones. The heartbeats stay
         there until it sends them away, so that they do not wait behind the long polls' handshakes.
         """
         first, *others = self._transport.ordered_endpoints()

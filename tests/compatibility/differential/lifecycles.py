@@ -1,4 +1,4 @@
-"""What becomes of a running instance's registration, with one version's member and clients.
+"""The lifecycles of a running instance's registration, with one version's member and clients.
 
 Each lifecycle yields its steps and their results. It waits only for events that every version
 produces, so that a difference shows in a result instead of a timeout.

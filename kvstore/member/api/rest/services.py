@@ -332,7 +332,7 @@ class RestServices(Handlers):
         raise KvError(Code.ABORTED, "too many concurrent updates to the instance", retryable=True)
 
     async def _end_drain(self, key: bytes, caller: CallContext) -> None:
-        """End a manual drain before its key is deleted, which a registrant may undo at once."""
+        """End a manual drain before its key is deleted, because a registrant may restore it."""
         service = self._service
         item = service.machine.store.get(key)
         if item is None or not has_leased_drain(item.value, item.lease):

@@ -131,7 +131,7 @@ def test_blocking_requests_share_a_dial_that_outlasts_them(monkeypatch, is_close
     dial.assert_called_once()
 
 
-def test_request_dials_by_itself_if_no_thread_can_start(monkeypatch):
+def test_request_dials_directly_if_no_thread_can_start(monkeypatch):
     endpoint, dial = Endpoint(URLS[0]), mock.Mock()
     monkeypatch.setattr(endpoint, "reconnect", dial)
     with mock.patch("threading.Thread.start", side_effect=RuntimeError), endpoint.borrow(0.5):
