@@ -34,6 +34,7 @@ from kvstore.tools.gitops.document_file import document_file
 from kvstore.tools.gitops.export import ExportResult, export_document, export_files, export_yaml
 from kvstore.tools.gitops.export_plan import with_masks
 from kvstore.tools.gitops.past import read_listing
+from kvstore.types import MASK
 from kvstore.util.private_keys import contains_private_key
 from kvstore.util.quoting import some_of
 
@@ -137,6 +138,9 @@ def export(
         if not dry_run:
             # An export of the past is meant to undo later changes.
             write_baseline(location, baseline_of(store, start, listing) if is_current else None)
+            # A secret that the folder already had is written again if its file moves.
+            written = secrets.intersection(result.files)
+            confidential += [name for name in written if result.files[name].read_bytes() != MASK]
             files = result.files if form == FILES else dict.fromkeys(values, location)
             _warn_if_public({files[name] for name in confidential if name in files}, location)
     except OSError as error:

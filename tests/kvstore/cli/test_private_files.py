@@ -108,3 +108,11 @@ def test_export_warns_once_about_public_files(db, run, form):
     assert count_warnings("key") == 1
     os.umask(0o027)
     assert count_warnings("private", "--reveal") == 0
+
+
+def test_export_warns_when_it_moves_a_secret_to_a_public_file(web, db, run):
+    set_policy(db, b"web/", secret=True)
+    write(web, {"password": "x"})
+    db.put("web/password", "x")
+    db.put("web/password/old", "y")
+    assert "all users can read: web/password/%value;" in run("export", "web/", "web")[2]

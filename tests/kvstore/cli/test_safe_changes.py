@@ -266,7 +266,10 @@ def test_mask_is_an_ordinary_value_only_without_a_secret_policy(run, db, secret,
 def test_export_keeps_the_secrets_that_files_already_have(run, db, secret, tmp_path):
     file, folder = tmp_path / "keys.yaml", tmp_path / "folder"
     for location in (file, folder):
-        assert run("export", "app/", str(location), "--reveal")[::2] == (0, "")
+        code, _, err = run("export", "app/", str(location), "--reveal")
+        assert code == 0
+        # That warning depends on the umask.
+        assert [line for line in err.splitlines() if "all users can read" not in line] == []
     (folder / "password").write_text("edited\n")
     for location in (file, folder):
         assert run("export", "app/", str(location), "--prune", "-y")[0] == 0
