@@ -411,7 +411,7 @@ def test_instance_is_started_only_once_it_is_registered(run, db, monkeypatch, tm
     options = [*REGISTER, f"--address={address}", "--health=/up"]
     options += ["--when-ready", f"--ready-file={file}"]
 
-    def check(url, _host):
+    def check(url, _host, _seconds):
         states.append(url.geturl())
         return SimpleNamespace(status=200, fault="")
 
