@@ -52,13 +52,14 @@ async def test_every_member_counts_the_turn_until_it_times_out(cluster: Cluster)
 @scenario(size=1)
 async def test_turn_passes_to_each_process_that_returns(cluster: Cluster) -> None:
     host = await after_kill(cluster)
-    for session, name in enumerate(["a", "a-with-another-pid", "a"]):
+    names = ["a", "a-with-another-pid", "a"]
+    processes = [t.Reporter([b"shop/"], name, str(session)) for session, name in enumerate(names)]
+    for process in processes:
         await outlast_report()
-        process = t.Reporter([b"shop/"], name, str(session))
         for turn in ("", "down"):
             await report(host, process, reload="restart", turn=turn, ttl=TTL)
             assert not await gets_turn(host, "b")
-    await report(host, process, reload="restart", revision=1, error="it was killed")
+    await report(host, processes[-1], reload="restart", revision=1, error="it was killed")
     assert await gets_turn(host, "b")
 
 
