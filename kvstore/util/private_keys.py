@@ -10,6 +10,10 @@ _PRIVATE_KEY = re.compile(
     rb"(?:\s|\\[rn]?){0,256}+"
     rb"(?:[A-Za-z0-9+/]{16}|Proc-Type:|Version:|Comment:)"
 )
+_WHOLE_KEY = re.compile(
+    rb"(%s.*?(?:-----END [A-Z0-9 ]{0,32}PRIVATE KEY(?: BLOCK)?-----|\Z))" % _PRIVATE_KEY.pattern,
+    re.DOTALL,
+)
 
 
 def contains_private_key(value: bytes) -> bool:
@@ -23,3 +27,11 @@ def contains_private_key(value: bytes) -> bool:
 def any_private_key(*values: bytes | None) -> bool:
     """Return whether any side of a change has a private key. None is a missing value."""
     return any(contains_private_key(value) for value in values if value)
+
+
+def split_at_private_keys(value: bytes) -> list[bytes]:
+    """Return a value's other text at the even indexes, and its private keys at the odd ones.
+
+    A key without its last line extends to the end of the value.
+    """
+    return _WHOLE_KEY.split(value)

@@ -11,7 +11,7 @@ import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes
 from kvstore.types import MASK
-from kvstore.util.private_keys import any_private_key
+from kvstore.util.private_keys import any_private_key, split_at_private_keys
 
 CONTEXT_LINES: Final = 2
 WIDTH_MAX: Final = 1_000
@@ -65,11 +65,39 @@ def difference(
     """Return the changed lines with ``-`` and ``+``, and their context. None is a missing value.
 
     Single-line JSON is pretty-printed first, to show which part changed. With ``masked``, each
-    value is replaced with the mask. So are values with a private key, unless ``reveal`` is set.
+    value is replaced with the mask. So are private keys, unless ``reveal`` is set.
     """
-    if masked or (not reveal and any_private_key(before, after)):
-        sides = (("-", before), ("+", after))
-        return [mark + MASK.decode() for mark, value in sides if value is not None]
+    if masked:
+        return _masks(before, after)
+    if not reveal and any_private_key(before, after):
+        return _difference_around_keys(before, after)
+    return _plain_difference(before, after)
+
+
+def _masks(before: bytes | None, after: bytes | None) -> list[str]:
+    sides = (("-", before), ("+", after))
+    return [mark + MASK.decode() for mark, value in sides if value is not None]
+
+
+def _difference_around_keys(before: bytes | None, after: bytes | None) -> list[str]:
+    """Mask only the private keys, so that a reviewer sees the settings that change beside them."""
+    old, new = (split_at_private_keys(value or b"") for value in (before, after))
+    # A key that one side lacks may still be there, with a damaged first line.
+    if len(old) != len(new) or not all(map(is_text, old + new)):
+        return [*_masks(before, after), "(has a private key; --reveal shows the whole value)"]
+    for index in range(1, len(old), 2):
+        label = b"" if old[index] == new[index] else b" (changed private key)"
+        old[index] = _mask_lines(old[index])
+        new[index] = _mask_lines(new[index]) + label
+    return _plain_difference(b"".join(old), b"".join(new))
+
+
+def _mask_lines(text: bytes) -> bytes:
+    """Mask each line, so that the following ones keep their numbers."""
+    return b"\n".join(MASK for _ in text.split(b"\n"))
+
+
+def _plain_difference(before: bytes | None, after: bytes | None) -> list[str]:
     old, new = (_readable(value) for value in (before, after))
     if old == new and before != after:
         old, new = ([] if value is None else value.split(b"\n") for value in (before, after))

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.cli.keys.diff import difference
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import write
 from tests.support.private_keys import BODY, private_key
@@ -116,3 +117,24 @@ def test_export_warns_when_it_moves_a_secret_to_a_public_file(web, db, run):
     db.put("web/password", "x")
     db.put("web/password/old", "y")
     assert "all users can read: web/password/%value;" in run("export", "web/", "web")[2]
+
+
+@pytest.mark.parametrize("last", ["AAAA", "BBBB"])
+@pytest.mark.parametrize("template", ["{key}remote {host}\n", '{{"key":{json},"remote":"{host}"}}'])
+def test_diff_shows_the_settings_beside_a_private_key(template, last):
+    before, after = (
+        template.format(key=key, json=json.dumps(key), host=host).encode()
+        for key, host in [(private_key(), "old"), (private_key(1, last), "new")]
+    )
+    lines = difference(before, after)
+    assert [line[0] for line in lines if "remote" in line] == ["-", "+"]
+    assert BODY not in "".join(lines)
+    assert ("changed private key" in "".join(lines)) == (last == "BBBB")
+
+
+@pytest.mark.parametrize("line", ["-----BEGIN", "-----END"])
+def test_diff_masks_a_damaged_private_key(line):
+    whole, damaged = private_key().encode(), private_key().replace(line, "").encode()
+    for lines in (difference(whole, damaged), difference(damaged, whole)):
+        assert lines
+        assert BODY not in "".join(lines)
