@@ -121,3 +121,22 @@ def test_later_layer_replaces_a_whole_file(db, run):
     assert json.loads(run("readers", "-w", "json")[1])["instances"][0]["format"] == "files"
     set_policy(db, b"base/a.json", secret=True)
     assert "overrides the secret base/a.json" in run("put", "app/a.json", "{}")[2]
+
+
+@pytest.mark.parametrize(
+    "command", ["del app/b", "del --prefix app/b", "apply . --prefix app/ --prune -y", "revert {}"]
+)
+def test_direct_deletion_explains_what_happens_to_the_file(db, run, command):
+    write(Path(), {"a": "1"})
+    db.put("app/a", "1")
+    db.put("app/b", "2")
+    arguments = command.format(db.get("app/b").revision).split()
+    report(db, b"app/", format_name="yaml")
+    assert "--dir" not in run(*arguments, "--dry-run")[2]
+    report(db, b"base/", b"app/")
+    code, _, err = run(*arguments)
+    assert code == 0, err
+    (warning,) = err.splitlines()
+    assert "delivers b: a file leaves with its last key, even if it was there before" in warning
+    assert warning.endswith("kvstore rollout status app/")
+    assert run("del", "app/b")[2] == ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os.path
 import re
+import shlex
 from collections.abc import Iterator
 from typing import Final
 
@@ -121,10 +122,28 @@ def _broken_readers(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     )
     # Most prefixes have no readers, and then the values need not be sent.
     listing = t.ConfigReadersRequest(request.common_prefix, with_instances=True)
-    if not reader.read_extension(listing, t.ConfigReadersResponse).readers:
+    readers = reader.read_extension(listing, t.ConfigReadersResponse).readers
+    if not readers:
         return
     request.puts = [t.PutRequest(put.key, put.resolve(reader)) for put in changes.puts]
     yield from map(escape_text, reader.read(request, t.PolicyValidateResponse).warnings)
+    yield from _deleted_files(reader, changes, readers)
+
+
+def _deleted_files(
+    reader: Reader, changes: KeyChanges, readers: list[t.ConfigReader]
+) -> Iterator[str]:
+    """Explain a deletion beforehand, since a direct write does not wait for instances' reports."""
+    layers = {layer for each in readers if each.format == t.FILES_FORMAT for layer in each.prefixes}
+    deletions = KeyChanges(deletes=changes.deletes)
+    for layer in sorted(layers):
+        if names := [escape_bytes(key[len(layer) :]) for key in deletions.under(reader, layer)]:
+            yield (
+                f"'kvstore run --dir' delivers {some_of(names)}: a file leaves with its last key, "
+                "even if it was there before the import, but links and files that differed or "
+                "were edited stay; to list those afterward, run: "
+                f"kvstore rollout status {shlex.quote(escape_bytes(layer))}"
+            )
 
 
 def _deleted_locks(reader: Reader, changes: KeyChanges) -> Iterator[str]:
