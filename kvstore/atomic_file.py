@@ -59,6 +59,18 @@ def replace_file(
         sync_directory(path.parent, dir_fd)
 
 
+def keep_owner(path: Path, descriptor: int) -> None:
+    """Give a private file's replacement to its owner, whom a job as root must not lock out.
+
+    That user must also own the folder: in a shared one, anyone could have created the file.
+    """
+    if sys.platform != "win32":
+        with suppress(OSError):  # The file is new, or this user is not root.
+            old = path.lstat()
+            if old.st_uid == path.parent.stat().st_uid:
+                os.fchown(descriptor, old.st_uid, old.st_gid)
+
+
 def write_temporary(
     folder: Path,
     content: bytes,

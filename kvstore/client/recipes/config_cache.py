@@ -6,13 +6,15 @@ import logging
 import os
 import zlib
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from kvstore.atomic_file import replace_file
+from kvstore.atomic_file import keep_owner, replace_file
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_view import ConfigView
 from kvstore.client.recipes.document_rules import DocumentRule
@@ -167,7 +169,13 @@ class ConfigCache:
         _check_regular(path)
         _check_size(len(data))
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(path, data)
+        replace_file(path, data, set_attributes=partial(self._keep_owner, path))
+
+    def _keep_owner(self, path: Path, descriptor: int) -> None:
+        with suppress(OSError, ValueError):
+            if path.stat().st_uid != os.fstat(descriptor).st_uid:
+                self._read()  # Raises for other prefixes, whose reader must not get these values.
+                keep_owner(path, descriptor)
 
     def _warn(self, message: str) -> None:
         if message != self._logged:

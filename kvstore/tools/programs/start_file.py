@@ -104,4 +104,8 @@ class StartFile:
 
     def _write(self, records: dict[str, Starts]) -> None:
         newest = dict(list(records.items())[-COMMANDS_MAX:])
-        atomic_file.replace_file(self.path, msgspec.json.encode(newest) + b"\n")
+        atomic_file.replace_file(
+            self.path,
+            msgspec.json.encode(newest) + b"\n",
+            set_attributes=partial(atomic_file.keep_owner, self.path),
+        )

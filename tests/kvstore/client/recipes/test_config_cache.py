@@ -247,3 +247,17 @@ def test_values_of_another_cluster_do_not_replace_rejected_ones(path, caplog):
     assert feed.fall_back(ConfigView(9, ({},), cluster_id=0xAB)) == stored(path)
     assert feed.fall_back(ConfigView(9, ({},), cluster_id=0xCD)) is None
     assert "from another cluster" in caplog.text
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+@pytest.mark.parametrize(
+    ("folder_owner", "prefixes", "owner"), [(33, PREFIXES, 33), (0, PREFIXES, 0), (33, [b"x/"], 0)]
+)
+def test_root_leaves_a_services_cache_to_its_user(path, folder_owner, prefixes, owner):
+    ConfigCache(path, PREFIXES).save(version(1), 1)
+    os.chown(path, 33, 33)
+    os.chown(path.parent, folder_owner, -1)
+    ConfigCache(path, prefixes).save(version(2), 2)
+    assert b'"revision":2' in path.read_bytes()
+    assert path.stat().st_uid == owner
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
