@@ -99,14 +99,23 @@ class BlockingConnection(HttpConnection):
             self.socket.close()
 
 
-class _Dial:
-    """An attempt to connect. Once its request has left, the connection goes to the pool."""
+class _Claim:
+    """What one request holds of a pool, which ``borrow`` releases even after a KeyboardInterrupt.
+
+    Attributes:
+        closings: How often the pool had been closed when the request began.
+        connection: Its connection, which counts as in use.
+        is_dialing: Whether it has a dial that counts as pending.
+        has_thread: Whether that dial runs on a thread, and so can outlast the request.
+        errors: Why the dial failed, until the request raises that.
+        is_released: Whether the request has left, so that a new connection goes to the pool.
+    """
 
     def __init__(self, closings: int) -> None:
         self.closings = closings
-        self.is_awaited = True
-        self.outcomes: list[BlockingConnection | BaseException] = []
-        """The outcome, until the request takes it."""
+        self.connection: BlockingConnection | None = None
+        self.is_dialing = self.has_thread = self.is_released = False
+        self.errors: list[BaseException] = []
 
 
 class Endpoint(Address):
@@ -136,19 +145,20 @@ class Endpoint(Address):
         Raises:
             OSError: No connection is available; nothing was sent.
         """
-        closings = self._closings
+        claim, is_reusable = _Claim(self._closings), False
         seconds -= self._acquire_slot(seconds)
-        connection, is_reusable = None, False
         try:
-            connection = self._take(seconds)
+            connection = self._take(claim, seconds)
             yield connection
             is_reusable = connection.kept
         finally:
             with self._changed:
                 self._borrowed -= 1
                 self._slot_freed.notify()
-            if connection is not None:
-                self._give_back(connection, closings, is_reusable=is_reusable)
+                claim.is_released = True
+                if not claim.has_thread:
+                    self._end_dial(claim)
+            self._give_back(claim, is_reusable=is_reusable)
 
     def _acquire_slot(self, seconds: float) -> float:
         """Wait for a free slot, and return how long that took."""
@@ -162,7 +172,7 @@ class Endpoint(Address):
             self._borrowed += 1
         return waited
 
-    def _take(self, seconds: float) -> BlockingConnection:
+    def _take(self, claim: _Claim, seconds: float) -> BlockingConnection:
         """Return the most recently used idle connection, or a new one."""
         dials = self._dials
         began = now = time.monotonic()
@@ -174,74 +184,74 @@ class Endpoint(Address):
                 if not self._idle:
                     seconds = dials.seconds_left(began, seconds, now)
                     dials.pending += 1
+                    claim.is_dialing = True
                     break
-                connection = self._idle.pop()
+                connection = claim.connection = self._idle.pop()
                 dials.in_use += 1
             if self.is_current(connection.ip) and connection.is_idle():
                 return connection
-            self._give_back(connection, self._closings, is_reusable=False)
-        return self._open(seconds)
+            self._give_back(claim, is_reusable=False)
+        return self._open(claim, seconds)
 
-    def _open(self, seconds: float) -> BlockingConnection:
+    def _open(self, claim: _Claim, seconds: float) -> BlockingConnection:
         """Start a dial that is already counted as pending, and wait for it."""
-        dial = _Dial(self._closings)
-        if not (may_outlast_request(self, seconds) and self._start_thread(dial)):
+        claim.has_thread = may_outlast_request(self, seconds) and self._start_thread(claim)
+        if not claim.has_thread:
             # A slow lookup continues in the background, while the next endpoint is tried.
-            self._run(dial, seconds)
+            self._dial(claim, seconds)
         with self._changed:
-            try:
-                self._changed.wait_for(lambda: dial.outcomes, seconds)
-            finally:
-                dial.is_awaited = False
-        outcome = dial.outcomes.pop() if dial.outcomes else TimeoutError("timed out")
-        if not isinstance(outcome, BaseException):
-            return outcome
-        try:
-            raise outcome
-        finally:
-            del outcome  # Its traceback refers to this frame.
+            if not self._changed.wait_for(lambda: not claim.is_dialing, seconds):
+                claim.is_released = True
+                raise TimeoutError("timed out")
+        if claim.connection is None:
+            raise claim.errors.pop()  # Its traceback refers to the claim.
+        return claim.connection
 
-    def _start_thread(self, dial: _Dial) -> bool:
+    def _start_thread(self, claim: _Claim) -> bool:
         if forbids_threads():
             return False
         try:
-            threading.Thread(target=self._run, args=(dial, CONNECT_SECONDS), daemon=True).start()
+            threading.Thread(target=self._dial, args=(claim, CONNECT_SECONDS), daemon=True).start()
         except RuntimeError:
             # The interpreter is exiting, or the process has too many threads.
             return False
         return True
 
-    def _run(self, dial: _Dial, seconds: float) -> None:
+    def _dial(self, claim: _Claim, seconds: float) -> None:
         try:
             connection = self.reconnect(seconds)
         except BaseException as error:  # noqa: BLE001 - the request raises it
-            self._finish(dial, error)
-        else:
-            self._finish(dial, connection)
-
-    def _finish(self, dial: _Dial, outcome: BlockingConnection | BaseException) -> None:
+            with self._changed:
+                self._end_dial(claim)
+                if not claim.is_released:
+                    claim.errors.append(error)
+            return
         with self._changed:
-            self._dials.pending -= 1
-            self._changed.notify_all()
-            if dial.is_awaited:
-                dial.outcomes.append(outcome)
-            if isinstance(outcome, BaseException):
-                return
+            self._end_dial(claim)
             self._dials.opened_at = time.monotonic()
-            if dial.is_awaited:
+            if not claim.is_released:
+                claim.connection = connection
                 self._dials.in_use += 1
                 return
-            is_kept = self._keep(outcome, dial.closings)
+            is_kept = self._keep(connection, claim.closings)
         if not is_kept:
-            outcome.close()
+            connection.close()
 
-    def _give_back(
-        self, connection: BlockingConnection, closings: int, *, is_reusable: bool
-    ) -> None:
+    def _end_dial(self, claim: _Claim) -> None:
+        """Stop counting a claim's dial, if it has one. The caller holds the lock."""
+        if claim.is_dialing:
+            claim.is_dialing = False
+            self._dials.pending -= 1
+            self._changed.notify_all()
+
+    def _give_back(self, claim: _Claim, *, is_reusable: bool) -> None:
         with self._changed:
+            connection, claim.connection = claim.connection, None
+            if connection is None:
+                return
             self._dials.in_use -= 1
             self._changed.notify_all()
-            is_kept = is_reusable and self._keep(connection, closings)
+            is_kept = is_reusable and self._keep(connection, claim.closings)
         if not is_kept:
             connection.close()
 

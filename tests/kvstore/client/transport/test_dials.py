@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import socket
 import ssl
 import threading
@@ -152,3 +153,40 @@ def test_unused_tls_connection_is_idle_despite_its_session_tickets():
             assert not is_idle(connection.socket), "the tickets have arrived"
             assert connection.is_idle()
         assert not connection.is_idle()
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        "kvstore.client.transport.pool.Endpoint.is_current",
+        "kvstore.client.transport.pool.may_outlast_request",
+        "threading.Thread.start",
+        "kvstore.client.transport.pool.Endpoint.reconnect",
+    ],
+)
+def test_interrupted_request_leaves_the_pool_usable(monkeypatch, step):
+    endpoint, stale, fresh = Endpoint(URLS[0]), mock.Mock(ip="moved"), mock.Mock(ip="")
+    monkeypatch.setattr(Endpoint, "reconnect", mock.Mock(side_effect=[stale, fresh]))
+    monkeypatch.setattr(dials, "CONNECT_SECONDS", 60)
+    with endpoint.borrow(60):
+        pass
+    interruption = mock.patch(step, side_effect=KeyboardInterrupt)
+    with interruption, pytest.raises(KeyboardInterrupt), endpoint.borrow(30):
+        pass
+    stale.close.assert_called_once()
+    with endpoint.borrow(30) as borrowed:
+        assert borrowed is fresh
+
+
+def test_cancelled_requests_leave_the_pool_usable():
+    async def work(_):
+        transport = SlowTransport(URLS[:1], 1, call_seconds=1)
+        for seconds, cancel_after in itertools.product((1.5, 60), (0, 0.5, 1, 1.25)):
+            reads = [asyncio.create_task(transport.read(seconds)) for _ in range(40)]
+            await asyncio.sleep(cancel_after)
+            for read in reads:
+                read.cancel()
+            await asyncio.gather(*reads, return_exceptions=True)
+        assert await transport.read(3) == b"{}"
+
+    run_virtual(work, 100)
