@@ -55,7 +55,6 @@ from kvstore.types.service_drain import (
     END_DRAIN_TTL_SECONDS,
     clear_draining,
     deregistered,
-    end_drain,
     has_leased_drain,
     last_write,
     mark_draining,
@@ -337,12 +336,13 @@ class RestServices(Handlers):
         item = service.machine.store.get(key)
         if item is None or not has_leased_drain(item.value, item.lease):
             return
-        # The deletion needs fewer permissions and no free space, so it decides the response.
+        # The deletion needs no lease and no free space, so it decides the response.
         with suppress(KvError, ValueError, RecursionError):
             request = t.LeaseGrantRequest(END_DRAIN_TTL_SECONDS)
             grant = await response_to(service.lease_grant, request, caller)
-            write = end_drain(key, item.value, item.mod_revision, grant.ID)
-            await response_to(service.txn, write, caller)
+            # This is ``end_drain`` without its comparison, which needs read permission.
+            write = t.PutRequest(key, deregistered(item.value), grant.ID)
+            await response_to(service.put, write, caller)
 
     async def _write_briefly(self, put: t.PutRequest, caller: CallContext) -> int:
         """Add a version to a missing key's history, and return its revision, or 0 if it exists."""

@@ -131,3 +131,21 @@ async def test_write_only_user_can_keep_a_key_alive(cluster: Cluster) -> None:
     known = await leases(host, root)
     assert (await client("PUT", "/v1/kv/b?ttl=6s", b"v")).status == 403
     assert await leases(host, root) == known
+
+
+@scenario(size=1, bcrypt_cost=4)
+async def test_write_only_user_ends_a_drain_by_deregistering(cluster: Cluster) -> None:
+    host, path = cluster[0], "/v1/services/web/a"
+    await add_user(host, "writer", (WRITE, b"services/web/a", b""))
+    await add_user(host, "other", (WRITE, b"services/web/b", b""))
+    root = RestClient(host, await enable(host))
+    writer = RestClient(host, await log_in(host, "writer"))
+    other = RestClient(host, await log_in(host, "other"))
+    await writer("PUT", f"{path}?ttl=6s", b"10.0.0.7:80")
+    drained = await root("PUT", f"{path}?draining")
+    assert (await other("DELETE", path)).status == 403
+    assert (await root("GET", path)).revision == drained.revision
+    assert (await writer("DELETE", path)).status == 204
+    await asyncio.sleep(8)
+    await writer("PUT", f"{path}?ttl=6s", b"10.0.0.7:80")
+    assert b'"status":"passing"' in (await root("GET", path)).body
