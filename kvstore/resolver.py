@@ -311,10 +311,12 @@ def open_socket(
     addresses: list[str],
     seconds: float,
     context: ssl.SSLContext | None = None,
+    on_handshake: Callable[[], None] | None = None,
 ) -> tuple[socket.socket, str]:
     """Return a blocking socket to the first address that works, and that address.
 
     The last address gets ``seconds`` to connect and to complete the TLS handshake.
+    ``on_handshake`` is called when a handshake begins.
 
     Raises:
         OSError: Every address failed.
@@ -327,6 +329,8 @@ def open_socket(
                 sock = cleanup.enter_context(socket.create_connection((address, port), limit))
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if context is not None:
+                    if on_handshake is not None:
+                        on_handshake()
                     sock = context.wrap_socket(sock, server_hostname=host)
                 cleanup.pop_all()
         except OSError as error:

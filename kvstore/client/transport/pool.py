@@ -137,6 +137,8 @@ class Endpoint(Address):
         self._borrowed = 0
         self._closings = 0
         self._dials = Dials()
+        self._is_in_handshake = False
+        """Whether the latest dial has reached the server, and has not completed its handshake."""
 
     @contextlib.contextmanager
     def borrow(self, seconds: float) -> Iterator[BlockingConnection]:
@@ -148,7 +150,13 @@ class Endpoint(Address):
         claim, is_reusable = _Claim(self._closings), False
         seconds -= self._acquire_slot(seconds)
         try:
-            connection = self._take(claim, seconds)
+            try:
+                connection = self._take(claim, seconds)
+            except TimeoutError as error:
+                # A request can leave before the dial fails with the actual cause.
+                if self._is_in_handshake:
+                    raise TimeoutError("the TLS handshake timed out") from error
+                raise
             yield connection
             is_reusable = connection.kept
         finally:
@@ -268,12 +276,19 @@ class Endpoint(Address):
         Raises:
             OSError: Connecting failed.
         """
+        self._is_in_handshake = False
         addresses = RESOLVER.resolve(self.host, self.port, seconds, self.ip)
         timeout = min(seconds, CONNECT_SECONDS)
-        sock, ip = open_socket(self.host, self.port, addresses, timeout, self.context)
+        sock, ip = open_socket(
+            self.host, self.port, addresses, timeout, self.context, self._on_handshake
+        )
+        self._is_in_handshake = False
         connection = BlockingConnection(sock, self.url.partition("://")[2].rstrip("/"))
         connection.ip = self.ip = ip
         return connection
+
+    def _on_handshake(self) -> None:
+        self._is_in_handshake = True
 
     def close(self) -> None:
         """Close idle connections now, and busy ones when their requests finish."""

@@ -16,8 +16,9 @@ import pytest
 import trustme
 
 from kvstore.client import UnreachableError
-from kvstore.client.transport import dials
+from kvstore.client.transport import dials, pool
 from kvstore.client.transport.aio import AsyncConnection, AsyncTransport
+from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.pool import CONNECTIONS_MAX, BlockingConnection, Endpoint, is_idle
 from tests.e2e.processes import wait_for
 from tests.support.virtual_loop import run_virtual
@@ -145,8 +146,8 @@ def test_unused_tls_connection_is_idle_despite_its_session_tickets():
     authority.issue_cert("a").configure_cert(server)
     authority.configure_trust(client)
     near, far = socket.socketpair()
-    with ThreadPoolExecutor() as pool:
-        accepted = pool.submit(server.wrap_socket, far, server_side=True)
+    with ThreadPoolExecutor() as threads:
+        accepted = threads.submit(server.wrap_socket, far, server_side=True)
         connection = BlockingConnection(client.wrap_socket(near, server_hostname="a"), "a")
     with contextlib.closing(connection):
         with accepted.result():
@@ -190,3 +191,18 @@ def test_cancelled_requests_leave_the_pool_usable():
         assert await transport.read(3) == b"{}"
 
     run_virtual(work, 100)
+
+
+def test_request_that_leaves_a_dial_names_the_unfinished_handshake(monkeypatch):
+    monkeypatch.setattr(pool, "CONNECT_SECONDS", 60)
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        url = f"https://127.0.0.1:{frozen.getsockname()[1]}"
+        endpoint = Endpoint(url)
+        endpoint.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        with pytest.raises(TimeoutError), endpoint.borrow(0.001):
+            pass
+        with frozen.accept()[0] as accepted:
+            assert accepted.recv(1), "the handshake has begun"
+            with pytest.raises(TimeoutError) as caught, endpoint.borrow(0.001):
+                pass
+    assert describe_error(caught.value).startswith("no response to the TLS handshake")
