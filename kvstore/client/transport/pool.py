@@ -100,7 +100,7 @@ class BlockingConnection(HttpConnection):
 
 
 class _Claim:
-    """What one request holds of a pool, which ``borrow`` releases even after a KeyboardInterrupt.
+    """One request's share of a pool, which ``borrow`` releases even after a KeyboardInterrupt.
 
     Attributes:
         closings: How often the pool had been closed when the request began.
