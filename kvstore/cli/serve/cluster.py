@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import select
-import shlex
 import signal
 import sys
 import time
@@ -23,7 +22,7 @@ from kvstore.cli.serve.cluster_nodes import (
     ask,
     check_ports,
     plan,
-    serve_arguments,
+    restart_command,
     start,
 )
 from kvstore.cli.serve.cluster_view import LiveView, PlainView
@@ -232,7 +231,7 @@ def _exit_notice(
 ) -> str:
     """Describe how a node exited, the consequence, and how to restart it."""
     node = next(node for node in nodes if node.name == child.name)
-    restart = shlex.join([*serve_arguments(node, nodes), *serve_options])
+    restart = restart_command(node, nodes, serve_options)
     consequence = "the others keep running"
     if running <= len(nodes) // 2:
         consequence = f"{running} of {len(nodes)} nodes are not a majority, so writes are rejected"

@@ -9,6 +9,8 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -126,11 +128,16 @@ def test_last_node_keeps_running_and_printed_command_restores_quorum(
     last = f"--endpoints=127.0.0.1:{local_cluster.ports[2]}"
     assert kvstore("get", "x", "--consistency=s", last).returncode == 0
     (again,) = re.findall(r"^node1 was .*To restart it: (.*)$", command.output(), re.MULTILINE)
-    python_module, arguments = shlex.split(again)[:3], shlex.split(again)[3:]
-    assert python_module == list(KVSTORE)
-    node = Foreground(arguments, tmp_path / "again")
+    env, variable, *arguments = shlex.split(again)
+    assert [env, *arguments[:3]] == ["env", *KVSTORE]
+    name, value = variable.split("=")
+    node = Foreground(arguments[3:], tmp_path / "again", environ={name: value})
     try:
         wait_for("a write", lambda: kvstore("put", "x", "1", last).returncode == 0, 40.0)
+        restarted = f"127.0.0.1:{local_cluster.ports[0]}"
+        with closing(HTTPConnection(restarted, timeout=60)) as connection:
+            connection.request("GET", "/v1/kv/x", headers={"Origin": "https://news.example"})
+            assert connection.getresponse().status == 403
         assert node.end(signal.SIGTERM) == 0
     finally:
         node.discard()
