@@ -42,7 +42,9 @@ class Access(NamedTuple):
         """A description of the clients that it admits."""
         if not self.rules:
             return "any client" if self.is_public else "any internal client"
-        allowed = " and also ".join(sorted(map(_allowed, self.rules)))
+        allowed = " as well as ".join(sorted(map(_allowed, self.rules)))
+        if len(self.rules) > 1:
+            allowed = f"a caller that matches {allowed}"
         return allowed if self.is_public else f"{allowed} (internal)"
 
     @property

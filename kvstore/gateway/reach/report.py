@@ -7,14 +7,16 @@ name, is a *warning*. A route with ``allow`` is *protected*, and any other is *o
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.gateway.reach.access import Access, Prober
 from kvstore.gateway.reach.conflicts import bypassing_routes, unused_routes
 from kvstore.gateway.reach.differences import FUTURE_SERVICE, Difference, compare
+from kvstore.gateway.reach.samples import ANY
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.util.quoting import counted
 
 EFFECTS_MAX: Final = 3
 """The maximum number of effects in one line of the plan."""
@@ -53,16 +55,17 @@ class ReachReport:
 
     def plan(self) -> list[str]:
         """Return one line for each route whose change has an intended effect on access."""
-        effects: dict[str, dict[object, str]] = {name: {} for name in self._changes}
+        effects: dict[str, dict[object, list[Difference]]] = {name: {} for name in self._changes}
         for difference in self.differences:
             if self._side_effect(difference) is None:
-                effects[difference.cause].setdefault(_kind(difference), _effect(difference))
+                effects[difference.cause].setdefault(_kind(difference), []).append(difference)
         public = {it for route in self._before.routes.values() for it in self._published(route)}
         lines = []
         for name, route in self._changes.items():
-            clauses = list(effects[name].values())
+            clauses = [_effect(_example(similar)) for similar in effects[name].values()]
             if len(clauses) > EFFECTS_MAX:
-                clauses[EFFECTS_MAX:] = [f"has {len(clauses) - EFFECTS_MAX} more such effects"]
+                omitted = counted(len(clauses) - EFFECTS_MAX, "more such effect")
+                clauses[EFFECTS_MAX:] = [f"has {omitted}"]
             if route and (published := self._published(route) - public):
                 callers = "the consumers that it allows" if route.policy.rules else "any client"
                 clauses += [
@@ -223,6 +226,18 @@ def _kind(difference: Difference) -> object:
         elif old.is_public and not new.is_public:
             new = None
     return tuple(it and (it.services, it.rules, it.is_public) for it in (old, new))
+
+
+def _example(similar: Sequence[Difference]) -> Difference:
+    """Return the first difference with all of its methods, since GET alone reads as read-only."""
+    first = similar[0]
+    methods = {
+        each.sample.method
+        for each in similar
+        if each.sample._replace(method=first.sample.method) == first.sample
+    }
+    method = ANY if ANY in methods else b",".join(sorted(methods))
+    return first._replace(sample=first.sample._replace(method=method))
 
 
 def _effect(difference: Difference) -> str:
