@@ -25,7 +25,7 @@ from kvstore.member.node.node import Environment
 from kvstore.member.node.overridden_data import check_overridden_data
 from kvstore.member.node.storage.bootstrap import check_no_partial_restore, check_owner, layout
 from kvstore.member.node.storage.data_dir import has_log
-from kvstore.shared.runtime.file_checks import FileCheck, check_writable
+from kvstore.shared.runtime.file_checks import FileCheck, check_writable, nearest_existing
 from kvstore.shared.runtime.json_log import STANDARD_OUTPUT
 from wal.errors import error_message
 
@@ -92,9 +92,15 @@ def _check_data(config: ServerConfig, environment: Environment) -> None:
     """Check that the directory is this member's, and that its keys decrypt it."""
     disk, keys = environment.disk, environment.keyring(config)
     has_data = has_log(disk, config.data_dir)
-    # A service manager may create the directory at the first start.
     if os.path.exists(config.data_dir):
         check_writable(layout(config.data_dir).wal, "--data-dir")
+    elif not os.access(nearest_existing(config.data_dir), os.W_OK):
+        # This is no error, because a service manager may create the directory at the first start.
+        log.warning(
+            "--data-dir: the member cannot create %s, so it would not start here; create that "
+            "directory, and let the member write to it",
+            config.data_dir,
+        )
     if has_data:
         survivor, machine = read_administration(disk, config.data_dir, keys)
         check_owner(config, survivor.recovered, machine)

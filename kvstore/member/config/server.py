@@ -358,7 +358,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     @property
     def tls_client_urls(self) -> tuple[str, ...]:
         """The listen URLs that use the client-facing certificate if they are HTTPS."""
-        return (*self.listen_client_urls, *self.listen_metrics_urls)
+        return (*self.listen_client_urls, *self.listen_client_http_urls, *self.listen_metrics_urls)
 
     @property
     def own_peer_urls(self) -> tuple[str, ...]:

@@ -50,6 +50,7 @@ def test_valid_settings_pass(check: Run) -> None:
     code, _, err = check("--data-dir=new", "--peer-auto-tls", f"--listen-peer-urls={PEER_URL}")
     assert code == 0, err
     assert "new has no member data" in err
+    assert "cannot create" not in err
 
 
 @pytest.mark.parametrize(
@@ -62,6 +63,7 @@ def test_valid_settings_pass(check: Run) -> None:
         ("--audit-log=missing/audit.log --log-level=fatal", "existing directory"),
         ("--name=n2 --initial-advertise-peer-urls=http://127.0.0.1:1", "holds member"),
         ("--listen-peer-urls=http://[::1]:1 --listen-metrics-urls=http://[::1]:1", "also set"),
+        ("--listen-client-http-urls=https://127.0.0.1:1", "--cert-file"),
         ("--data-dir=backup", "not a directory"),
         ("--data-dir=new --initial-cluster=n2=http://127.0.0.1:1", "--initial-cluster"),
         ("--data-dir=new --initial-root-password-file=missing", "No such file"),
