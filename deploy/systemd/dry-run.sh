@@ -20,13 +20,14 @@ property() {
   systemctl show --value --property="$2" "$1"
 }
 
-# Prints the lines of all [Service] sections, with continued lines joined (systemd.syntax(7)).
-# The other sections are omitted, because dependencies would start or stop other units.
-service_settings() {
+# Prints the lines of all sections named $1, with continued lines joined (systemd.syntax(7)).
+# A section ends with its file: systemd ignores the lines before a drop-in's first section header.
+section() {
   systemctl cat kvstore.service |
+    sed -E 's,^# /.*service\.d/[^/]*\.conf$,[],' |
     sed -E 's/^\s+//; s/\s+$//; /^[#;]/d' |
     sed -E ':join; /\\$/ { N; s/\\\n/ /; b join; }' |
-    sed -En '/^\[/ { h; d; }; G; s/\n\[Service\]$//p'
+    sed -En '/^\[/ { h; d; }; G; s/\n\['"$1"'\]$//p'
 }
 
 # Replaces the specifiers that would expand to the copy's name. "%%" is a literal percent sign.
@@ -46,6 +47,20 @@ check_user() {
   if [ "$pid" != 0 ] && ! grep -Eq "^Uid:\s+$(id -u "${user:-root}")\s" "/proc/$pid/status"; then
     fail "User= has changed since the member started; stop the member before the dry run"
   fi
+}
+
+# The copy must not open the member's output files, because it would write to them or truncate them.
+check_output_files() {
+  for setting in StandardOutput StandardError; do
+    file=$(printf '%s\n' "$settings" | sed -En "s/^$setting\s*=\s*//p" |
+      sed -En '$ s/^(file|append|truncate)://p')
+    case ${file%/*} in
+      '' | *%*) continue ;; # Only systemd can expand the remaining specifiers.
+    esac
+    if [ -d "$file" ] || [ ! -d "${file%/*}" ]; then
+      fail "$setting= cannot open $file; expected a file in an existing directory"
+    fi
+  done
 }
 
 write_copy() {
@@ -76,6 +91,7 @@ PIDFile=
 RuntimeDirectoryPreserve=yes
 
 [Unit]
+$conditions
 Description=kvstore dry run
 FailureAction=none
 EOF
@@ -95,7 +111,10 @@ systemctl daemon-reload
 state=$(property kvstore.service LoadState)
 [ "$state" = loaded ] || fail "cannot load kvstore.service ($state); see 'systemctl status kvstore'"
 check_user
-settings=$(service_settings | expand_name)
+settings=$(section Service | expand_name)
+# The rest of [Unit] is omitted, because dependencies would start or stop other units.
+conditions=$(section Unit | sed -En '/^(Condition|Assert)/p' | expand_name)
+check_output_files
 command=$(printf '%s\n' "$settings" | dry_run_command)
 [ -n "$command" ] ||
   fail "the unit's ExecStart= does not run 'kvstore serve' itself; run your command with --dry-run"
@@ -105,12 +124,15 @@ trap 'exit 1' HUP INT TERM
 write_copy
 systemctl daemon-reload
 if error=$(systemctl start "$copy" 2>&1); then
+  [ -s "$output" ] || fail "systemd would skip the member's start; check these conditions: $conditions"
   cat "$output"
 else
   cat "$output" >&2
   code=$(property "$copy" ExecMainStatus)
   case $code in
     1 | 2) exit "$code" ;;
-    *) fail "systemd could not run the member's command: $error" ;;
   esac
+  # The other lines suggest `systemctl status`, which will no longer find the copy.
+  reason=$(printf '%s\n' "$error" | sed -n 1p)
+  fail "systemd could not run the member's command: $reason See 'journalctl -u $copy'."
 fi

@@ -142,12 +142,23 @@ def test_dry_run_uses_the_installed_unit_and_leaves_the_member_alone(tmp_path: P
         code, output = dry_run(audit_log)
         assert code == 1, output
         assert "--audit-log: cannot write" in output
+        without_header = UNITS / "kvstore.service.d/paths.conf"
+        without_header.write_text("ReadWritePaths=/var/lib\n")
+        assert dry_run(audit_log)[0] == 1
+        without_header.unlink()
+        code, output = dry_run("Environment=KVSTORE_DATA_DIR=/var/lib/missing")
+        assert code == 0, output
+        assert "cannot create /var/lib/missing" in output
         assert dry_run(f"{audit_log}\nReadWritePaths=/var/lib")[0] == 0
 
         systemctl("start", "kvstore")
         running = show("kvstore", "MainPID")
-        code, output = dry_run("ExecStartPre=false\n[Unit]\nRequires=missing.service")
+        code, output = dry_run(
+            "ExecStartPre=false\nStandardOutput=truncate:/run/member.out\n"
+            "[Unit]\nRequires=missing.service\nConditionPathExists=/var/lib"
+        )
         assert code == 0, output
+        assert not Path("/run/member.out").exists()
         assert "cannot listen" not in output
         program = Path(sys.executable).with_name("kvstore")
         command = f"-{program} \\\n# comment\n  serve --snapshot-count=%N-%%n"
@@ -158,6 +169,9 @@ def test_dry_run_uses_the_installed_unit_and_leaves_the_member_alone(tmp_path: P
             (f"ExecStart=\nExecStart={tmp_path}/wrapper", "does not run 'kvstore serve'"),
             ("User=nobody", "User= has changed"),
             ("EnvironmentFile=/missing", "systemd could not run"),
+            ("StandardOutput=append:/missing/%N.log", "cannot open /missing/kvstore.log"),
+            ("[Unit]\nAssertPathIsMountPoint=/missing", "Assertion failed"),
+            ("[Unit]\nConditionPathIsMountPoint=/missing", "would skip the member's start"),
         ):
             code, output = dry_run(drop_in)
             assert code == 1, output
