@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 575643e7165d06f1
+# Rendered by `make manifests` from deploy/helm, 477d5ea88874b4f6
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -623,7 +623,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-285566af"
+  name: "kvstore-backup-volume-5801102f"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -681,7 +681,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-gateway-user-f2683091"
+  name: "kvstore-gateway-user-fa190624"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -781,7 +781,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-0b741311"
+  name: "kvstore-formation-23e26fcb"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 5150743b5fd60d5b
+# Rendered by `make manifests` from deploy/helm, 0c6eb5e339c560c7
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -452,7 +452,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-285566af"
+  name: "kvstore-backup-volume-5801102f"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -509,7 +509,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-0b741311"
+  name: "kvstore-formation-23e26fcb"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 981ad3fd21e133d7
+# Rendered by `make manifests` from deploy/helm, 0dc7d6da0f5e2bdc
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -408,7 +408,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-285566af"
+  name: "kvstore-backup-volume-5801102f"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -465,7 +465,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-0b741311"
+  name: "kvstore-formation-23e26fcb"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
