@@ -24,11 +24,13 @@ CORRECTED_STEPS: Final = {
         # Deregistering did not end a drain.
         "deregistration: while drained": "serving",
         "deregistration: restart": "serving",
+        # An undone drain returned if `service leave` followed before the next heartbeat.
+        "drains: restart after leave": "serving",
         # The program was stopped without a drain.
         "late_reload: until the restart": "serving, drained",
     },
 }
-"""The steps of ``lifecycles.py`` that a release got wrong, and their correct results."""
+"""The steps of ``test_lifecycles.py`` that a release got wrong, and their correct results."""
 
 INTENDED: Final[dict[str, list[Intended]]] = {
     "3d5b0532": [

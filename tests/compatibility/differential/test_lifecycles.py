@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.differential.intended import CORRECTED_STEPS
-from tests.compatibility.differential.lifecycles import record
+from tests.e2e.upgrades.lifecycles import record
 from tests.e2e.versions import PREVIOUS_RELEASE, ROOT, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]

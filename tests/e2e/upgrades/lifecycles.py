@@ -94,7 +94,7 @@ class Service(contextlib.ExitStack):
     def start_worker(self, name: str) -> subprocess.Popen[bytes]:
         with self._registering():
             return self._start(
-                str(Path(__file__).with_name("worker.py")), self._url, self._name, name
+                str(Path(__file__).with_name("lifecycle_worker.py")), self._url, self._name, name
             )
 
     def supervise(self, *options: str) -> subprocess.Popen[bytes]:
