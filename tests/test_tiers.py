@@ -60,6 +60,17 @@ def targets(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
     }
 
 
+def targets_running(targets: dict[str, list[str]], part: str) -> set[str]:
+    """Return the targets of the tests whose ID contains a string."""
+    return {
+        name
+        for test, names in targets.items()
+        # The IDs in this file contain the string as a parameter.
+        if part in test and not test.startswith("tests/test_tiers.py")
+        for name in names
+    }
+
+
 @pytest.mark.long
 def test_every_test_runs_in_exactly_one_tier(targets: dict[str, list[str]]) -> None:
     assert {test: names for test, names in targets.items() if len(names) != 1} == {}
@@ -81,7 +92,7 @@ def test_every_package_has_quick_tests(targets: dict[str, list[str]]) -> None:
     [
         "containers/test_compose.py::test_cluster_and_gateways",
         "containers/test_compose.py::test_copied_folder_runs_a_service_in_any_image",
-        "containers/test_archive.py::test_guide_installs",
+        "containers/test_archive.py::TestInstalledCluster::",
         "kubernetes/chart_suite.py::test_upgrade_is_applied",
         "drills/test_drills.py::test_drill[",
         f"test_upgrade_can_be_rolled_back_while_clients_write[{PREVIOUS_RELEASE}]",
@@ -89,7 +100,7 @@ def test_every_package_has_quick_tests(targets: dict[str, list[str]]) -> None:
     ],
 )
 def test_ci_runs_a_variant_of_each_slow_suite(targets: dict[str, list[str]], part: str) -> None:
-    assert ["test-extended"] in [names for test, names in targets.items() if part in test]
+    assert "test-extended" in targets_running(targets, part)
 
 
 @pytest.mark.long
@@ -97,7 +108,7 @@ def test_ci_runs_a_variant_of_each_slow_suite(targets: dict[str, list[str]], par
     "part", ["tests/compatibility/", "test_former_formats.py", "_recipes.py", "e2e/security/"]
 )
 def test_promises_do_not_wait_for_a_release(targets: dict[str, list[str]], part: str) -> None:
-    used = {name for test, names in targets.items() if part in test for name in names}
+    used = targets_running(targets, part)
     assert "test-extended" in used
     assert "test-release" not in used
 
