@@ -14,6 +14,7 @@ import pytest
 from kvstore import types as t
 from kvstore.client.recipes.config_feed import ConfigFeed
 from kvstore.client.recipes.turns import OUTAGE_SECONDS, Turns
+from kvstore.member.rpc.rollouts.killed_turns import KilledTurns
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.tools.rollout import check
 from kvstore.tools.rollout.check import ShellCheck
@@ -105,7 +106,11 @@ async def test_planted_early_release_is_noticed(cluster: Cluster) -> None:
     def forgetful(self: TurnKeeper, report: t.InstanceReport, *rest: Any) -> list[t.RequestOp]:
         return operations(self, msgspec.structs.replace(report, turn=""), *rest)
 
-    with mock.patch.object(TurnKeeper, "operations", forgetful):
+    with (
+        mock.patch.object(TurnKeeper, "operations", forgetful),
+        # Otherwise, the released turn would still count as that of a killed instance.
+        mock.patch.object(KilledTurns, "count", return_value={}),
+    ):
         async with restarting(cluster, 4) as programs:
             await cluster[0].put(b"shop/rps", b"2")
             await programs.reach(b"2")

@@ -36,8 +36,12 @@ def test_records_keep_their_format() -> None:
     assert key == b"__kvstore/reports/a%2Fb/%C3%A9%201/d09a8ff5da6058a5"
     stored = t.InstanceReport("i", "n", "u", [b"p/"], 3, 2, "r", "e")
     assert records.encode(stored) == (
+        b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null,"","",[]]'
+    )
+    from_0_10 = (
         b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null,"",""]'
     )
+    assert msgspec.json.decode(from_0_10, type=t.InstanceReport) == stored
     from_0_8 = b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null]'
     assert msgspec.json.decode(from_0_8, type=t.InstanceReport) == stored
     rollout = t.Rollout(
