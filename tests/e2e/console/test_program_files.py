@@ -87,6 +87,36 @@ def test_private_key_is_named_and_masked(open_page: OpenPage, url: str, member: 
     expect(dialog).to_contain_text(BODY)
 
 
+@pytest.mark.parametrize("last", ["AAAA", "BBBB"])
+def test_diff_shows_the_settings_beside_private_keys(
+    open_page: OpenPage, url: str, member: Client, last: str
+) -> None:
+    member.put("vpn/conf", f"{private_key()}remote old\n{private_key()}")
+    page = open_page(url, "#/key/vpn/conf")
+    dialog = save(page, f"{private_key()}remote new\n{private_key(1, last)}")
+    expect(dialog.locator(".line.removed").first).to_contain_text("remote old")
+    expect(dialog.locator(".line.added").first).to_contain_text("remote new")
+    assert ("changed private key" in dialog.inner_text()) == (last == "BBBB")
+    assert BODY not in dialog.inner_html()
+    button(dialog, "Reveal").click()
+    expect(dialog).to_contain_text(BODY)
+    button(dialog, "Hide").click()
+    expect(dialog).to_contain_text("remote new")
+    assert BODY not in dialog.inner_html()
+
+
+@pytest.mark.parametrize(
+    ("line", "note"), [("-----BEGIN", "whole value is masked"), ("-----END", "changed private key")]
+)
+def test_diff_masks_a_damaged_private_key(
+    open_page: OpenPage, url: str, member: Client, line: str, note: str
+) -> None:
+    member.put("vpn/key", private_key())
+    dialog = save(open_page(url, "#/key/vpn/key"), private_key().replace(line, ""))
+    expect(dialog).to_contain_text(note)
+    assert BODY not in dialog.inner_html()
+
+
 def archive_of(form: str, modes: dict[str, int]) -> bytes:
     """Pack one-line files with some modes."""
     data, content = io.BytesIO(), b"x\n"

@@ -6,16 +6,16 @@ import { attempt } from "./notice.js";
 
 export const mask = () => h("span.mono.mask", { role: "img", "aria-label": "Secret value" }, MASK);
 
-/** Show a mask and a button that reveals the result of `load`. Nothing secret is in the DOM while it is hidden. */
-export function revealable(load) {
-  const content = h("div");
+/** Show a mask and a button that replaces `preview` with the result of `load`. Nothing secret is in the DOM while it is hidden. */
+export function revealable(load, preview = null) {
+  const content = h("div", {}, preview);
   const hidden = mask();
   const toggle = () => {
     hidden.hidden = !hidden.hidden;
     fill(button, hidden.hidden ? "Hide" : "Reveal");
     // A load that ends after Hide writes to an element that is no longer on the page.
     const container = h("div");
-    fill(content, container);
+    fill(content, hidden.hidden ? container : preview);
     if (!hidden.hidden) return;
     attempt(container, async () => {
       fill(container, await load());

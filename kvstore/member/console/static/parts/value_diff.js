@@ -4,7 +4,7 @@ import { equal, textOf } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { count, size } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
-import { anyPrivateKey } from "../lib/private_keys.js";
+import { anyPrivateKey, maskPrivateKeys } from "../lib/private_keys.js";
 import { showDiff } from "./diff.js";
 import { revealable } from "./secret.js";
 import { hexText } from "./value.js";
@@ -12,9 +12,12 @@ import { hexText } from "./value.js";
 const LINE_LENGTH_MAX = 160;
 const HEX_BYTES_MAX = 16 * 1024;
 
-/** Render the diff of two values, behind a mask if one has a private key. `before` is null for a created key, and `after` for a deleted one. */
+/** Render the diff of two values, with their private keys masked. `before` is null for a created key, and `after` for a deleted one. */
 export function valueDiff(before, after) {
-  return anyPrivateKey(before, after) ? revealable(() => plainDiff(before, after)) : plainDiff(before, after);
+  if (!anyPrivateKey(before, after)) return plainDiff(before, after);
+  const masked = maskPrivateKeys(before, after);
+  const preview = masked ? plainDiff(...masked) : note("The whole value is masked because it has a private key. Reveal it to see all changes.");
+  return revealable(() => plainDiff(before, after), preview);
 }
 
 function plainDiff(before, after) {
