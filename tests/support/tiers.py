@@ -28,7 +28,7 @@ JOBS: Final = E2E / "test_jobs.py"
 
 @cache
 def extended_files() -> frozenset[Path]:
-    """Return the files of in-process tests that ``make test`` leaves out."""
+    """Return the files of in-process tests that ``make test`` omits."""
     lines = (ROOT / "tests" / "extended_files.txt").read_text("utf-8").splitlines()
     return frozenset(ROOT / line for line in lines if line and not line.startswith("#"))
 
