@@ -480,6 +480,11 @@ def stored(revision: int, *, is_new: bool) -> HttpResponse:
 def _removed(response: DeleteRangeResponse, revision: int) -> HttpResponse:
     if not response.deleted:
         return _missing(revision)
+    return deleted_at(revision)
+
+
+def deleted_at(revision: int) -> HttpResponse:
+    """Build the response to a successful deletion."""
     return HttpResponse(b"", None, 204, CORS + as_of(revision))
 
 

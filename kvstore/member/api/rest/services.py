@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, KvError, UnknownOutcomeError
 from kvstore.member.api.await_reply import await_response, response_to
 from kvstore.member.api.caller_headers import check_deadline
 from kvstore.member.api.event_cache import SharedEvents
@@ -22,9 +22,9 @@ from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.errors import JSON_HEAD
-from kvstore.member.api.rest.keys import delete, renewed, stored
+from kvstore.member.api.rest.keys import delete, deleted_at, renewed, stored
 from kvstore.member.api.rest.modes import Mode
-from kvstore.member.api.rest.preconditions import conditions_of
+from kvstore.member.api.rest.preconditions import Tags, conditions_of
 from kvstore.member.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
 from kvstore.member.api.rest.registration import Registration, registration_problems, value_to_store
 from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, decode_key
@@ -55,6 +55,7 @@ from kvstore.types.service_drain import (
     END_DRAIN_TTL_SECONDS,
     clear_draining,
     deregistered,
+    end_drain,
     has_leased_drain,
     last_write,
     mark_draining,
@@ -344,6 +345,30 @@ class RestServices(Handlers):
             write = t.PutRequest(key, deregistered(item.value), grant.ID)
             await response_to(service.put, write, caller)
 
+    async def _end_drain_if(
+        self, key: bytes, if_match: Tags | None, if_none_match: Tags | None, caller: CallContext
+    ) -> int:
+        """End a manual drain if the conditions hold, and return the write's revision, or 0."""
+        service = self._service
+        item = service.machine.store.get(key)
+        if item is None or not has_leased_drain(item.value, item.lease):
+            return 0
+        if if_match is not None and not if_match.matches(item.mod_revision):
+            return 0
+        if if_none_match is not None and if_none_match.matches(item.mod_revision):
+            return 0
+        try:
+            request = t.LeaseGrantRequest(END_DRAIN_TTL_SECONDS)
+            grant = await response_to(service.lease_grant, request, caller)
+            write = end_drain(key, item.value, item.mod_revision, grant.ID)
+            result = await response_to(service.txn, write, caller)
+        except UnknownOutcomeError:
+            # The deletion could otherwise return 412 because of this write.
+            raise
+        except (KvError, ValueError, RecursionError):
+            return 0
+        return revision_of(result) if result.succeeded else 0
+
     async def _write_briefly(self, put: t.PutRequest, caller: CallContext) -> int:
         """Add a version to a missing key's history, and return its revision, or 0 if it exists."""
         service = self._service
@@ -367,8 +392,15 @@ class RestServices(Handlers):
         service.heartbeats.release(key)
         pending = delete(service, _as_key(request, b""), caller)
         check_deadline(caller)
-        if conditions_of(request) == (None, None):
+        if_match, if_none_match = conditions_of(request)
+        if if_match is None and if_none_match is None:
             await self._end_drain(key, caller)
+        elif revision := await self._end_drain_if(key, if_match, if_none_match, caller):
+            # The conditions held at that write, so a later one counts as a new registration.
+            same = t.Compare(target=t.CompareTarget.MOD, key=key, mod_revision=revision)
+            deletion = t.RequestOp(request_delete_range=t.DeleteRangeRequest(key))
+            result = await response_to(service.txn, t.TxnRequest([same], [deletion]), caller)
+            return deleted_at(revision_of(result))
         response = await await_response(pending)
         last = service.heartbeats.ended(key, service.machine.store.revision)
         if last and last.lease and response.status != 412:

@@ -20,6 +20,7 @@ from kvstore.client.recipes.config_feed import ConfigFeed
 from kvstore.client.recipes.probe import ProbeResult
 from kvstore.client.transport import tracker
 from kvstore.errors import Code, KvError
+from kvstore.member.api.rest.services import RestServices
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.types.service_drain import draining, mark_draining
@@ -290,5 +291,41 @@ def test_deregistration_ends_a_drain_that_a_plain_deletion_keeps(may_be_worker: 
                 assert await connection.status() == 204
             await asyncio.sleep(BEAT_SECONDS)
             assert instance.record.value == value
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize(
+    ("condition", "status"),
+    [
+        ('If-Match: "{revision}"', 204),
+        ("If-Match: *", 204),
+        ('If-None-Match: "1"', 204),
+        ('If-Match: "1"', 412),
+        ('If-None-Match: "{revision}"', 412),
+    ],
+)
+def test_conditional_deregistration_ends_a_drain_if_it_succeeds(
+    condition: str, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A write after the deletion has no effect if the registrant restores the key first.
+    monkeypatch.setattr(RestServices, "_write_briefly", mock.AsyncMock(return_value=0))
+
+    async def work(cluster: Cluster) -> None:
+        async with running(cluster) as instance:
+            value = instance.record.value
+            drained = mark_draining(value)
+            await instance.leader.call("put", t.PutRequest(KEY, drained, ignore_lease=True))
+            await asyncio.sleep(BEAT_SECONDS)
+            header = condition.format(revision=instance.record.mod_revision).encode()
+
+            transport: Any = instance.db.transport
+            with contextlib.closing(await transport.dial(transport.endpoints[0], 1)) as connection:
+                connection.post(
+                    b"DELETE /v1/%b HTTP/1.1\r\nHost: 127.0.0.1\r\n%b\r\n\r\n" % (KEY, header)
+                )
+                assert await connection.status() == status
+            await asyncio.sleep(BEAT_SECONDS)
+            assert instance.record.value == (value if status == 204 else drained)
 
     run_scenario(work, 1)
