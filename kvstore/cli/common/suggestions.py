@@ -13,7 +13,7 @@ _SYNONYMS: Final = (
     ("cp", "copy"),
     ("mv", "rename"),
     ("keep-alive", "renew"),
-    ("serve", "server", "start"),
+    ("serve", "server", "start", "run"),
 )
 """Names that other programs use for the same action, with the most likely command first."""
 

@@ -57,7 +57,10 @@ class _DefaultRunGroup(ClientGroup):
         if args[:1] in (["route"], ["routes"], ["add"], ["add-route"]):
             ctx.fail(f"No such command {args[0]!r}: {ROUTE_ADVICE}.")
         asks_for_help = any(word in ("-h", "--help") for word in args)
-        if not asks_for_help and not any(word in self.commands for word in args):
+        # `run` takes only options, so a leading word is a command, even an unknown one.
+        starts_with_word = bool(args) and not args[0].startswith("-")
+        has_command = starts_with_word or any(word in self.commands for word in args)
+        if not asks_for_help and not has_command:
             args = ["run", *args]
         return super().parse_args(ctx, args)
 
