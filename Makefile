@@ -28,6 +28,7 @@ DURATIONS := .make/durations
 BASE ?= main
 # pytest's exit code if it selects no test.
 NO_TESTS := 5
+BEFORE_COMMIT := Before a commit, run make check.
 # Each worker imports every file it is given, so pass only the files it needs.
 IN_PROCESS := --ignore=tests/e2e -m "not e2e and not long"
 REAL = -m "e2e and not long" tests/e2e \
@@ -79,8 +80,10 @@ demo: $(RUN_STAMP) ## Show a good change committed and a bad one rolled back, un
 # Lint findings are printed last, where they cannot scroll out of sight.
 test: $(DEV_STAMP) ## Run ruff, the quick tests of every package, and three tests of a real cluster
 	@status=0; \
+	$(if $(ARGS),echo 'ARGS selects from all tiers; add -m quick for only the quick tests.';) \
 	$(BIN)/python -m pytest $(or $(ARGS),$(ON_ALL_CORES) -m "quick" --record-durations=$(DURATIONS)/quick.tsv) || status=1; \
 	$(MAKE) --no-print-directory lint || status=1; \
+	$(if $(ARGS),printf '\n%s\n' 'Only ruff and the tests that ARGS selects ran. $(BEFORE_COMMIT)'; exit $$status;) \
 	printf '%s\n' '' 'Not run here:' \
 		'  types and import layers                       make types layers' \
 		'  slower tests, and those with other programs   make test-extended' \
@@ -93,7 +96,11 @@ test: $(DEV_STAMP) ## Run ruff, the quick tests of every package, and three test
 test-changed: $(DEV_STAMP) ## Run the tests of the folders that changed since BASE=main, except the long ones
 	@files=$$($(BIN)/python -m tests.support.changed '$(BASE)') || exit; \
 	[ -n "$$files" ] || { echo 'No tests cover the changes since $(BASE).'; exit 0; }; \
-	$(BIN)/python -m pytest $(ON_ALL_CORES) -m "not long" $$files $(ARGS) || [ $$? -eq $(NO_TESTS) ]
+	status=0; \
+	$(BIN)/python -m pytest $(ON_ALL_CORES) -m "not long" $$files $(ARGS) || [ $$? -eq $(NO_TESTS) ] || status=1; \
+	printf '\nSelected files in:\n'; printf '  %s\n' $$files | sed 's|/[^/]*$$||' | sort -u; \
+	echo 'Not run here: long tests, other files and ruff. $(BEFORE_COMMIT)'; \
+	exit $$status
 
 check: types layers test ## Run mypy, the import contracts and make test, before a commit
 

@@ -192,3 +192,28 @@ def test_missing_or_older_go_skips_with_a_reason(
     else:
         with pytest.raises(pytest.skip.Exception, match=r"needs go 1\.26\.7 or newer"):
             tools.require_go(tmp_path)
+
+
+@pytest.mark.parametrize("pytest_status", [0, 1])
+@pytest.mark.parametrize(
+    ("arguments", "summary"),
+    [
+        (["test", "ARGS="], "make test-extended"),
+        (["test", "ARGS=-k 'a or b'"], "Only ruff and the tests that ARGS selects ran."),
+        (["test-changed"], "Selected files in:\n  tests/wal\nNot run here: long tests"),
+    ],
+)
+def test_make_says_which_tests_it_left_out(
+    arguments: list[str], summary: str, pytest_status: int, tmp_path: Path
+) -> None:
+    python = tmp_path / "python"
+    python.write_text(
+        f'#!/bin/sh\n[ "$2" = pytest ] && exit {pytest_status}\n'
+        "echo tests/wal/test_a.py tests/wal/test_b.py\n"
+    )
+    python.chmod(0o755)
+    stubs = ["BIN=.", "DEV_STAMP=", "MAKE=true"]
+    command = ["make", "-f", str(changed.ROOT / "Makefile"), *stubs, *arguments]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert summary in result.stdout
+    assert bool(result.returncode) == bool(pytest_status)
