@@ -70,12 +70,17 @@ def manifest_name(only: str) -> str:
 
 
 def original_name(name: str) -> str:
-    """Return the path of the copy of a user's file that a key overrides."""
+    """Return the path of the copy of a user's file that a key overrides.
+
+    It stays beside the file, because version 0.10.0 would otherwise delete the file with its key.
+    """
     return hidden_sibling(Path(name), "original").as_posix()
 
 
 def edited_name(name: str) -> str:
     """Return the path of the copy of a user's last edit."""
+    if folders_of(name):
+        return _top_level_copy(name, "edited")
     return hidden_sibling(Path(name), "edited").as_posix()
 
 

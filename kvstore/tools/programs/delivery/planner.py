@@ -219,6 +219,12 @@ class Planner:
         plan.messages.append(
             f"replacing {root / name}, which kvstore did not write; its copy is {root / copy}"
         )
+        if folders_of(copy):
+            plan.messages.append(
+                f"warning: a program that includes hidden files also loads {root / copy}; if yours "
+                f"does, move that copy out of {root} and restart, after which {name} is removed "
+                "with its key instead of restored"
+            )
         return entry
 
     # --- Files that have none ---

@@ -82,6 +82,29 @@ def test_only_a_deletion_removes_an_adopted_file(root: Path, other: dict[str, An
     assert not (root / "d/a").exists()
 
 
+@pytest.mark.parametrize("name", ["d/a", "d/created"])
+def test_replaced_edit_leaves_no_copy_in_an_included_folder(root: Path, name: str) -> None:
+    deliver(root, {name: "mine\n"})
+    (root / name).write_text("by hand")
+    deliver(root, {name: "changed"})
+    assert list((root / "d").glob(".*")) == []
+    (copy,) = root.glob(".kvstore-of-*.edited")
+    assert copy.read_text() == "by hand"
+    assert permissions(copy)[0] == 0o600
+
+
+def test_original_in_a_subfolder_gets_one_warning_and_can_be_moved(
+    root: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    copy = root / "d/.a.kvstore-original"
+    deliver(root, {"d/a": "1"})
+    copy.rename(root.parent / "saved")
+    deliver(root, {"d/a": "2"})
+    assert capsys.readouterr().err.count(f"also loads {copy}") == 1
+    assert deliver(root, {}) == []
+    assert os.listdir(root / "d") == []
+
+
 def test_values_from_before_the_key_restore_the_adopted_bytes(root: Path) -> None:
     deliver(root, {"d/a": "mine"})
     deliver(root, {"d/a": "bad"}, revision=6)
