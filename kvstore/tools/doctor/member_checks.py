@@ -333,7 +333,7 @@ def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
 
 
 def _past_stall(member: MemberHealth) -> Iterator[Problem]:
-    """Report a stall that has ended. It is one sample, so a busy disk's percentiles hide it."""
+    """Report a stall that has ended. It is one sample, so the percentiles hide it."""
     seconds = member.sync_max_seconds or 0.0
     is_stalled_now = member.disk_waits_seconds > DISK_WAITS_SECONDS
     if seconds > DISK_WAITS_SECONDS and not is_stalled_now:

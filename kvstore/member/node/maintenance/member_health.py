@@ -1,6 +1,5 @@
 """Samples this member's health statistics and keeps a few minutes of history."""
 
-import bisect
 import itertools
 import math
 from collections import deque
@@ -29,7 +28,6 @@ from kvstore.tools.doctor.models import (
     SettingValue,
     TokenExpiry,
 )
-from kvstore.tools.doctor.readiness import DISK_WAITS_SECONDS
 from kvstore.tools.doctor.setup_warnings import RETENTION_FLAG
 from kvstore.tools.doctor.token_checks import TOKENS_REPORTED_MAX
 from kvstore.version import KVSTORE_VERSION
@@ -44,8 +42,6 @@ RATE_SECONDS: Final = 2.0
 """The minimum window for a current rate."""
 FREE_SPACE_SECONDS: Final = 30.0
 """The interval between checks of the volume's free space."""
-_FIRST_STALL_BUCKET: Final = bisect.bisect_left(SYNC_SECONDS_BOUNDS, DISK_WAITS_SECONDS) + 1
-"""From this bucket on, a sync took long enough for the disk to be reported as unresponsive."""
 _SHARED_FLAGS: Final = (
     "heartbeat-interval",
     "election-timeout",
@@ -295,7 +291,7 @@ def quantile(counts: Sequence[int], fraction: float) -> float | None:
     """Return a quantile of the sync durations, or None if there are none.
 
     Among fewer than 100 syncs, the 99th percentile is the slowest one, so one delay would look like
-    a slow disk. The slowest therefore determines the result only if the disk stalled.
+    a slow disk. The slowest is therefore left out; ``sync_max_seconds`` reports it.
 
     Args:
         counts: The count in each bucket of ``SYNC_SECONDS_BOUNDS``. Values within a bucket are
@@ -306,7 +302,7 @@ def quantile(counts: Sequence[int], fraction: float) -> float | None:
     if not total:
         return None
     left: float = fraction * total
-    if total > 1 and not any(counts[_FIRST_STALL_BUCKET:]):
+    if total > 1:
         left = min(left, total - 1)
     lower: float = 0.0
     for count, upper in zip(counts, SYNC_SECONDS_BOUNDS, strict=False):

@@ -340,6 +340,22 @@ async def test_disk_is_slow_only_after_its_second_slow_sync(cluster: Cluster) ->
         assert ids(await ask(leader)) == expected
 
 
+@scenario(1)
+async def test_past_stall_of_a_quiet_disk_is_only_noted(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    slow, _ = await cluster.followers()
+    for _ in range(2 * SYNCS_MIN):
+        await leader.put(b"k", b"v")
+        await asyncio.sleep(0.1)
+    usual, slow.disk_seconds = slow.disk_seconds, (4.0, 4.0)
+    await leader.put(b"k", b"v")
+    await asyncio.sleep(0.2)
+    slow.disk_seconds = usual
+    await asyncio.sleep(6.0)
+    assert (await members(leader))[slow.config.name].syncs in range(SYNCS_MIN, 100)
+    assert ids(await ask(leader)) == ["disk-stalled"]
+
+
 @pytest.mark.long
 @scenario(1)
 async def test_stall_of_a_busy_disk_is_noted_for_five_minutes(cluster: Cluster) -> None:
@@ -362,12 +378,15 @@ async def test_stall_of_a_busy_disk_is_noted_for_five_minutes(cluster: Cluster) 
 
 
 @pytest.mark.parametrize(
-    ("seconds", "expected"), [(0.5, 0.002), (1.0, 0.002), (1.1, 1.536), (41.0, 8.192)]
+    ("seconds", "expected"), [(0.5, 0.384), (1.0, 0.768), (1.1, 1.536), (41.0, 8.192)]
 )
-def test_slowest_of_few_syncs_counts_only_as_a_stall(seconds: float, expected: float) -> None:
+def test_delay_among_few_syncs_counts_only_if_repeated(seconds: float, expected: float) -> None:
     counts = [0] * (len(SYNC_SECONDS_BOUNDS) + 1)
     counts[1] = 49
-    counts[bisect.bisect_left(SYNC_SECONDS_BOUNDS, seconds)] = 1
+    bucket = bisect.bisect_left(SYNC_SECONDS_BOUNDS, seconds)
+    counts[bucket] = 1
+    assert quantile(counts, 0.99) == pytest.approx(0.002)
+    counts[bucket] = 2
     assert quantile(counts, 0.99) == pytest.approx(expected)
 
 
