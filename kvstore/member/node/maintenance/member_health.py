@@ -40,8 +40,6 @@ SAMPLES_MAX: Final = 61
 """The samples span five minutes, like the alert rules."""
 RATE_SECONDS: Final = 2.0
 """The minimum window for a current rate."""
-FREE_SPACE_SECONDS: Final = 30.0
-"""The interval between checks of the volume's free space."""
 _SHARED_FLAGS: Final = (
     "heartbeat-interval",
     "election-timeout",
@@ -131,7 +129,6 @@ class MemberHealthSampler:
         self._slowest_syncs: deque[float] = deque(maxlen=SAMPLES_MAX - 1)
         self._next_sample = 0.0
         self._free_bytes: int | None = None
-        self._next_space_check = 0.0
         self._backups_total = 0
         self._backup_at: float | None = None
         self._compacted_revision = view.machine.store.compacted_revision
@@ -148,8 +145,6 @@ class MemberHealthSampler:
             self._slowest_syncs.append(self._wal.slowest_sync_seconds)
             self._wal.reset_slowest_sync()
             self._record_lags()
-        if now >= self._next_space_check:
-            self._next_space_check = now + FREE_SPACE_SECONDS
             self._lane.submit(lambda: self._disk.free_bytes(self._directory), self._on_free_bytes)
 
     def _record_events(self, now: float) -> None:

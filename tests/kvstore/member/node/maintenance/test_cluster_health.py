@@ -322,6 +322,18 @@ async def test_connection_error_reaches_the_report(cluster: Cluster) -> None:
     await rejected.start()
 
 
+@scenario(1)
+async def test_free_space_is_current_after_one_sample(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    follower, _ = await cluster.followers()
+    follower.disk.capacity_bytes = follower.disk.used_bytes() + 1_000_000
+    await asyncio.sleep(SAMPLE_SECONDS + 1.0)
+    assert ids(await ask(leader)) == ["disk-nearly-full"]
+    follower.disk.capacity_bytes = None
+    await asyncio.sleep(SAMPLE_SECONDS + 1.0)
+    assert ids(await ask(leader)) == []
+
+
 @scenario(1, 2)
 async def test_disk_is_slow_only_after_its_second_slow_sync(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
