@@ -286,7 +286,7 @@ def quantile(counts: Sequence[int], fraction: float) -> float | None:
     """Return a quantile of the sync durations, or None if there are none.
 
     Among fewer than 100 syncs, the 99th percentile is the slowest one, so one delay would look like
-    a slow disk. The slowest is therefore left out; ``sync_max_seconds`` reports it.
+    a slow disk. The slowest is therefore omitted; ``sync_max_seconds`` reports it.
 
     Args:
         counts: The count in each bucket of ``SYNC_SECONDS_BOUNDS``. Values within a bucket are
