@@ -17,11 +17,13 @@ export const anyPrivateKey = (...values) => values.some((value) => value && PRIV
 /**
  * Return both sides of a change with only their private keys masked, as kvstore/cli/keys/diff.py does.
  * Return null if the whole values must be masked.
+ * @param {Uint8Array|null} before
+ * @param {Uint8Array|null} after
  */
 export function maskPrivateKeys(before, after) {
   const texts = [before, after].map((bytes) => (bytes && !bytes.includes(0) ? textOf(bytes) : null));
-  if (texts.includes(null)) return null;
-  const [old, now] = texts.map((text) => text.split(WHOLE_KEY));
+  const [old, now] = texts.map((text) => text?.split(WHOLE_KEY));
+  if (!old || !now) return null;
   // A key that one side lacks may still be there, with a damaged first line.
   if (old.length !== now.length) return null;
   for (let index = 1; index < old.length; index += 2) {
@@ -32,5 +34,8 @@ export function maskPrivateKeys(before, after) {
   return [old, now].map((parts) => bytesOf(parts.join("")));
 }
 
-/** Mask each line, so that the following ones keep their numbers. */
+/**
+ * Mask each line, so that the following ones keep their numbers.
+ * @param {string} text
+ */
 const maskLines = (text) => text.split("\n").fill(MASK).join("\n");
