@@ -130,17 +130,19 @@ def test_client_has_one_call_in_flight_and_is_renumbered_after_unknown_outcome()
 
 @pytest.mark.long
 def test_watchers_open_close_and_resume() -> None:
-    report = calm("watches", "register", "compaction", seed=3)
-    watches = report.history.watches
-    assert report.situations["watcher resumed"]
-    assert report.situations["watcher compacted"]
-    again = [watch for watch in watches if watch.client == watches[0].client]
-    assert {watch.ended for watch in watches} >= {"", "closed"}
-    for before, after in pairwise(again):
-        assert before.ended_at <= after.opened_at
-        if seen_revision(before):
-            assert after.request.start_revision == seen_revision(before) + 1
-    assert any(response.events for watch in watches for _, response in watch.responses)
+    # Any change to a node's timing changes which seeds end with an open watch.
+    reports = [calm("watches", "register", "compaction", seed=seed) for seed in range(1, 6)]
+    assert any(report.situations["watcher resumed"] for report in reports)
+    assert any(report.situations["watcher compacted"] for report in reports)
+    histories = [report.history.watches for report in reports]
+    assert {watch.ended for watches in histories for watch in watches} >= {"", "closed"}
+    for watches in histories:
+        again = [watch for watch in watches if watch.client == watches[0].client]
+        for before, after in pairwise(again):
+            assert before.ended_at <= after.opened_at
+            if seen_revision(before):
+                assert after.request.start_revision == seen_revision(before) + 1
+        assert any(response.events for watch in watches for _, response in watch.responses)
 
 
 def test_worker_continues_with_authentication_enabled() -> None:
