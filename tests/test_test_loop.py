@@ -203,7 +203,7 @@ def test_missing_or_older_go_skips_with_a_reason(
         (["test-changed"], "Selected files in:\n  tests/wal\nNot run here: long tests"),
     ],
 )
-def test_make_says_which_tests_it_left_out(
+def test_make_reports_the_omitted_tests(
     arguments: list[str], summary: str, pytest_status: int, tmp_path: Path
 ) -> None:
     python = tmp_path / "python"

@@ -21,8 +21,8 @@ export const anyPrivateKey = (...values) => values.some((value) => value && PRIV
  * @param {Uint8Array|null} after
  */
 export function maskPrivateKeys(before, after) {
-  const texts = [before, after].map((bytes) => (bytes && !bytes.includes(0) ? textOf(bytes) : null));
-  const [old, now] = texts.map((text) => text?.split(WHOLE_KEY));
+  const strings = [before, after].map((bytes) => (bytes && !bytes.includes(0) ? textOf(bytes) : null));
+  const [old, now] = strings.map((text) => text?.split(WHOLE_KEY));
   if (!old || !now) return null;
   // A key that one side lacks may still be there, with a damaged first line.
   if (old.length !== now.length) return null;
