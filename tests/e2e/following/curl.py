@@ -9,12 +9,11 @@ import subprocess
 import threading
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from typing import Any, Final, NamedTuple
 
 from tests.e2e.following.values import ELECTION, ERROR, KEY, NEW, OLD
 from tests.e2e.forking import ROOT
-from tests.e2e.processes import read_url
 
 _WAIT_SECONDS: Final = 5
 _TIMEOUT: Final = ("-m", str(_WAIT_SECONDS + 15))
@@ -128,10 +127,22 @@ class Curl:
                 if line.startswith("id: "):
                     position = ["-H", f"Last-Event-ID: {line[4:].strip()}"]
                 elif line.startswith(("event: compacted", "HTTP/1.1 400")):
-                    position = []
-                    with suppress(OSError):
-                        self._lines.append(read_url(url[:-1]).decode())
+                    position = self._read_again(url[:-1]) or position
             self._fail()
+
+    def _read_again(self, url: str) -> list[str]:
+        """Read a value, and return the option that resumes after it, or nothing after a failure.
+
+        A stream without a position would miss the changes between the read and its start.
+        """
+        text = subprocess.run(
+            ["curl", "-si", *_TIMEOUT, url], capture_output=True, text=True, check=False
+        ).stdout
+        revision = re.search(REVISION.pattern, text)
+        if not (text.startswith("HTTP/1.1 200") and revision):
+            return []
+        self._lines.append(text.partition("\n\n")[2])
+        return ["-H", f"Last-Event-ID: {revision[1]}"]
 
     def watch(self, member: str, options: Sequence[str]) -> None:
         """Follow ``/v3/watch`` from the last revision, and read again after a compaction."""
