@@ -34,7 +34,7 @@
           {{ groups.kvstore_members | join(', ') }}, so the run has stopped. The playbook changes no membership.
           Correct the inventory, or see {{ kvstore_docs }}/operations/membership.md#changing-the-members.
       vars:
-        kvstore_actual: "{{ kvstore_report.members | map(attribute='name') | map('default', 'one that has not started', true) | list }}"
+        kvstore_actual: "{{ kvstore_report.members | map(attribute='name') | map('default', '(not started)', true) | list }}"
         kvstore_listed: "{{ kvstore_selected | selectattr('kind', '==', 'member') | map(attribute='name') | list }}"
       when: >-
         kvstore_actual | length > groups.kvstore_members | length
