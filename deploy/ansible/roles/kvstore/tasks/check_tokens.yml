@@ -18,12 +18,11 @@
     - "'playbook-creating-' ~ item not in kvstore_local"
     - item in (kvstore_tokens.stdout | from_json).tokens | default([]) | map(attribute='name')
 
-- name: Try each token that a machine will get
+# Even an unchanged token can expire, or be lost in a restore. A gateway is then still ready, with old routes.
+- name: Try each service's token
   ansible.builtin.command:
     argv: "{{ kvstore_run + [kvstore_paths.folder ~ '/clients/' ~ item ~ '/client.yaml', 'member', 'list'] }}"
-  loop: >-
-    {{ (kvstore_selected | selectattr('is_new') | list + kvstore_selected | selectattr('updates', 'contains', 'token') | list)
-    | map(attribute='kind') | unique | difference(kvstore_missing_clients + ['member']) }}
+  loop: "{{ kvstore_selected | map(attribute='kind') | unique | difference(kvstore_missing_clients + ['member']) }}"
   register: kvstore_token_checks
   changed_when: false
   failed_when: false
@@ -32,9 +31,12 @@
 - name: Require tokens that work
   ansible.builtin.fail:
     msg: >-
-      The token in {{ kvstore_paths.folder }}/clients/{{ item.item }} does not work, so it was not copied:
-      {{ item.stderr }} Use the latest copy of the folder, or rotate the token:
-      {{ kvstore_docs }}/operations/users.md#rotate-a-token
+      The token in {{ kvstore_client }} does not work, so the run has stopped: {{ item.stderr }}
+      Use the latest copy of the folder. If this is the latest, as after a restore, write a new secret with
+      'kvstore token rotate {{ item.item }} >{{ (kvstore_client ~ '/token') | quote }}', and run this again. If the cluster has no such
+      token, replace 'rotate' with 'create {{ kvstore_client_access[item.item] | join(' ') }}'.
+  vars:
+    kvstore_client: "{{ kvstore_paths.folder }}/clients/{{ item.item }}"
   loop: "{{ kvstore_token_checks.results | rejectattr('rc', '==', 0) | list }}"
   loop_control:
     label: "{{ item.item }}"
