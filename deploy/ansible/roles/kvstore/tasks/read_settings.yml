@@ -40,6 +40,16 @@
     kvstore_public_key: "{{ kvstore_backup_public_key.split()[:2] | join(' ') }}"
   run_once: true
 
+- name: Require a folder outside the inventory
+  ansible.builtin.fail:
+    msg: >-
+      The cluster's folder {{ kvstore_paths.folder }} is inside the inventory directory {{ item }}, so nothing was changed.
+      Ansible reads every file there, and would use the tokens as host names. Set kvstore_directory to a path
+      outside it, and move the folder there if it exists.
+  loop: "{{ ansible_inventory_sources | select('directory') | map('realpath') | list }}"
+  when: (kvstore_paths.folder ~ '/').startswith(item ~ '/')
+  run_once: true
+
 - name: Require an unpacked archive
   ansible.builtin.fail:
     msg: >-
