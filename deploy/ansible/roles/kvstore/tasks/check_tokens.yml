@@ -32,7 +32,7 @@
   ansible.builtin.fail:
     msg: >-
       The token in {{ kvstore_client }} does not work, so the run has stopped: {{ item.stderr }}
-      Use the latest copy of the folder. If this is the latest, as after a restore, write a new secret with
+      Use the latest copy of the folder. If this is the latest, as after an expiry or a restore, write a new secret with
       'kvstore token rotate {{ item.item }} >{{ (kvstore_client ~ '/token') | quote }}', and run this again. If the cluster has no such
       token, replace 'rotate' with 'create {{ kvstore_client_access[item.item] | join(' ') }}'.
   vars:

@@ -27,6 +27,27 @@
   diff: false
   when: kvstore_line | length > 0 and not kvstore_machine[kvstore_service.kind].options
 
+# Without the cluster, a gateway is still ready, and the backup service still reports an earlier backup.
+- name: Try the machine's own client settings
+  ansible.builtin.command:
+    argv: "{{ ['/opt/kvstore/bin/kvstore'] + kvstore_client_checks[kvstore_service.kind] }}"
+  environment:
+    KVSTORE_CONFIG: /etc/{{ kvstore_unit }}/client.yaml
+  register: kvstore_access
+  changed_when: false
+  failed_when: false
+
+- name: Require access to the cluster
+  ansible.builtin.fail:
+    msg: >-
+      {{ kvstore_unit }} on {{ inventory_hostname }} cannot use the cluster, so it was not started or restarted:
+      {{ kvstore_access.stderr }}
+      Check the network, and compare /etc/{{ kvstore_unit }}/client.yaml there with
+      {{ kvstore_paths.folder }}/{{ kvstore_service.folder }}/client.yaml. To copy it, see
+      {{ kvstore_docs }}/operations/machines.md#update-a-machines-files. For the permissions of backups, see
+      {{ kvstore_docs }}/operations/users.md#backups-and-monitoring. Then run this again.
+  when: kvstore_access.rc != 0
+
 - name: Start or restart {{ kvstore_unit }}
   ansible.builtin.systemd_service:
     name: "{{ kvstore_unit }}"

@@ -23,6 +23,10 @@ kvstore_credentials: [crl.pem, ca.pem, server.pem, peer.pem, client.pem, token]
 kvstore_client_access:
   gateway: [--read=services/, --read=gateway/, --write=gateway/members/]
   backup: [--role=backup]
+# A gateway from before the playbook may have other prefixes, so its check reads no key.
+kvstore_client_checks:
+  gateway: [member, list]
+  backup: [get, __kvstore/backup]
 kvstore_policy: [config/, --keep-history=90d, --quota=100MB]
 kvstore_options:
   gateway: "{{ 'GATEWAY_OPTIONS=' ~ kvstore_gateway_options if kvstore_gateway_options else '' }}"
