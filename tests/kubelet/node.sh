@@ -6,7 +6,15 @@ HERE=$(dirname "$(realpath "$0")")
 WORK=$(realpath "${WORK:-$HERE/../../.make/kubelet}")
 export STATE=$WORK/state CONTROLLERS
 export PATH=$WORK/debian/usr/bin:$WORK/debian/usr/sbin:$WORK/tools/bin:/usr/sbin:/usr/bin:/sbin:/bin
-CONTROLLERS=$(awk -F: '$2 {print $2}' /proc/self/cgroup)
+
+# The caller's v1 cgroups. The kernel also lists hierarchies that only a container's systemd has mounted.
+own_cgroups() {
+    local controller path
+    while IFS=: read -r _ controller path; do
+        [ -z "$controller" ] || [ ! -d "/sys/fs/cgroup/${controller#name=}" ] || echo "$controller:$path"
+    done </proc/self/cgroup
+}
+CONTROLLERS=$(own_cgroups | cut -d: -f1)
 
 # The node's first process. The cgroup proves that the ID has not been reused.
 node_pid() {
@@ -25,8 +33,7 @@ run() {
 # Each is a child of the caller's cgroup, so the caller's limits still apply.
 create_cgroups() {
     local controller path group
-    while IFS=: read -r _ controller path; do
-        [ "$controller" ] || continue
+    while IFS=: read -r controller path; do
         group=/sys/fs/cgroup/${controller#name=}${path%/}/kvstore-node-$$
         mkdir "$group"
         echo "$group" >>"$STATE/cgroups"
@@ -35,7 +42,7 @@ create_cgroups() {
         cpu | cpu,*) echo 4096 >"$group/cpu.shares" ;; # Otherwise the whole node weighs as much as one process.
         memory) echo 8G >"$group/memory.limit_in_bytes" ;;
         esac
-    done </proc/self/cgroup
+    done < <(own_cgroups)
 }
 
 load() { for image in "$WORK"/images/*.tar; do run ctr -n k8s.io images import "$image" >/dev/null; done; }
