@@ -5,6 +5,7 @@ They run Debian 12, whose glibc is older than the archive's.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import subprocess
@@ -12,6 +13,8 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
+
+import pytest
 
 from tests.containers.podman import BUILD_OPTIONS, BUILD_SECONDS, ROOT, Podman
 from tests.containers.project import WAIT_SECONDS, Project
@@ -56,6 +59,15 @@ def build_archive(podman: Podman, directory: Path, source: Path = ROOT) -> Path:
     )
     (path,) = directory.glob("dist/*.tar.gz")
     return path
+
+
+def current_archive(podman: Podman, temporary: pytest.TempPathFactory) -> Path:
+    """Return this tree's archive, which is built once per run. Podman's lock orders the callers."""
+    run = temporary.getbasetemp()
+    link = (run.parent if "PYTEST_XDIST_WORKER" in os.environ else run) / "archive.tar.gz"
+    if not link.exists():
+        link.symlink_to(build_archive(podman, temporary.mktemp("archive") / "kvstore"))
+    return link.resolve()
 
 
 def build_bare_image(podman: Podman) -> None:

@@ -19,9 +19,9 @@ from tests.containers.machines import (
     MEMBERS,
     WITH_CLONE,
     Machines,
-    build_archive,
     build_bare_image,
     build_image_with_clone,
+    current_archive,
 )
 from tests.containers.project import WAIT_SECONDS
 from tests.e2e.busy_host import is_healthy
@@ -64,7 +64,7 @@ def engine() -> Iterator[podman.Podman]:
 
 @pytest.fixture(scope="module")
 def archive(engine: podman.Podman, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return build_archive(engine, tmp_path_factory.mktemp("archive") / "kvstore")
+    return current_archive(engine, tmp_path_factory)
 
 
 @pytest.fixture

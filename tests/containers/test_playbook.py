@@ -20,6 +20,7 @@ from tests.containers.machines import (
     build_archive,
     build_bare_image,
     build_image_with_ansible,
+    current_archive,
 )
 from tests.containers.playbook import (
     ARCHIVE,
@@ -91,7 +92,7 @@ def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[podman.Podman]:
 
 @pytest.fixture(scope="module")
 def archive(engine: podman.Podman, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return build_archive(engine, tmp_path_factory.mktemp("archive") / "kvstore")
+    return current_archive(engine, tmp_path_factory)
 
 
 @pytest.fixture(scope="class")
@@ -213,6 +214,14 @@ class TestEncryptedCluster:
         output = operator.fail_without_change("-e kvstore_directory=plain")
         assert "was created without encryption" in output
 
+    def test_folder_must_be_outside_an_inventory_directory(self, operator: Operator) -> None:
+        operator.type("mkdir hosts; cp inventory hosts")
+        assert "is inside the inventory directory /root/hosts" in operator.fail(
+            "-i hosts -e kvstore_directory=hosts/prod"
+        )
+        assert operator.type("ls hosts") == "inventory\n"
+        assert "Create a cluster" in operator.play("--check -i hosts -e kvstore_directory=hosts2")
+
     def test_check_mode_describes_the_installation(self, operator: Operator) -> None:
         before = operator.state()
         assert "Create a cluster of n1, n2, n3" in operator.play("--check")
@@ -284,6 +293,34 @@ class TestEncryptedCluster:
             f"mv kept prod/{token}",
         ):
             assert f"{token} (on n3)" in operator.fail_without_change("--limit n1")
+
+    @pytest.mark.parametrize("name", ["gateway", "backup"])
+    def test_unchanged_token_that_stopped_working_is_reported(
+        self, operator: Operator, name: str
+    ) -> None:
+        is_lost = name == "backup"
+        operator.kvstore(f"token revoke {name}" if is_lost else f"token rotate {name} --overlap=0")
+        output = operator.fail_without_change()
+        assert f"clients/{name} does not work" in output
+        advice = re.search(r"'kvstore (token rotate .*?)'.*? with '(create .*?)'", output)
+        assert advice, output
+        operator.kvstore(advice[1].replace("rotate", advice[2]) if is_lost else advice[1])
+        operator.play()
+        copy = f"KVSTORE_CONFIG=/etc/kvstore-{name}/client.yaml /opt/kvstore/bin/kvstore"
+        operator.machines.run(f"{copy} get services/", on="n1" if is_lost else "n3")
+
+    def test_service_that_cannot_use_the_cluster_is_reported(self, operator: Operator) -> None:
+        settings = "/etc/kvstore-gateway/client.yaml"
+        edit = f"sed -i.kept s/:2379/:2377/g {settings}"
+        with temporarily(operator, edit, f"mv {settings}.kept {settings}", on="n4"):
+            assert "kvstore-gateway on n4 cannot use the cluster" in operator.fail("--limit n4")
+
+        role = "KVSTORE_CONFIG=prod/admin.yaml kvstore role"
+        grants = ("--prefix ''", "__kvstore/backup")
+        revoke = "; ".join(f"{role} revoke-permission backup {each}" for each in grants)
+        grant = "; ".join(f"{role} grant-permission backup read {each}" for each in grants)
+        with temporarily(operator, revoke, grant):
+            assert "kvstore-backup on n1 cannot use the cluster" in operator.fail("--limit n1")
 
     def test_unreachable_machine_can_be_excluded(self, operator: Operator) -> None:
         with temporarily(operator, "systemctl stop ssh", "systemctl start ssh", on="n2"):
