@@ -46,7 +46,10 @@ one token. One shared value changes {CHANGES} times. Three servers share the cor
 - `poll` gets the merged document with long polls of 30 s.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.
 - `consul` has two blocking queries and a session, and gets the changed layer.
-- `clientv3` has two watches and a lease, and gets only the changed key."""
+- `clientv3` has two watches and a lease, and gets only the changed key.
+
+The sizes suit two 2.0 GHz cores. There, 10,000 polling or 5,000 reporting clients can overload
+kvstore, and 10,000 clients of Consul did not finish registering."""
 
 
 class Workload(NamedTuple):
@@ -60,10 +63,10 @@ class Workload(NamedTuple):
 
 
 WORKLOADS: Final = (
-    Workload("kvstore", "poll", 10_000),
-    Workload("kvstore", "report", 8_000),
-    Workload("Consul", "consul", 10_000),
-    Workload("etcd", "clientv3", 10_000),
+    Workload("kvstore", "poll", 5_000),
+    Workload("kvstore", "report", 4_000),
+    Workload("Consul", "consul", 5_000),
+    Workload("etcd", "clientv3", 5_000),
     Workload("kvstore", "report", 3_000, restarts=True),
 )
 

@@ -20,7 +20,7 @@ from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, bus
 from bench.parts.secure import write_certificates
 from bench.systems import System, free_first_port, ours
 
-SIZES: Final = (1_000, 2_000, 3_000)
+SIZES: Final = (500, 1_000, 2_000, 3_000)
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
