@@ -216,9 +216,8 @@ class TestEncryptedCluster:
 
     def test_folder_must_be_outside_an_inventory_directory(self, operator: Operator) -> None:
         operator.type("mkdir hosts; cp inventory hosts")
-        assert "is inside the inventory directory /root/hosts" in operator.fail(
-            "-i hosts -e kvstore_directory=hosts/prod"
-        )
+        output = operator.fail("-i hosts -e kvstore_directory=hosts/prod")
+        assert "/hosts/prod is inside the inventory directory" in output
         assert operator.type("ls hosts") == "inventory\n"
         assert "Create a cluster" in operator.play("--check -i hosts -e kvstore_directory=hosts2")
 
