@@ -98,6 +98,7 @@ class Machines:
     def __init__(self, podman: Podman, archive: Path) -> None:
         self._podman = podman
         self._archive = archive
+        self._ids: dict[str, str] = {}
 
     def boot(self, image: str, operator_image: str = BARE) -> None:
         """Boot the members from an image. Give the operator the archive, and SSH access."""
@@ -125,6 +126,7 @@ class Machines:
         self._admit_operator(name)
 
     def _start(self, name: str, image: str) -> None:
+        self._ids.pop(name, None)
         self._call(
             *("run", "--detach", f"--name={name}", f"--hostname=host-{name}"),
             *("--network=site", f"--ip=10.0.0.{name[1:]}", "--dns=none", "--http-proxy=false"),
@@ -142,7 +144,7 @@ class Machines:
 
     def remove(self) -> None:
         """Print the end of each journal, and remove the machines."""
-        for name in MEMBERS:
+        for name in sorted(self._ids.keys() & MEMBERS):
             self.attempt("journalctl --unit='kvstore*' --lines=20", on=name)
         self._call("rm", "--all", "--force", "--time=0")
 
@@ -150,7 +152,9 @@ class Machines:
         """Run a shell command in root's home, after the lines in its file ``variables``."""
         sys.stdout.write(f"{on}$ {command}\n")
         script = f"cd; [ ! -f variables ] || . ./variables; {command}"
-        result = self._attempt("exec", on, "bash", "-euo", "pipefail", "-c", script)
+        # `podman exec` costs several times the CPU of its runtime, and of most commands.
+        shell = (self._podman.runtime, "exec", self._id(on), "bash", "-euo", "pipefail", "-c")
+        result = self._attempt(*shell, script)
         sys.stdout.write(result.stdout[-4000:])
         return result
 
@@ -183,10 +187,17 @@ class Machines:
         name = self._archive.name.removesuffix(".tar.gz")
         return line.replace("kvstore-VERSION-linux-x86_64", name)
 
+    def _id(self, name: str) -> str:
+        if name not in self._ids:
+            output = self._call("container", "inspect", "--format={{.Id}}", name)
+            self._ids[name] = output.split()[-1]
+        return self._ids[name]
+
     def _attempt(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [*self._podman.on_host, "podman", *arguments],
+            [*self._podman.on_host, *arguments],
             env=self._podman.variables,
+            stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -194,6 +205,7 @@ class Machines:
             check=False,
         )
 
-    def _call(self, *arguments: str) -> None:
-        result = self._attempt(*arguments)
+    def _call(self, *arguments: str) -> str:
+        result = self._attempt("podman", *arguments)
         assert result.returncode == 0, f"{arguments}:\n{result.stdout}"
+        return result.stdout

@@ -94,12 +94,18 @@ def problem() -> str:
     return "needs Docker, or root for Podman" if os.geteuid() else ""
 
 
+def _prefix() -> Path:
+    """Return the directory in which Podman and its helpers are installed."""
+    return Path(shutil.which("podman") or "podman").resolve().parents[1]
+
+
 class Podman:
     """Podman under the name ``docker``.
 
     Attributes:
         variables: The environment in which ``docker`` is this installation.
         on_host: The prefix that runs a command in the stand-in host's network.
+        runtime: The program that runs the containers.
     """
 
     def __init__(self) -> None:
@@ -116,6 +122,7 @@ class Podman:
         }
         # `ip netns exec` would hide Podman's mounts from the next command.
         self.on_host = ["nsenter", f"--net=/run/netns/{self._namespace}"]
+        self.runtime = str(_prefix() / "bin" / "runc")
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -182,7 +189,7 @@ class Podman:
     def _configure(self) -> None:
         settings = _SETTINGS.format(
             init=shutil.which("catatonit"),
-            prefix=Path(shutil.which("podman") or "").resolve().parents[1],
+            prefix=_prefix(),
             files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
             run=self._run,
         )
