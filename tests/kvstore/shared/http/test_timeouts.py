@@ -95,19 +95,20 @@ class Client:
     def __init__(self, *, is_nearly_full: bool = False) -> None:
         self.handler = Handler()
         self.server = Server(self.handler, lambda: None, LIMITS, lambda: is_nearly_full)
+        self.server.deadlines.begin()
+        # Whole seconds subtract exactly. The loop's time would round with the machine's uptime.
+        self.server.deadlines.now = 0
         self.connection = self.server()
         self.wire = Wire()
         self.connection.connection_made(self.wire)
-        self._began = self.server.deadlines.now
 
     def send(self, data: bytes) -> None:
         self.connection.data_received(data)
 
     def at(self, seconds: float) -> str:
         """Advance the clock and return the connection's state."""
-        # Add a microsecond for floating-point rounding.
-        self.server.deadlines.now = self._began + seconds + 1e-6
-        self.connection.on_tick(self.server.deadlines.now)
+        self.server.deadlines.now = seconds
+        self.connection.on_tick(seconds)
         return self.wire.end
 
     def respond_now(self) -> None:
