@@ -116,4 +116,7 @@ def test_requests_polls_and_streams_work_while_members_fail(tmp_path: Path) -> N
                 stack.callback(site.members[name].resume)
             with suppress(HTTPException, ConnectionError):
                 stream.read()
+            # If the other member is not marked down yet, this request ends when it is.
+            with suppress(HTTPException, ConnectionError):
+                haproxy.call("GET", "/v1/kv/%2Fquiet")
             assert haproxy.call("GET", "/v1/kv/%2Fquiet")[0] == 503
