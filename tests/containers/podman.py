@@ -55,7 +55,7 @@ tmp_dir = "{run}/libpod"
 conmon_path = ["{prefix}/bin/conmon"]
 helper_binaries_dir = ["{prefix}/lib/podman", "{prefix}/bin", "/usr/bin"]
 [engine.runtimes]
-runc = ["{prefix}/bin/runc"]
+runc = ["{runtime}"]
 [network]
 network_backend = "netavark"
 firewall_driver = "nftables"
@@ -190,6 +190,7 @@ class Podman:
         settings = _SETTINGS.format(
             init=shutil.which("catatonit"),
             prefix=_prefix(),
+            runtime=self.runtime,
             files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
             run=self._run,
         )
