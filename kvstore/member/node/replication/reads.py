@@ -5,6 +5,8 @@ round. Raft repeats dropped messages itself, so a slow round is left to finish. 
 context, as it does after a leader change, the reads retry until their deadline.
 """
 
+import asyncio
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -15,6 +17,12 @@ from kvstore.member.node.sliced_task import DELIVERIES_MAX, deliver, deliver_all
 
 ITERATIONS_MAX: Final = 8
 """The maximum number of iterations that a read batch stays open; each can take milliseconds."""
+RELEASE_SECONDS: Final = 0.04
+"""The time in one loop iteration for confirmed renewals, as much as the intake spends reading them.
+
+With a fixed number per iteration, they would wait for seconds in a busy loop, where the overload
+control does not see them. Without a limit, thousands would delay heartbeats and cause an election.
+"""
 
 ReadReply = Callable[["KvError | None"], None]
 """Called with None when the read may be served from the local store, or with an error."""
@@ -47,9 +55,12 @@ class Reads:
         self._wake = wake
         self._election_ticks = election_ticks
         self._count_max = count_max
+        self._clock = clock
         self._context = 0
         self.unsent: list[tuple[ReadReply, float]] = []
         self.early: dict[int, list[ReadReply]] = {}
+        self._releasing: deque[tuple[ReadReply, KvError | None]] = deque()
+        """Their outcomes that wait for a later iteration. If there are any, it is scheduled."""
         self._rounds: dict[int, list[tuple[ReadReply, float]]] = {}
         self._sent_tick: dict[int, int] = {}
         """When each round started. A round is removed once it has been counted as slow."""
@@ -103,7 +114,23 @@ class Reads:
             self._release_early(context, None)
 
     def _release_early(self, context: int, error: KvError | None) -> None:
-        deliver_all([(reply, error) for reply in self.early.pop(context, ())])
+        """Complete a context's first callers now, and the rest once those responses are flushed."""
+        outcomes = [(reply, error) for reply in self.early.pop(context, ())]
+        if self._releasing:
+            self._releasing += outcomes
+            return
+        if len(outcomes) > DELIVERIES_MAX:
+            self._releasing += outcomes[DELIVERIES_MAX:]
+            asyncio.get_running_loop().call_soon(self._release_rest)
+        deliver_all(outcomes[:DELIVERIES_MAX])
+
+    def _release_rest(self) -> None:
+        until = self._clock() + RELEASE_SECONDS
+        while self._releasing:
+            deliver(*self._releasing.popleft())
+            if self._releasing and self._clock() >= until:
+                asyncio.get_running_loop().call_soon(self._release_rest)
+                return
 
     def take_context(self) -> int | None:
         """Return the context to submit to Raft in this iteration, or None.

@@ -7,6 +7,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.node.lease_manager import PENDING_MAX
 from kvstore.member.rpc.context import CallContext
 from raft.effects import Rejected
 from raft.events import TransferLeader
@@ -14,6 +15,7 @@ from raft.types import NodeId
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
+from tests.support.virtual_loop import CLOCK_COST_SECONDS
 
 SLACK_SECONDS = 2.0
 """Expiry is checked on every tick, and then has to commit."""
@@ -237,3 +239,27 @@ async def test_keep_alive_leaves_a_frozen_leader_as_soon_as_a_put(cluster: Clust
     await followers[0].put(b"k", b"v")
     async with asyncio.timeout(0.3):
         assert await renewals == [30, 30]
+
+
+@scenario(1)
+async def test_releasing_the_most_pending_renewals_causes_no_election(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    lease, term = (await leader.grant(60)).ID, leader.node.view.raft.term
+    manager = leader.service.handlers.lease.manager
+    results: list[int | KvError] = []
+
+    def respond(result: int | KvError) -> None:
+        # Together, the responses take four election timeouts.
+        leader.running.spend(4.0 / PENDING_MAX)
+        results.append(result)
+
+    cluster.loop.clock_cost_seconds = 0.0
+    for _ in range(PENDING_MAX):
+        leader.run(manager.keep_alive, lease, respond)
+    cluster.loop.clock_cost_seconds = CLOCK_COST_SECONDS
+    assert not results
+    await cluster.wait(lambda: len(results) == PENDING_MAX)
+    await asyncio.sleep(5)
+    assert set(results) == {60}
+    assert {host.node.view.raft.term for host in cluster.hosts} == {term}
+    assert leader.node.replication.driver.slow_ticks_total == 0

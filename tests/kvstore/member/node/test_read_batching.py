@@ -1,11 +1,15 @@
 """Batching of linearizable reads into ReadIndex rounds."""
 
+import asyncio
+from collections import Counter
+from functools import partial
 from typing import Any
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.replication.batching import IDLE_ITERATIONS
-from kvstore.member.node.replication.reads import Reads
+from kvstore.member.node.replication.reads import RELEASE_SECONDS, Reads
 from kvstore.member.node.sliced_task import DELIVERIES_MAX
+from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 ELECTION_TICKS = 10
 FAR = 1000.0
@@ -46,6 +50,53 @@ def test_early_reads_ignore_the_limit_and_need_a_later_round() -> None:
     reads.confirm(1)
     reads.tick(1.0)
     assert (first, second, len(reads)) == ([None, None], [ErrorKind.TIMEOUT.error()], 0)
+
+
+def released_per_iteration(rounds: list[int], cost_seconds: float) -> list[int]:
+    """Confirm several rounds of early reads together, and count the releases in each iteration."""
+
+    async def work(loop: VirtualLoop) -> list[int]:
+        reads = Reads(
+            is_current=lambda: False,
+            wake=lambda: None,
+            election_ticks=ELECTION_TICKS,
+            count_max=0,
+            clock=lambda: loop.now,
+        )
+        loop.clock_cost_seconds = 0.0
+        iterations: dict[int, int] = {}
+        iteration = 0
+
+        def release(number: int, _: KvError | None) -> None:
+            loop.now += cost_seconds
+            iterations[number] = iteration
+
+        numbers = iter(range(sum(rounds)))
+        for count in rounds:
+            for _ in range(count):
+                reads.submit_early(partial(release, next(numbers)), FAR)
+            while reads.take_context() is None:
+                pass
+        reads.confirm_early(len(rounds))
+        while len(iterations) < sum(rounds):
+            iteration += 1
+            await asyncio.sleep(0)
+        assert list(iterations) == sorted(iterations)
+        return list(Counter(iterations.values()).values())
+
+    return run_virtual(work, FAR)
+
+
+def test_confirmed_renewals_do_not_wait_for_many_iterations() -> None:
+    assert released_per_iteration([1000], RELEASE_SECONDS / 2000) == [32, 968]
+
+
+def test_few_confirmed_renewals_are_released_immediately() -> None:
+    assert released_per_iteration([DELIVERIES_MAX, 1], RELEASE_SECONDS / 2000) == [33]
+
+
+def test_all_rounds_share_one_time_limit_for_releasing_renewals() -> None:
+    assert released_per_iteration([132] + [100] * 3, RELEASE_SECONDS / 99.5) == [32] + [100] * 4
 
 
 def test_reads_of_one_iteration_share_a_context() -> None:
