@@ -117,7 +117,9 @@ DEFAULTS: dict[str, int | str] = {
         intake.WAITING_BYTES_MAX
     ),
     "Wait of a background request for others": seconds(renewal_batches.BATCH_SECONDS),
-    "Changed reports per transaction": size(report_writer.BATCH_BYTES),
+    "Changed reports per transaction": (
+        f"{report_writer.BATCH_REPORTS_MAX} or {size(report_writer.BATCH_BYTES)}"
+    ),
     "Queue of routine reports, and of other changed ones": size(report_writer.QUEUE_BYTES_MAX),
     "Parsed layers, by a generous estimate": size(layer_cache.BYTES_MAX),
     "Chunk of a backup": size(maintenance.SNAPSHOT_CHUNK_BYTES),

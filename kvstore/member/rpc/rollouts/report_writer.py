@@ -18,10 +18,13 @@ from kvstore.member.rpc.records.rollouts import mod_revision
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import put, unchanged
 from kvstore.member.rpc.waiter import Tasks
+from kvstore.store.apply import StateLimits
 from kvstore.store.commands import Kind
 
 BATCH_BYTES: Final = 64 * 1024
 """A transaction takes no further report once it has this size."""
+BATCH_REPORTS_MAX: Final = StateLimits().watch_records_max
+"""After a revision with more keys, every watcher would have to read the log."""
 QUEUE_BYTES_MAX: Final = 16 * 1024 * 1024
 DEFER_SECONDS_MAX: Final = 15.0
 CHECK_SECONDS: Final = 0.1
@@ -125,7 +128,7 @@ class ReportWriter:
         store = self._access.store
         batch, overtaken, size_bytes = [], [], 0
         for key, update in self._queue.items():
-            if size_bytes >= BATCH_BYTES:
+            if size_bytes >= BATCH_BYTES or len(batch) >= BATCH_REPORTS_MAX:
                 break
             if mod_revision(store, key) == update.record.mod_revision:
                 batch.append(update)

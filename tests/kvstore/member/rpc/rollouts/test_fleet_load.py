@@ -17,6 +17,7 @@ from kvstore.member.rpc.readers.check import ReaderCheck
 from kvstore.member.rpc.renewal_batches import UNBATCHED_BURST, RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
 from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.store.watch.hub import WatchHub
 from tests.kvstore.member.api import rest_client
 from tests.kvstore.member.node.support import stall
 from tests.kvstore.member.rpc.rollouts.support import (
@@ -154,6 +155,22 @@ async def test_queue_and_transactions_are_limited_in_size(cluster: Cluster) -> N
         await asyncio.sleep(1)
     assert await revisions(host) == [2] * len(FLEET)
     assert host.machine.store.revision == before + len(FLEET)
+
+
+@scenario(size=1)
+async def test_batch_of_reports_does_not_make_watchers_read_the_log(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    count = report_writer.BATCH_REPORTS_MAX + 1
+    fleet = [t.Reporter([b"s/"], f"{number}", "a") for number in range(count)]
+    await report_all(host, fleet, revision=1)
+    before = host.machine.store.revision
+    with mock.patch.object(WatchHub, "publish_range") as publish_range:
+        with overloaded():
+            await report_all(host, fleet, revision=2)
+        await asyncio.sleep(1)
+    assert await revisions(host) == [2] * count
+    assert not publish_range.called
+    assert host.machine.store.revision == before + 2
 
 
 @scenario()
