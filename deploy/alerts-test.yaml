@@ -430,3 +430,19 @@ tests:
     eval_time: 25m
     exp_samples:
     - {labels: '{alertname="KvstoreMembersNotScraped"}', value: 1}
+
+- name: Lock timeouts alert only if the member counts them as failures, or has no such count
+  interval: 1m
+  input_series:
+  - {series: 'up{job="etcd", instance="a"}', values: 1x20}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="contended", grpc_method="Lock", grpc_code="DeadlineExceeded"}', values: 0+60x20}
+  - {series: 'kvstore_grpc_failures_total{job="etcd", instance="contended", grpc_method="Lock", grpc_code="DeadlineExceeded"}', values: 0x20}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="failing", grpc_method="Lock", grpc_code="DeadlineExceeded"}', values: 0+60x20}
+  - {series: 'kvstore_grpc_failures_total{job="etcd", instance="failing", grpc_method="Lock", grpc_code="DeadlineExceeded"}', values: 0+60x20}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="older", grpc_method="Lock", grpc_code="DeadlineExceeded"}', values: 0+60x20}
+  promql_expr_test:
+  - expr: count by (instance) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{instance="failing"}', value: 2}
+    - {labels: '{instance="older"}', value: 2}

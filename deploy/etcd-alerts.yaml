@@ -5,8 +5,8 @@
 # There are three differences from etcd. etcdDatabaseHighFragmentationRatio is omitted, because data is in memory
 # and needs no defragmentation. etcdHighCommitDurations and etcdHighFsyncDurations read the same measurements,
 # because a write waits for only one sync: the first is the warning, and the second is the critical alert.
-# The request alerts follow the rules of those for REST in kvstore-alerts.yaml: they ignore clients' mistakes
-# (FailedPrecondition), calls that are slow by design, and fewer than three failed or slow calls per minute.
+# The request alerts follow the rules of those for REST in kvstore-alerts.yaml: they ignore clients' mistakes,
+# waits for a held lock, calls that are slow by design, and fewer than three failed or slow calls per minute.
 groups:
 - name: etcd-members
   rules:
@@ -77,12 +77,16 @@ groups:
 
 - name: etcd-requests
   rules:
+  # A member without kvstore_grpc_failures_total is judged by its status codes, which include some clients' errors.
   - alert: etcdHighNumberOfFailedGRPCRequests
     expr: |
-      (sum without (grpc_code, grpc_type) (rate(grpc_server_handled_total{
-        job=~".*etcd.*",
-        grpc_code=~"DataLoss|DeadlineExceeded|Internal|ResourceExhausted|Unavailable|Unknown"
-      }[5m])) > 0.05)
+      (sum without (grpc_code, grpc_type) (
+        rate(kvstore_grpc_failures_total{job=~".*etcd.*"}[5m])
+        or rate(grpc_server_handled_total{
+          job=~".*etcd.*",
+          grpc_code=~"DataLoss|DeadlineExceeded|Internal|ResourceExhausted|Unavailable|Unknown"
+        }[5m])
+      ) > 0.05)
         / sum without (grpc_code, grpc_type) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m]))
         > 0.01
     for: 10m
@@ -96,10 +100,13 @@ groups:
 
   - alert: etcdHighNumberOfFailedGRPCRequests
     expr: |
-      (sum without (grpc_code, grpc_type) (rate(grpc_server_handled_total{
-        job=~".*etcd.*",
-        grpc_code=~"DataLoss|DeadlineExceeded|Internal|ResourceExhausted|Unavailable|Unknown"
-      }[5m])) > 0.05)
+      (sum without (grpc_code, grpc_type) (
+        rate(kvstore_grpc_failures_total{job=~".*etcd.*"}[5m])
+        or rate(grpc_server_handled_total{
+          job=~".*etcd.*",
+          grpc_code=~"DataLoss|DeadlineExceeded|Internal|ResourceExhausted|Unavailable|Unknown"
+        }[5m])
+      ) > 0.05)
         / sum without (grpc_code, grpc_type) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m]))
         > 0.05
     for: 5m

@@ -9,7 +9,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
-from kvstore.errors import Code
+from kvstore.errors import Code, KvError
+from kvstore.member.api.rpc_failures import is_client_error
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import Record
 from kvstore.types.calls import CALLS
@@ -55,6 +56,7 @@ class CallCounts:
     """The counters of one method on one protocol (gRPC or JSON)."""
 
     __slots__ = (
+        "client_errors",
         "handled",
         "in_flight",
         "limit_seconds",
@@ -72,6 +74,8 @@ class CallCounts:
         """Long-lived calls in flight. Short calls are counted only when they end."""
         self.handled = [0] * len(Code)
         """Finished calls, indexed by gRPC code."""
+        self.client_errors = [0] * len(Code)
+        """The calls in ``handled`` that failed because of their caller, indexed by gRPC code."""
         self.seconds = 0.0
         """The total duration of finished calls."""
         self.slow = [0] * (len(SECONDS_BOUNDS) + 1)
@@ -97,6 +101,10 @@ class CallCounts:
         if seconds > self.limit_seconds and self.on_slow is not None:
             self.on_slow(code, seconds, call)
 
+    def note_error(self, error: KvError) -> None:
+        """Record who caused the error of a call that is also passed to ``end``."""
+        self.client_errors[error.code] += is_client_error(error)
+
 
 CountedCalls: TypeAlias = defaultdict[str, CallCounts]
 """Counters by method path, such as ``/etcdserverpb.KV/Put``. Unknown methods count under ""."""
@@ -110,6 +118,7 @@ class MethodTotals(NamedTuple):
     kind: str
     started: int
     handled: list[int]
+    client_errors: list[int]
     received: int
     sent: int
     seconds: float
@@ -141,6 +150,7 @@ def _totals(path: str, kind: str, grpc: CallCounts, json: CallCounts) -> MethodT
         kind,
         started,
         handled,
+        [sum(pair) for pair in zip(grpc.client_errors, json.client_errors, strict=True)],
         received,
         sent,
         grpc.seconds + json.seconds,

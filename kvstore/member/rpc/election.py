@@ -56,7 +56,7 @@ class ElectionHandlers:
             ElectionContext.of(caller),
             forward_errors(done, reply),
         )
-        return self._waiters.begin(candidate, caller.timeout_seconds)
+        return self._waiters.begin("Campaign", candidate, caller.timeout_seconds)
 
     def proclaim(
         self, request: t.ProclaimRequest, caller: CallContext, reply: Reply[t.ProclaimResponse]

@@ -43,7 +43,7 @@ class LockHandlers:
             caller,
             forward_errors(done, reply),
         )
-        return self._waiters.begin(candidate, caller.timeout_seconds)
+        return self._waiters.begin("Lock", candidate, caller.timeout_seconds)
 
     def unlock(
         self, request: t.UnlockRequest, caller: CallContext, reply: Reply[t.UnlockResponse]

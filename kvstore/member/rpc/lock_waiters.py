@@ -15,6 +15,7 @@ permission on the keys.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -136,6 +137,11 @@ class Candidate:
         self._has_replied = False
         self._key = b""
         self._revision = 0
+
+    @property
+    def is_entering(self) -> bool:
+        """Whether the call still waits for this member to add it to the queue."""
+        return not (self._revision or self._has_replied)
 
     async def run(self) -> None:
         """Wait to reach the head of the queue, and reply."""
@@ -363,6 +369,11 @@ class LockWaiters:
         self.stopped = False
         self.closed = False
         """Whether this member has stopped proposing."""
+        self.entry_timeouts = Counter[str]()
+        """Calls that timed out before they joined their queue, by gRPC method.
+
+        The metrics count these as failures, unlike the calls that time out behind a holder.
+        """
         self._waits: dict[CancellableWait, None] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
 
@@ -385,10 +396,13 @@ class LockWaiters:
         """Unregister a waiter."""
         self._waits.pop(wait, None)
 
-    def begin(self, candidate: Candidate, timeout_seconds: float | None) -> Callable[[], None]:
+    def begin(
+        self, method: str, candidate: Candidate, timeout_seconds: float | None
+    ) -> Callable[[], None]:
         """Start a task in which a candidate waits to reach the head of the queue.
 
         Args:
+            method: The name of the gRPC method.
             candidate: The candidate, which replies to its own caller.
             timeout_seconds: The maximum wait, or None for no limit.
 
@@ -405,9 +419,7 @@ class LockWaiters:
         self._tasks[task] = None
         timer: asyncio.TimerHandle | None = None
         if timeout_seconds is not None:
-            timer = self.loop.call_later(
-                timeout_seconds, wait.end, ErrorKind.DEADLINE_EXCEEDED.error()
-            )
+            timer = self.loop.call_later(timeout_seconds, self._expire, method, candidate)
 
         def done(task: asyncio.Task[None]) -> None:
             del self._tasks[task]
@@ -417,6 +429,10 @@ class LockWaiters:
 
         task.add_done_callback(done)
         return lambda: wait.end(ErrorKind.CANCELED.error())
+
+    def _expire(self, method: str, candidate: Candidate) -> None:
+        self.entry_timeouts[method] += candidate.is_entering
+        candidate.wait.end(ErrorKind.DEADLINE_EXCEEDED.error())
 
     async def stop(self) -> None:
         """End all waits at shutdown, and allow a short time to delete their keys."""

@@ -9,9 +9,13 @@ ENVELOPE_BYTES = 17
 RECEIVE_MARGIN_BYTES = 512 * 1024
 """How far etcd's gRPC receive limit exceeds the maximum request size."""
 
-RECEIVE_HINT = (
-    "--max-request-bytes also applies here; send less at a time, or raise it on all members"
-)
+SIZE_FLAG = "--max-request-bytes"
+RECEIVE_HINT = f"{SIZE_FLAG} also applies here; send less at a time, or raise it on all members"
+
+
+def is_too_large(error: KvError) -> bool:
+    """Return whether an error rejects a request for its size."""
+    return error.message == ErrorKind.REQUEST_TOO_LARGE.message or SIZE_FLAG in error.hint
 
 
 def too_large(size_bytes: int, request_bytes_max: int) -> KvError:

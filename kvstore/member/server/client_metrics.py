@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from kvstore.errors import Code
 from kvstore.member.api.rest.stats import OperationCounts
+from kvstore.member.api.rpc_failures import FAILURE_CODES, WAITING_METHODS
 from kvstore.member.api.rpc_stats import SECONDS_BOUNDS, MethodTotals
 from kvstore.member.metrics.definition import Metric, Samples, counter, gauge, histogram
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
@@ -30,6 +31,8 @@ class Clients(NamedTuple):
     """Each method's label pairs (without braces) and totals."""
     lanes: Sequence[Lane]
     operations: Mapping[str, OperationCounts]
+    entry_timeouts: Mapping[str, int]
+    """See ``LockWaiters``."""
 
 
 def clients(
@@ -37,13 +40,14 @@ def clients(
     connections: ConnectionLimit,
     lanes: Sequence[Lane] = (),
     operations: Mapping[str, OperationCounts] = {},
+    entry_timeouts: Mapping[str, int] = {},
 ) -> Clients:
     """Total the calls of each method."""
     methods = [
         (f'grpc_method="{row.method}",grpc_service="{row.service}",grpc_type="{row.kind}"', row)
         for row in counts.methods
     ]
-    return Clients(counts, connections, methods, lanes, operations)
+    return Clients(counts, connections, methods, lanes, operations, entry_timeouts)
 
 
 # --- Calls ----------------------------------------------------------------------------------------
@@ -60,6 +64,16 @@ def _handled(stats: Clients) -> Samples:
         for pairs, row in stats.methods
         for code, count in zip(_CODES, row.handled, strict=True)
     ]
+
+
+def _failures(stats: Clients) -> Iterator[tuple[str, float]]:
+    """Use the labels of ``_handled``, so that a query can fall back to it for an older member."""
+    for pairs, row in stats.methods:
+        for code in FAILURE_CODES:
+            count = row.handled[code] - row.client_errors[code]
+            if code is Code.DEADLINE_EXCEEDED and row.method in WAITING_METHODS:
+                count = stats.entry_timeouts.get(row.method, 0)
+            yield f'{{grpc_code="{_CODES[code]}",{pairs}}}', count
 
 
 def _requests(stats: Clients) -> Samples:
@@ -93,8 +107,14 @@ CALLS: Final[tuple[Metric[Clients], ...]] = (
         "grpc_server_handled_total",
         "RPCs completed, also by `grpc_code`; `Canceled` if the client disconnected",
         _handled,
-        alert="5% of a method's RPCs get `Unknown`, `ResourceExhausted`, `Internal`, "
-        "`Unavailable`, `DataLoss` or `DeadlineExceeded`",
+    ),
+    counter(
+        "kvstore_grpc_failures_total",
+        "RPCs that failed with a server error, or were rejected for a quota or limit, also by "
+        "`grpc_code`. Omits errors that clients cause, such as an oversized request, a denied "
+        "lock, or a timeout while another client holds the lock",
+        _failures,
+        alert="5% of a method's RPCs fail, and more than three per minute",
     ),
     histogram(
         "grpc_server_handling_seconds",
@@ -273,7 +293,7 @@ CONNECTIONS: Final[tuple[Metric[Clients], ...]] = (
         lambda stats: [
             (labels(code=code), count) for code, count in sorted(stats.counts.responses.items())
         ],
-        alert="any 500",
+        alert="any 500, unless clients use locks or elections, whose errors have that status",
     ),
     gauge(
         "kvstore_http_streams_open",

@@ -20,6 +20,7 @@ def timed(counts: CallCounts, call: CallDetails) -> Iterator[None]:
     try:
         yield
     except KvError as error:
+        counts.note_error(error)
         counts.end(error.code, now() - began, call)
         raise
     counts.end(Code.OK, now() - began, call)

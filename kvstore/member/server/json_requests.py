@@ -58,6 +58,7 @@ class JsonRequest(InflightRequest[UnaryCall | SingleKeepAlive]):
             log.exception("internal error while encoding a response")
             response = error_response(shared.counters.internal_error())
         if response.code and isinstance(outcome, KvError):
+            call.counts.note_error(outcome)
             shared.counters.limit_log.note(outcome, self.caller.address)
         now = shared.now()
         self._outcome = outcome
@@ -82,6 +83,7 @@ class JsonRequest(InflightRequest[UnaryCall | SingleKeepAlive]):
         """Count a call that fails before it starts, and respond."""
         self._data, self._outcome = b"", None
         self._endpoint.counts.end(error.code, self._shared.now() - self._began, self)
+        self._endpoint.counts.note_error(error)
         super().fail(error)
 
     def _too_large(self, size_bytes: int, bytes_max: int) -> ClosingError:

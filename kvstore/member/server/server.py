@@ -99,6 +99,7 @@ class ClientServer:
         self.counters = counters = Counters()
         self._limits = limits
         self._lanes = service.lanes
+        self._entry_timeouts = service.handlers.waiters.entry_timeouts
         self._intake = service.intake
         self._intake.is_http_renewal = is_renewal
         self.connection_limit = ClientConnectionLimit(limits.max_connections)
@@ -143,7 +144,13 @@ class ClientServer:
 
     def counted(self) -> Clients:
         """Return the client counters for ``/metrics``."""
-        return clients(self.counters, self.connection_limit, self._lanes, self._rest.counts)
+        return clients(
+            self.counters,
+            self.connection_limit,
+            self._lanes,
+            self._rest.counts,
+            self._entry_timeouts,
+        )
 
     def figures(self) -> ClientStats:
         """Return the client statistics for this member's health report."""

@@ -36,6 +36,7 @@ async def _converse(
         code = Code.OK
     except KvError as error:
         code = error.code
+        counts.note_error(error)
         raise
     finally:
         counts.in_flight -= 1

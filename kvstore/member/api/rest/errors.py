@@ -18,6 +18,7 @@ from kvstore.member.rpc.document_errors import (
     InvalidBodyError,
     StaleDocumentError,
 )
+from kvstore.member.rpc.request_size import SIZE_FLAG, is_too_large
 from kvstore.shared.policy.checker import ViolationError
 from kvstore.types import Violation
 from kvstore.util.space_advice import KEPT_HISTORY
@@ -38,7 +39,6 @@ READ_HEAD: Final = NO_CACHE + CORS
 """The headers of every response to a GET, unless it must not be stored at all."""
 JSON_HEAD: Final = b"Content-Type: application/json\r\n" + NO_SNIFF + READ_HEAD
 
-_SIZE_FLAG: Final = "--max-request-bytes"
 """Appears in the hint of every request size error."""
 
 _RETRY: Final = "Retry the request, possibly on another member."
@@ -71,7 +71,7 @@ _ADVICE: Final = {
     ErrorKind.LEASE_TTL_TOO_LARGE: ("The TTL is too long", "Omit 'ttl' to keep the key."),
     ErrorKind.REQUEST_TOO_LARGE: (
         "The request is too large",
-        f"Send less at a time, or start all nodes with a higher {_SIZE_FLAG}.",
+        f"Send less at a time, or start all nodes with a higher {SIZE_FLAG}.",
     ),
     ErrorKind.NO_SPACE: (
         "The store is full",
@@ -187,7 +187,7 @@ def _line_of(violation: Violation, lines: Mapping[bytes, int]) -> int:
 
 def status_of(error: KvError) -> int:
     """Return the HTTP status for an error."""
-    if error.message == ErrorKind.REQUEST_TOO_LARGE.message or _SIZE_FLAG in error.hint:
+    if is_too_large(error):
         return 413
     if isinstance(error, HttpStatusError):
         return error.status

@@ -105,6 +105,7 @@ class CallStream(Stream):
         ending = responses.error_only(self.id, error, status, more)
         self.connection.outbox.finish(self, ending)
         self.count(error.code)
+        self._head.counts.note_error(error)
         self._shared.limit_log.note(error, self._head.caller.address)
         self._shared.wake(self.connection)
 

@@ -436,6 +436,7 @@ class StreamingCall(CallStream):
         outbox.finish(self, ending)
         self.count(Code.OK if error is None else error.code)
         if error is not None:
+            self._head.counts.note_error(error)
             self._shared.limit_log.note(error, self._head.caller.address)
         self._shared.wake(self.connection)
 

@@ -52,8 +52,8 @@ class _Transport(asyncio.Transport):
         return 0
 
 
-def server_of(service, router):
-    """Create a server whose REST requests go to ``router``."""
+def server_of(service, router=None):
+    """Create a server whose REST requests go to ``router``, if there is one."""
     server: Any = ClientServer(
         service,
         ApiLimits(),
@@ -62,7 +62,8 @@ def server_of(service, router):
         grpc=NO_CALLS,
         slow_requests=SlowRequests(3600.0, EntryTimes(time.monotonic)),
     )
-    server._rest = server._routes._rest = router
+    if router is not None:
+        server._rest = server._routes._rest = router
     return server
 
 
