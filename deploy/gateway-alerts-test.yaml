@@ -115,3 +115,17 @@ tests:
     exp_samples:
     - {labels: '{alertname="KvstoreGatewayServiceDown", env="prod"}', value: 1}
     - {labels: '{alertname="KvstoreGatewayServiceFails", env="prod"}', value: 1}
+
+- name: A dead gateway alerts in any kvstore gateway job, but another product's does not
+  interval: 1m
+  input_series:
+  - {series: 'up{job="kvstore-gateway", instance="a"}', values: 1x5}
+  - {series: 'up{job="kvstore-gateway-staging", instance="b"}', values: 0x5}
+  - {series: 'up{job="monitoring/kvstore-eu-gateway", instance="c"}', values: 0x5}
+  - {series: 'up{job="pushgateway", instance="d"}', values: 0x5}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="KvstoreGatewayDown", instance="b"}', value: 1}
+    - {labels: '{alertname="KvstoreGatewayDown", instance="c"}', value: 1}

@@ -1,11 +1,12 @@
 # Prometheus alerts for `kvstore gateway`. docs/reference/gateway.md lists their metrics.
 # `promtool test rules deploy/gateway-alerts-test.yaml` shows when each of them fires.
+# The scrape job's name must contain `kvstore` and then `gateway`, as in `kvstore-gateway-staging`.
 # Aggregations use `without`, so that labels such as `namespace` keep the gateways of different clusters apart.
 groups:
 - name: kvstore-gateway
   rules:
   - alert: KvstoreGatewayDown
-    expr: up{job="kvstore-gateway"} == 0
+    expr: up{job=~".*kvstore.*gateway.*"} == 0
     for: 1m
     labels: {severity: critical}
     annotations:

@@ -137,8 +137,8 @@ groups:
     annotations:
       summary: The disk of member {{ $labels.instance }} is unresponsive.
       description: >-
-        {{ $labels.instance }} transferred leadership {{ $value | printf "%.0f" }} times in 15 minutes
-        because its disk stopped responding.
+        The disk of {{ $labels.instance }} stopped responding for at least an election timeout in the last
+        15 minutes. A leader transfers leadership when this happens, if another member can take over.
       runbook_url: docs/runbooks/slow.md#kvstorediskhangs
 
   - alert: KvstoreDiskDamagesFiles
@@ -456,16 +456,22 @@ groups:
 - name: kvstore-backups
   rules:
   # The thresholds assume hourly backups. The rules look back seven days so that they still fire when the
-  # backup service is down.
+  # backup service is down. One job may have the services of several clusters, so the oldest backup among the
+  # current services counts. Former targets, such as a replaced pod, count only if there is no current one.
   - alert: KvstoreBackupOld
     expr: |
-      time() - max without (instance, pod) (
-        last_over_time(kvstore_backup_last_success_timestamp_seconds[7d])
+      time() - (
+        min without (instance, pod) (
+          kvstore_backup_last_success_timestamp_seconds
+          or last_over_time(kvstore_backup_last_success_timestamp_seconds[7d])
+            and (up == 0 or kvstore_backup_failures_total)
+        )
+        or max without (instance, pod) (last_over_time(kvstore_backup_last_success_timestamp_seconds[7d]))
       ) > 3 * 3600
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: No backup of {{ $labels.job }} has succeeded for hours.
+      summary: A backup service in {{ $labels.job }} has saved no backup for hours.
       description: >-
         The last successful backup is {{ $value | humanizeDuration }} old. If the disks fail, all later
         writes are lost.
@@ -473,13 +479,18 @@ groups:
 
   - alert: KvstoreBackupOld
     expr: |
-      time() - max without (instance, pod) (
-        last_over_time(kvstore_backup_last_success_timestamp_seconds[7d])
+      time() - (
+        min without (instance, pod) (
+          kvstore_backup_last_success_timestamp_seconds
+          or last_over_time(kvstore_backup_last_success_timestamp_seconds[7d])
+            and (up == 0 or kvstore_backup_failures_total)
+        )
+        or max without (instance, pod) (last_over_time(kvstore_backup_last_success_timestamp_seconds[7d]))
       ) > 25 * 3600
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: No backup of {{ $labels.job }} has succeeded for a day.
+      summary: A backup service in {{ $labels.job }} has saved no backup for a day.
       description: >-
         The last successful backup is {{ $value | humanizeDuration }} old. If the disks fail, all later
         writes are lost.
@@ -506,14 +517,20 @@ groups:
         The backup service at {{ $labels.instance }} failed {{ $value | printf "%.0f" }} times in 3 hours.
       runbook_url: docs/runbooks/backups.md#kvstorebackupfails
 
+  # Each service is compared with itself, or with those that have disappeared if it is new.
   - alert: KvstoreBackupShrinks
     expr: |
-      max without (instance, pod) (kvstore_backup_size_bytes)
-        < 0.5 * max without (instance, pod) (kvstore_backup_size_bytes offset 1d)
+      min without (instance, pod) (
+        kvstore_backup_size_bytes < 0.5 * kvstore_backup_size_bytes offset 1d
+        or (kvstore_backup_size_bytes unless kvstore_backup_size_bytes offset 1d)
+          < ignoring (instance, pod) group_left () 0.5 * min without (instance, pod) (
+            kvstore_backup_size_bytes offset 1d unless kvstore_backup_size_bytes
+          )
+      )
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: The backup of {{ $labels.job }} shrank by more than half in a day.
+      summary: A backup in {{ $labels.job }} shrank by more than half in a day.
       description: >-
         The latest backup is {{ $value | humanize1024 }}B. Keep the older backups unless the keys were
         deleted on purpose.

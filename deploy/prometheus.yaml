@@ -22,6 +22,7 @@ scrape_configs:
   #   key_file: /etc/prometheus/kvstore-client-key.pem
   static_configs:
   - targets: ["127.0.0.1:2379", "127.0.0.1:22379", "127.0.0.1:32379"]
+# Keep `kvstore-backup` and `kvstore-gateway` in these names, or no alert reports that the process is down.
 - job_name: kvstore-backup # `kvstore backup --every … --listen-metrics-urls http://HOST:9379`
   static_configs:
   - targets: ["127.0.0.1:9379"]

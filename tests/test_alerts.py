@@ -150,6 +150,69 @@ def test_promtool_accepts_rules_and_every_alert_fires(tmp_path: Path) -> None:
     assert names == set(re.findall(r'alertname="(\w+)"', expected))
 
 
+TWO_CLUSTERS: Final = {
+    'ALERTS{alertname="etcdNoLeader", alertstate="firing", job="etcd-staging"}': 1,
+    'ALERTS{alertname="KvstoreBackupOld", alertstate="firing", job="kvstore-backup"}': 1,
+    'kvstore_backup_last_success_timestamp_seconds{job="kvstore-backup", instance="a"}': -60,
+    'kvstore_backup_last_success_timestamp_seconds{job="kvstore-backup", instance="b"}': -90_000,
+    'etcd_server_proposals_committed_total{job="etcd", env="eu", instance="a"}': 9000,
+    'etcd_server_proposals_applied_total{job="etcd", env="eu", instance="a"}': 8998,
+    'etcd_server_proposals_committed_total{job="etcd", env="us", instance="b"}': 10,
+    'etcd_server_proposals_applied_total{job="etcd", env="us", instance="b"}': 10,
+    'kvstore_gateway_service_instances{job="gateway", env="eu", instance="a", service="web"}': 0,
+    'kvstore_gateway_service_instances{job="gateway", env="us", instance="b", service="web"}': 2,
+}
+
+
+def test_panels_keep_two_clusters_apart(tmp_path: Path) -> None:
+    if shutil.which("promtool") is None:
+        pytest.skip("promtool is not installed: it comes with Debian's package prometheus")
+    panels = {
+        panel["title"]: panel["targets"][0]["expr"]
+        for path in DASHBOARDS
+        for panel in json.loads(path.read_text())["panels"]
+        if panel.get("targets")
+    }
+    backups = '{job="kvstore-backup"}'
+    expected = [
+        ("Alerts", "etcd", {backups: 1}),
+        ("Alerts", "etcd-staging", {backups: 1, '{job="etcd-staging"}': 1}),
+        (
+            "Last backup age",
+            "etcd",
+            {
+                '{job="kvstore-backup", instance="a"}': 60,
+                '{job="kvstore-backup", instance="b"}': 90_000,
+            },
+        ),
+        (
+            "Entries behind the leader",
+            "etcd",
+            {'{job="etcd", env="eu", instance="a"}': 2, '{job="etcd", env="us", instance="b"}': 0},
+        ),
+        ("Available instances", "gateway", {'{service="web"}': 0}),
+    ]
+    checks = [
+        {
+            "expr": re.sub(r"\$(instance|service)", ".*", panels[title]).replace("$job", job),
+            "exp_samples": [{"labels": name, "value": value} for name, value in samples.items()],
+        }
+        for title, job, samples in expected
+    ]
+    series = [{"series": name, "values": str(value)} for name, value in TWO_CLUSTERS.items()]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    file = tmp_path / "test.yaml"
+    file.write_text(json.dumps({"tests": [test]}))
+    _check("promtool", "test", "rules", file)
+
+
+def test_one_cluster_does_not_suppress_the_alerts_of_another() -> None:
+    config = yaml.safe_load((DEPLOY / "alertmanager.yaml").read_text())
+    lists = [config["route"]["group_by"], *(rule["equal"] for rule in config["inhibit_rules"])]
+    for labels in lists:
+        assert {"job", "namespace", "cluster", "env"} <= set(labels)
+
+
 def test_alertmanager_example_is_valid() -> None:
     if shutil.which("amtool") is None:
         pytest.skip("amtool is not installed: it comes with Debian's prometheus-alertmanager")
