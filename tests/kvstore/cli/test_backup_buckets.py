@@ -21,6 +21,11 @@ class Bucket:
     def __init__(self) -> None:
         self.allowed = {"List", "Get", "Put", "Delete"}
         self.objects = MemoryFileSystem()
+        self.options: dict[str, object] = {}
+
+    def connect(self, url: str, **options: object) -> tuple[Bucket, str]:
+        self.options = options
+        return self, url.partition("://")[2]
 
     def _authorize(self, action: str, path: str) -> None:
         if path.partition("/")[0] != "backups":
@@ -70,7 +75,7 @@ def bucket(fake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bucket:
     monkeypatch.setattr(MemoryFileSystem, "store", {})
     monkeypatch.setattr(MemoryFileSystem, "pseudo_dirs", [""])
     bucket = Bucket()
-    monkeypatch.setattr(fsspec.core, "url_to_fs", lambda url: (bucket, url.removeprefix("s3://")))
+    monkeypatch.setattr(fsspec.core, "url_to_fs", bucket.connect)
     return bucket
 
 
@@ -105,6 +110,15 @@ def test_error_names_the_missing_permission(run, bucket: Bucket, denied: str, pe
     code, _, err = run("backup", f"--to={URL}")
     assert (code, bucket.urls()) == (1, [])
     assert err.endswith(f"their policy allows s3:{permission}\n")
+
+
+@pytest.mark.parametrize(
+    ("scheme", "options"),
+    [("s3", {"fixed_upload_size": True}), ("s3a", {"fixed_upload_size": True}), ("sftp", {})],
+)
+def test_only_s3fs_is_asked_for_equal_parts(run, bucket: Bucket, scheme: str, options):
+    assert run("backup", f"--to={scheme}://backups/kvstore")[0] == 0
+    assert bucket.options == options
 
 
 def test_backups_succeed_without_delete_permission(run, bucket: Bucket):

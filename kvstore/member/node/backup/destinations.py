@@ -276,10 +276,13 @@ def _is_url(location: str) -> bool:
 
 def _open_url(url: str) -> tuple[Any, str]:
     scheme = url.partition("://")[0]
+    # Some stores, such as Cloudflare R2, require equal parts. By default, s3fs uploads whatever it
+    # has buffered, which varies with the sizes of the writes.
+    options = {"fixed_upload_size": True} if scheme in ("s3", "s3a") else {}
     try:
         from fsspec.core import url_to_fs  # An optional dependency.
 
-        files, path = url_to_fs(url)
+        files, path = url_to_fs(url, **options)
     except ImportError as error:
         raise ConfigError(
             f"{scheme}:// needs a library that is not installed ({error}); "
