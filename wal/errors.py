@@ -38,6 +38,7 @@ _OWNER_HINT: Final = (
     "the user that runs this process must own the directory and its contents (chown -R)"
 )
 _HINTS: Final = {
+    errno.ENOSPC: "the volume is out of bytes (df -h) or inodes (df -i)",
     errno.EACCES: _OWNER_HINT,
     errno.EPERM: _OWNER_HINT,
     errno.EROFS: "the file system is mounted read-only; check the kernel log (dmesg)",
@@ -53,10 +54,9 @@ def is_out_of_descriptors(error: BaseException) -> bool:
 def disk_error(error: OSError) -> DiskError:
     """Convert an ``OSError`` to a ``DiskError``, adding a hint if there is one."""
     message = error_message(error)
-    if error.errno in _NO_SPACE:
-        return DiskFullError(message)
+    kind = DiskFullError if error.errno in _NO_SPACE else DiskError
     hint = _HINTS.get(error.errno or 0)
-    return DiskError(f"{message}; {hint}" if hint else message)
+    return kind(f"{message}; {hint}" if hint else message)
 
 
 def lost_file_error(path: str) -> DiskError:

@@ -140,13 +140,13 @@ class SegmentPool:
         """Run on the I/O thread."""
         free = self._disk.free_bytes(self._directory)
         size = self._options.segment_bytes_for(0 if is_urgent else free - reserve_bytes)
-        full = DiskFullError(
-            f"the volume of {self._directory} has {free / _MIB:.1f} MiB free, and "
-            f"{(size + reserve_bytes) / _MIB:.1f} MiB are needed: {size / _MIB:.1f} for the log, "
-            f"{reserve_bytes / _MIB:.1f} for the next snapshot"
-        )
         if free < size + reserve_bytes:
-            return _Filled(free, full)
+            message = (
+                f"the volume of {self._directory} has {free / _MIB:.1f} MiB free, and "
+                f"{(size + reserve_bytes) / _MIB:.1f} MiB are needed: {size / _MIB:.1f} for the "
+                f"log, {reserve_bytes / _MIB:.1f} for the next snapshot"
+            )
+            return _Filled(free, DiskFullError(message))
         try:
             keep_going = partial(self._keep_going, size)
             file = prepare(self._disk, self._directory, number, size, keep_going)
@@ -159,7 +159,12 @@ class SegmentPool:
                 return _Filled(free, DiskFullError(message))
             if not isinstance(wal_error(error), DiskFullError):
                 raise
-            return _Filled(free, full)
+            message = (
+                f"no log segment can be created in {self._directory}: {error.strerror}, although "
+                f"the volume had {free / _MIB:.1f} MiB free (check its inodes with 'df -i', and "
+                "any disk quota or file size limit)"
+            )
+            return _Filled(free, DiskFullError(message))
         return _Filled(free, Ready(number, size, file))
 
     def _keep_going(self, size: int, filled_bytes: int) -> bool:

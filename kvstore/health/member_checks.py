@@ -67,7 +67,7 @@ _EXPLAIN_UNREADINESS: Final = (
 )
 _FREE_DISK: Final = (
     "Free or add space on that volume, but delete nothing in the data directory. If the store's "
-    "history fills it, compact."
+    "history fills it, compact. If it is out of inodes ('df -i'), delete other programs' files."
 )
 _NARROW_POLICY: Final = (
     "Prefixes that keep history use most of the space, and compaction does not free what they "

@@ -23,6 +23,8 @@ from wal.errors import (
     [
         (errno.ENOENT, DiskError, "a/b: No such file or directory"),
         (errno.ENOSPC, DiskFullError, "a/b: No space left on device"),
+        (errno.ENOSPC, DiskFullError, "a/b: No space left on device; the volume is out of bytes"),
+        (errno.EDQUOT, DiskFullError, f"a/b: {os.strerror(errno.EDQUOT)}"),
         (errno.EACCES, DiskError, "a/b: Permission denied; the user that runs"),
     ],
 )

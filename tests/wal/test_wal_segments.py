@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from random import Random
 
 import pytest
@@ -314,6 +315,21 @@ def test_preallocation_is_retried_after_a_lack_of_descriptors(step: str) -> None
     assert len(reopened(node).recovered.entries) == 40
 
 
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
+def test_lack_of_inodes_or_quota_is_not_blamed_on_bytes(number: int) -> None:
+    disk = MemoryDisk(capacity_bytes=200 << 20)
+    node = Node(disk)
+    disk.failures["create"] = OSError(number, os.strerror(number))
+    disk.run_pending()
+    message = str(node.wal.spares.full)
+    assert os.strerror(number) in message
+    assert "df -i" in message
+    assert "are needed" not in message
+    node.wal.retry_space()
+    disk.run_pending()
+    assert (node.wal.disk_full, node.failures) == (False, [])
+
+
 @pytest.mark.parametrize("step", ["remove", "sync_directory"])
 def test_removal_without_descriptors_leaves_no_gap(step: str) -> None:
     node = _long_log()
@@ -395,6 +411,7 @@ def test_snapshot_reserve_is_kept_until_the_log_stalls() -> None:
         node.write(entries(index, index, data=b"v" * 1000))
     assert 100 << 10 <= disk.free_bytes(DIRECTORY) < 116 << 10
     assert "0.1 MiB free, and 0.1 MiB are needed" in str(node.wal.spares.full)
+    assert "inodes" not in str(node.wal.spares.full)
     # Commands that free space must also go through the log.
     node.wal.retry_space()
     disk.run_pending()

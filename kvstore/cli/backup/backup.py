@@ -50,7 +50,10 @@ log = logging.getLogger("kvstore.backup")
 RETRY_SECONDS: Final = 60.0
 """The delay after a failed backup, unless ``--every`` is shorter."""
 _pause = time.sleep
-_DISK_FULL_HINT: Final = "free some space, or keep fewer backups (--keep, --keep-daily)"
+_DISK_FULL_HINT: Final = (
+    "free some space, for example by deleting the oldest backups, but keep the newest. A lower "
+    "--keep or --keep-daily takes effect only after a backup succeeds"
+)
 
 
 @click.command(cls=ClientCommand, forms=FORMS)

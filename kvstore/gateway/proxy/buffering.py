@@ -36,7 +36,9 @@ BODY_BYTES_MAX: Final = CALLER_BYTES_MAX
 READ_BYTES: Final = 256 * 1024
 
 _LIMITS: Final = f"{DISK_BYTES_MAX // _MIB} MiB, or {CALLER_BYTES_MAX // _MIB} MiB per caller"
-_ADVICE: Final = "Free space in the gateway's temporary directory, or set TMPDIR to another."
+_ADVICE: Final = (
+    "Free space in the gateway's temporary directory (bytes or inodes), or set TMPDIR to another."
+)
 _FULL: Final = GatewayError(
     503,
     "The gateway's request buffer is full",

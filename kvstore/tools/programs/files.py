@@ -32,6 +32,8 @@ def file_errors(path: Path) -> Iterator[None]:
             fix = f"; {this_user()} must be able to read the file and write to its folder"
         elif error.errno == errno.EBUSY:
             fix = "; mount its folder instead of the file"
+        elif error.errno == errno.ENOSPC:
+            fix = "; the volume is out of bytes (df -h) or inodes (df -i)"
         kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else Rejected
         raise kind(f"cannot update {path}: {error.strerror}{fix}") from error
 

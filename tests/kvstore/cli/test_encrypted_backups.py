@@ -167,3 +167,21 @@ def test_failure_leaves_no_file(
     assert code
     assert message in err
     assert list(kept.iterdir()) == []
+
+
+def test_full_volume_keeps_old_backups_and_says_to_delete_them(
+    run, cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    kept = tmp_path / "kept"
+    assert run("backup", f"--to={kept}")[0] == 0
+    (newest,) = kept.iterdir()
+    older = newest.rename(kept / f"kvstore-2000{newest.name.removeprefix('kvstore-')[4:]}")
+    command = ["backup", f"--to={kept}", "--keep=1"]
+    with monkeypatch.context() as patch:
+        patch.setattr(OsFile, "write", _full)
+        code, _, err = run(*command)
+    assert (code, list(kept.iterdir())) == (1, [older])
+    assert "deleting the oldest backups" in err
+    assert "only after a backup succeeds" in err
+    assert run(*command)[0] == 0
+    assert not older.exists()

@@ -47,6 +47,7 @@ def test_every_sign_of_an_expired_certificate_leads_to_renewal():
 def test_full_disk_is_not_fixed_by_deleting_keys():
     findings = problems(a_cluster(a_member(2, alarms=("NOSPACE",), disk_full_error="0 bytes free")))
     assert findings[0].command == "df -h"
+    assert "df -i" in findings[0].advice
     assert not any("keys" in each.advice for each in findings)
 
 
