@@ -1,6 +1,6 @@
 # Example Alertmanager configuration. Fill in your addresses, then run `amtool check-config` on it.
 # An alert's runbook_url is a path in this repository; the template below prefixes it with the URL of your copy.
-# If another label tells your clusters apart, add it to `group_by` and to every `equal`. Otherwise, one cluster's
+# If another label identifies your clusters, add it to `group_by` and to every `equal`. Otherwise, one cluster's
 # alerts suppress another's.
 global:
   smtp_smarthost: mail.example.com:587

@@ -169,7 +169,7 @@ def test_failure_leaves_no_file(
     assert list(kept.iterdir()) == []
 
 
-def test_full_volume_keeps_old_backups_and_says_to_delete_them(
+def test_full_volume_keeps_old_backups_and_advises_deleting_them(
     run, cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     kept = tmp_path / "kept"
