@@ -78,13 +78,19 @@ def _paused(rollout: Rollout) -> Problem:
 
 
 def _unreadable_files(instances: list[InstanceReport]) -> Iterator[Problem]:
-    """Describe the first problem. Its fix is the command, which is printed on one line."""
+    """Describe the first problem. Its fix is the command, which is printed on one line.
+
+    It is only a note, because a program may read its files as root before it changes its user.
+    """
     accesses = (each.file_access for each in instances)
     if access := next((each for each in accesses if each and each.unreadable), None):
-        yield warning(
+        yield Problem(
             id="instances-unreadable-files",
+            severity="info",
             title="Some programs have no permission to read their configuration files",
-            advice=f"'kvstore rollout status' lists all. On {unreadable_warnings(instances)[0]}",
+            advice="kvstore cannot know when a program reads a file. No fix is needed for a file "
+            "that it reads as root before it changes its user, as HAProxy does. "
+            f"'kvstore rollout status' lists all. On {unreadable_warnings(instances)[0]}",
             command=access.fix(access.unreadable),
             runbook="docs/reference/programs.md#files-that-the-program-cannot-read",
         )

@@ -8,6 +8,7 @@ that would stay readable as secrets, so that a member can warn before a change.
 from __future__ import annotations
 
 import shlex
+import stat
 from collections.abc import Collection, Iterable, Sequence
 from posixpath import dirname, join
 from typing import Final
@@ -18,6 +19,9 @@ from kvstore.util.quoting import some_of
 ACCESS_PATHS_MAX: Final = 32
 FOLDER_FILES_MAX: Final = 1_000
 """How many files ``run --dir`` delivers."""
+
+WORKER_USERS_MAX: Final = 4
+"""How many users of a program's workers a report describes."""
 
 _TEXT_LENGTH_MAX: Final = 1_000
 _SECRET_MODE: Final = 0o640
@@ -34,13 +38,18 @@ class UnreadablePath(Record, forbid_unknown_fields=False):
     path: str = ""
     mode: Int64 = 0
 
+    def with_group_access(self) -> UnreadablePath:
+        """Return it with a mode that only lets the group read, whatever mode was reported."""
+        group = stat.S_IRGRP | (stat.S_IXGRP if self.mode & stat.S_IXUSR else 0)
+        return UnreadablePath(self.path, self.mode & stat.S_IRWXU | group)
+
 
 class FileAccess(Record, forbid_unknown_fields=False):
     """The access that a program has to its files, if it runs as another user than ``run``.
 
     Attributes:
-        user: The name or ID of the user of its main process.
-        group: The name or ID of that process's group.
+        user: The name or ID of the user of its main process, or of some of its workers.
+        group: The name or ID of the group of those processes.
         folder: The absolute path of its files' folder.
         file: The name of its one file, or empty if each key has its own.
         unreadable: The paths that it cannot read.
@@ -64,7 +73,7 @@ class FileAccess(Record, forbid_unknown_fields=False):
             folder=self.folder[:length],
             file=self.file[:length],
             unreadable=[
-                UnreadablePath(each.path[:length], each.mode & 0o7777)
+                UnreadablePath(each.path[:length], each.mode).with_group_access()
                 for each in self.unreadable[:ACCESS_PATHS_MAX]
             ],
             readable_secrets=[name[:length] for name in self.readable_secrets[:ACCESS_PATHS_MAX]],
@@ -81,20 +90,34 @@ class FileAccess(Record, forbid_unknown_fields=False):
             keys: The keys that become secret or get a secret value, without their prefixes.
             new_keys: Those of them that do not exist yet.
         """
-        files = dict.fromkeys(self.file or key for key in keys)
-        names = [name for name in files if name not in self.readable_secrets][:ACCESS_PATHS_MAX]
-        if not names:
+        paths, missing = self._secret_files(keys, new_keys, self.readable_secrets)
+        if not paths:
             return ""
-        missing = [] if self.file else [name for name in names if name in new_keys]
-        # A report has only the files of existing keys, so a new one may be prepared already.
-        verb = "may" if missing or len(self.readable_secrets) >= ACCESS_PATHS_MAX else "will"
-        paths = [UnreadablePath(name, _SECRET_MODE) for name in names]
-        problem = self._describe(f"{verb} be unable to read", paths, missing)
+        problem = self._describe(f"{self._verb(missing)} be unable to read", paths, missing)
         return f"only its owner can read a secret file, but {problem}"
+
+    def worker_warning(self, keys: Iterable[str], new_keys: Collection[str]) -> str:
+        """Describe the files to which workers lose access, or return an empty string.
+
+        Args:
+            keys: The keys that become secret, without their prefixes.
+            new_keys: Those of them that the write creates.
+        """
+        # The file of a new key is unreadable only if the write has already arrived.
+        private = [each.path for each in self.unreadable if self.file or each.path not in new_keys]
+        paths, missing = self._secret_files(keys, new_keys, [*self.readable_secrets, *private])
+        if not paths:
+            return ""
+        return (
+            f"only its owner can read a secret file, but the program's workers run as user "
+            f"{self.user}, and {self._verb(missing)} be unable to read {self._named(paths)}; that "
+            "is harmless if only root reads the file, as is usual for a TLS key; if the workers "
+            f"read it, as is usual for a password file, then {self._advice(paths, missing)}"
+        )
 
     def fix(self, paths: Sequence[UnreadablePath], missing: Sequence[str] = ()) -> str:
         """Return the shell commands that let the program read some paths, of which some are new."""
-        commands = []
+        commands, paths = [], [each.with_group_access() for each in paths]
         if folders := sorted({dirname(name) for name in missing if "/" in name}):
             commands.append(["mkdir", "-p", *self._absolute(folders)])
         if missing:
@@ -105,16 +128,35 @@ class FileAccess(Record, forbid_unknown_fields=False):
             commands.append(["chmod", f"{mode:o}", *with_mode])
         return " && ".join(map(shlex.join, commands))
 
+    def _secret_files(
+        self, keys: Iterable[str], new_keys: Collection[str], unaffected: Collection[str]
+    ) -> tuple[list[UnreadablePath], list[str]]:
+        """Return the affected files of some keys, and the names of those that may not exist."""
+        files = dict.fromkeys(self.file or key for key in keys)
+        names = [name for name in files if name not in unaffected][:ACCESS_PATHS_MAX]
+        missing = [] if self.file else [name for name in names if name in new_keys]
+        return [UnreadablePath(name, _SECRET_MODE) for name in names], missing
+
+    def _verb(self, missing: Sequence[str]) -> str:
+        # A report has only the files of existing keys, so a new one may be prepared already.
+        return "may" if missing or len(self.readable_secrets) >= ACCESS_PATHS_MAX else "will"
+
     def _describe(
         self, problem: str, paths: Sequence[UnreadablePath], missing: Sequence[str] = ()
     ) -> str:
-        named = some_of(self._absolute(each.path for each in paths))
-        more = " and possibly more files" if len(paths) == ACCESS_PATHS_MAX else ""
-        condition = "unless you already have, " if missing else ""
         return (
-            f"the program runs as user {self.user}, and {problem} {named}{more}, so its next "
-            f"reload or start can fail; {condition}on its machine, run: {self.fix(paths, missing)}"
+            f"the program runs as user {self.user}, and {problem} {self._named(paths)}, so its "
+            f"next reload or start can fail; {self._advice(paths, missing)}"
         )
 
+    def _named(self, paths: Sequence[UnreadablePath]) -> str:
+        more = " and possibly more files" if len(paths) == ACCESS_PATHS_MAX else ""
+        return some_of(self._absolute(each.path for each in paths)) + more
+
+    def _advice(self, paths: Sequence[UnreadablePath], missing: Sequence[str]) -> str:
+        condition = "unless you already have, " if missing else ""
+        return f"{condition}on its machine, run: {self.fix(paths, missing)}"
+
     def _absolute(self, names: Iterable[str]) -> list[str]:
-        return [join(self.folder, name) if name else self.folder for name in names]
+        folder = join("/", self.folder)  # A relative path could be an option of ``chmod``.
+        return [join(folder, name) if name else folder for name in names]

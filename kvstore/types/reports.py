@@ -217,6 +217,8 @@ class ConfigReportRequest(Record):
         kept_files: The deleted keys whose files the program still has, without their prefixes and
             the latest first. Members store ``KEPT_FILES_MAX``, or none before version 0.11.0.
         file_access: Its program's access to its files. Members before version 0.12.0 ignore it.
+        worker_access: The same for each user of the workers of a main process that stays root.
+            Members store ``WORKER_USERS_MAX``, or none before version 0.13.0.
     """
 
     reporter: Reporter | None = None
@@ -235,6 +237,7 @@ class ConfigReportRequest(Record):
     renewal: Renewal | None = None
     kept_files: list[str] = []
     file_access: FileAccess | None = None
+    worker_access: list[FileAccess] = []
 
     def __repr__(self) -> str:
         return masked(self, "error", "unready")
@@ -340,6 +343,7 @@ class InstanceReport(StoredRecord):
         format: As in ``Reporter``. Writes are checked against it.
         kept_files: As in ``ConfigReportRequest``.
         file_access: As in ``ConfigReportRequest``.
+        worker_access: As in ``ConfigReportRequest``, but empty in listings.
     """
 
     id: str = ""
@@ -365,6 +369,7 @@ class InstanceReport(StoredRecord):
     format: str = ""
     kept_files: list[str] = []
     file_access: FileAccess | None = None
+    worker_access: list[FileAccess] = []
 
     @property
     def service(self) -> str:

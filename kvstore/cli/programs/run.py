@@ -259,7 +259,12 @@ def run(
         if files is not None:
             stack.enter_context(files.folder.claim())
             feed.track_files = files.folder.note_applied
-            access = AccessMonitor(files.folder, child.credentials, feed.source.describe_access)
+            access = AccessMonitor(
+                files.folder,
+                child.credentials,
+                feed.source.describe_access,
+                child.worker_credentials,
+            )
         elif options.reloads:
             temporary = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvstore-"))
             env_file = Path(temporary, "env")

@@ -140,10 +140,12 @@ class BaseConfigFeed:
         if self._sender is not None:
             self._sender.describe_files(list(kept_files[:KEPT_FILES_MAX]))
 
-    def describe_access(self, file_access: t.FileAccess | None) -> None:
-        """Report the access that the program has to its files."""
+    def describe_access(
+        self, file_access: t.FileAccess | None, worker_access: Sequence[t.FileAccess] = ()
+    ) -> None:
+        """Report the access that the program and its workers have to its files."""
         if self._sender is not None:
-            self._sender.describe_access(file_access)
+            self._sender.describe_access(file_access, worker_access)
 
     def describe(self, service: str, unready: str = "") -> None:
         """Report the instance's registration, and why it is no longer ready, if so."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import logging
 import os
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
@@ -52,6 +53,7 @@ class ReportSender:
         self._service = self._unready = ""
         self._kept_files: list[str] = []
         self._file_access: t.FileAccess | None = None
+        self._worker_access: list[t.FileAccess] = []
         self._wakeup = transport.signal()
         self._finished = transport.signal()
         self._closed = False
@@ -87,10 +89,12 @@ class ReportSender:
             self._kept_files = kept_files
             self._wakeup.set()
 
-    def describe_access(self, file_access: t.FileAccess | None) -> None:
+    def describe_access(
+        self, file_access: t.FileAccess | None, worker_access: Sequence[t.FileAccess] = ()
+    ) -> None:
         """Replace the program's access to its files, which every later report includes."""
-        if file_access != self._file_access:
-            self._file_access = file_access
+        if (file_access, list(worker_access)) != (self._file_access, self._worker_access):
+            self._file_access, self._worker_access = file_access, list(worker_access)
             self._wakeup.set()
 
     def begin_rollout(self) -> None:
@@ -156,6 +160,7 @@ class ReportSender:
         report = msgspec.structs.replace(self._report, reload=t.RELOAD_LIVE)
         report.service, report.unready = self._service, self._unready
         report.kept_files, report.file_access = self._kept_files, self._file_access
+        report.worker_access = self._worker_access
         sent = self.transport.clock()
         try:
             response = await self._request_with_renewal(report)

@@ -20,7 +20,7 @@ from kvstore.shared.runtime.portable import is_posix, kill_group
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import signals
-from kvstore.tools.processes.credentials import Credentials, credentials_of
+from kvstore.tools.processes.credentials import Credentials, credentials_of, worker_credentials_of
 from kvstore.tools.processes.process_tree import ProcessId, ProcessTree, adopting_orphans
 
 STOP_SECONDS: Final = 30.0
@@ -155,6 +155,11 @@ class ChildProcess:
         """Return the user that the command has now, or None if it is not running."""
         process = self._process
         return credentials_of(process.pid) if process is not None and self.is_running else None
+
+    def worker_credentials(self) -> list[Credentials]:
+        """Return the users that the command's workers have now. This reads the process table."""
+        process = self._process
+        return worker_credentials_of(process.pid) if process is not None and self.is_running else []
 
     def start(self, command: Sequence[str], variables: Mapping[str, str]) -> None:
         """Start a command with extra environment variables, unless this process is ending.

@@ -9,7 +9,7 @@ import sys
 from typing import Final, NamedTuple
 
 from kvstore.shared.runtime.portable import is_posix
-from kvstore.tools.processes.process_tree import child_status
+from kvstore.tools.processes.process_tree import child_status, worker_statuses
 
 _READS_ANY_FILE: Final = 0b110
 """CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH. See capabilities(7)."""
@@ -56,6 +56,15 @@ def credentials_of(pid: int) -> Credentials | None:
         if sys.platform == "linux":
             return _from_status(child_status(pid))
     return None
+
+
+def worker_credentials_of(pid: int) -> list[Credentials]:
+    """Return the distinct credentials of a child's workers, which are known only on Linux."""
+    with contextlib.suppress(OSError, KeyError, ValueError):
+        if sys.platform == "linux":
+            workers = set(map(_from_status, worker_statuses(pid)))
+            return sorted(workers, key=lambda each: (each.uid, each.gid, sorted(each.groups)))
+    return []
 
 
 def _from_status(status: dict[bytes, list[bytes]]) -> Credentials:

@@ -16,6 +16,8 @@ from kvstore.shared.runtime.portable import is_posix
 _PROC: Final = Path("/proc")
 _PS: Final = ("ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
 _PR_SET_CHILD_SUBREAPER: Final = 36
+_STATE, _PARENT, _SESSION, _THREADS, _STARTED = 0, 1, 3, 17, 19
+"""The positions of fields in ``/proc/PID/stat`` after the name. See proc_pid_stat(5)."""
 
 
 class ProcessId(NamedTuple):
@@ -74,6 +76,29 @@ def child_status(pid: int) -> dict[bytes, list[bytes]]:
         if is_child and (not depth or status[b"NSpid"][depth] == b"%d" % pid):
             return status
     return {}
+
+
+def worker_statuses(main: int) -> list[dict[bytes, list[bytes]]]:
+    """Return the ``/proc/PID/status`` fields of a child's descendants that are in its session.
+
+    A login of sshd or a job of cron starts its own session, and so is not a worker.
+
+    Raises:
+        OSError: There is no ``/proc``.
+    """
+    if not (status := child_status(main)):
+        return []
+    root = int(status[b"Pid"][0])  # It differs if /proc belongs to an outer PID namespace.
+    rows = {int(name): _stat_fields(int(name)) for name in os.listdir(_PROC) if name.isdigit()}
+    if not rows.get(root):
+        return []
+    table = {
+        ProcessId(pid, fields[_STARTED]): int(fields[_PARENT])
+        for pid, fields in rows.items()
+        if fields and fields[_SESSION] == rows[root][_SESSION]
+    }
+    statuses = (_status_fields(each.pid) for each in sorted(_descendants(table, [root])))
+    return [each for each in statuses if each]
 
 
 def _set_subreaper(value: int) -> bool:
@@ -159,11 +184,19 @@ def _parents_from_ps() -> dict[ProcessId, int]:
 
 
 def _status(pid: int) -> tuple[ProcessId, int] | None:
-    """Return the identity and parent of a running process (proc_pid_stat(5))."""
+    """Return the identity and parent of a running process."""
+    fields = _stat_fields(pid)
+    return (ProcessId(pid, fields[_STARTED]), int(fields[_PARENT])) if fields else None
+
+
+def _stat_fields(pid: int) -> list[bytes]:
+    """Return the fields of a running process, or none if it has exited."""
     try:
         fields = (_PROC / f"{pid}/stat").read_bytes().rpartition(b")")[2].split()
-        # An exiting process is a zombie while its other threads still hold its files and ports.
-        has_exited = fields[0] == b"Z" and int(fields[17]) <= 1
-        return None if has_exited else (ProcessId(pid, fields[19]), int(fields[1]))
-    except (OSError, IndexError):
-        return None
+    except OSError:
+        return []
+    if len(fields) <= _STARTED:
+        return []
+    # An exiting process is a zombie while its other threads still hold its files and ports.
+    has_exited = fields[_STATE] == b"Z" and int(fields[_THREADS]) <= 1
+    return [] if has_exited else fields

@@ -26,12 +26,12 @@ from kvstore.tools.programs.permissions import ACL_ENTRY, ACL_HEADER_BYTES, Disk
 
 ABANDONED_SECONDS: Final = 24 * 3600
 """The age at which a temporary file of an unknown process is no longer in use."""
+ACL_ATTRIBUTE: Final = "system.posix_acl_access"
 
 _TEMPORARY: Final = re.compile(r"\.kvstore-[0-9a-f]{12}(\.[^.]*)?")
 # Opening a pipe that has no writer would block.
 _NO_LINK: Final = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
 _MISSING: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG})
-_ACL: Final = "system.posix_acl_access"
 _ACL_MODE_TAGS: Final = frozenset({0x01, 0x10, 0x20})
 """The entries for the owner, the mask and other users, which ``chmod`` sets. See acl(5)."""
 
@@ -310,9 +310,9 @@ def set_permissions(
     if sys.platform == "linux" and _acl_of(descriptor) != permissions.acl:
         try:
             if permissions.acl:
-                os.setxattr(descriptor, _ACL, permissions.acl)
+                os.setxattr(descriptor, ACL_ATTRIBUTE, permissions.acl)
             else:
-                os.removexattr(descriptor, _ACL)
+                os.removexattr(descriptor, ACL_ATTRIBUTE)
         except OSError:
             mode &= ~stat.S_IRWXG  # These bits would apply to other users than intended.
     try:
@@ -359,7 +359,7 @@ def _acl_of(descriptor: int) -> bytes:
     acl = b""
     if sys.platform == "linux":
         with suppress(OSError):
-            acl = os.getxattr(descriptor, _ACL)
+            acl = os.getxattr(descriptor, ACL_ATTRIBUTE)
     return acl[:ACL_HEADER_BYTES] + b"".join(
         ACL_ENTRY.pack(tag, 0 if tag in _ACL_MODE_TAGS else access, subject)
         for tag, access, subject in ACL_ENTRY.iter_unpack(acl[ACL_HEADER_BYTES:])

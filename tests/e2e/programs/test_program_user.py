@@ -26,6 +26,8 @@ WAIT_SECONDS = 90.0
 PROGRAM = """
 import os, signal, sys
 saved = int(sys.argv[1])
+if sys.argv[3] == "workers" and os.fork():
+    signal.pause()
 os.setgroups([]); os.setgid(54321); os.setresuid(54321, 54321, saved)
 open(sys.argv[2], "w").close()
 signal.pause()
@@ -51,19 +53,19 @@ def test_author_is_warned_until_the_named_commands_are_run(cluster: Cluster, fol
 
     cli("put", "dns/main", "1")
     programs = []
-    # The second program can become root again, as Squid does.
-    for name, saved_uid in (("dropped", "54321"), ("regains", "0")):
+    # The second program can become root again, as Squid does. The third stays root, as nginx does.
+    for name, saved_uid in (("dropped", "54321"), ("regains", "0"), ("workers", "54321")):
         ready = folder / f"{name}.ready"
         command = [
             *(*KVSTORE, "run", f"--endpoints={','.join(cluster.urls)}", "--prefix=dns/"),
             *(f"--dir={folder / name}", f"--instance={name}", "--no-restart", "--splay=0s"),
             *("--min-uptime=0s", f"--ready=test -e {ready}"),
-            *("--", sys.executable, "-c", PROGRAM, saved_uid, str(ready)),
+            *("--", sys.executable, "-c", PROGRAM, saved_uid, str(ready), name),
         ]
         programs.append(Program(name, command, folder / f"{name}.log"))
         programs[-1].start()
     try:
-        wait_for("both have started", lambda: status().count("applied") == 2, WAIT_SECONDS)
+        wait_for("all have started", lambda: status().count("applied") == 3, WAIT_SECONDS)
         assert "warning" not in status()
         assert "dropped: only its owner" in cli(
             "policy", "set", "dns/main", "--secret", "--dry-run"
@@ -77,8 +79,12 @@ def test_author_is_warned_until_the_named_commands_are_run(cluster: Cluster, fol
         assert "dropped: only its owner can read a secret file, but the program" in output
         assert f"dropped: the program runs as user 54321, and cannot read {path}" in output
         assert "regains: " not in output
+        assert "workers: only its owner can read a secret file, but the program's workers" in output
+        assert str(folder / "workers") not in status()
         assert path.stat().st_mode & 0o777 == 0o600
         assert f"cannot read {path}" in programs[0].output()
+
+        assert "info: Some programs have no permission" in cli("doctor")
 
         fix = status().partition("run: ")[2].partition(")")[0]
         assert fix == f"chgrp 54321 {path} && chmod 640 {path}"

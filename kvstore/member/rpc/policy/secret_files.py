@@ -10,7 +10,7 @@ from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.types.file_access import FOLDER_FILES_MAX
-from kvstore.types.unreadable_files import secret_warnings
+from kvstore.types.unreadable_files import secret_warnings, worker_warnings
 
 
 async def secret_policy_warnings(
@@ -26,7 +26,8 @@ async def secret_policy_warnings(
         if overlaps(policy.prefix, [layer]):
             prefix = max(layer, policy.prefix, key=len)
             keys |= dict.fromkeys(await _governed_keys(backend, policy, prefix))
-    return secret_warnings(instances, list(keys))
+    public = [key for key in keys if not backend.machine.store.policies.is_secret(key)]
+    return secret_warnings(instances, list(keys)) + worker_warnings(instances, public)
 
 
 async def secret_write_warnings(
@@ -39,7 +40,16 @@ async def secret_write_warnings(
     if not keys:
         return []
     new_keys = [key for key in keys if store.get(key) is None]
-    return secret_warnings(await _instances(backend, identity), keys, new_keys)
+    instances = await _instances(backend, identity)
+    warnings = secret_warnings(instances, keys, new_keys)
+    values = {put.key: put.value for put in puts}
+    created = [key for key in keys if _is_created(store.get(key), values[key])]
+    return warnings + worker_warnings(instances, created, created)
+
+
+def _is_created(record: t.KeyValue | None, value: bytes) -> bool:
+    """Return whether a write creates its key, or just has: ``put`` asks after it has written."""
+    return record is None or (record.version == 1 and record.value == value)
 
 
 async def _instances(backend: Backend, identity: Identity) -> list[t.InstanceReport]:
@@ -51,7 +61,7 @@ async def _instances(backend: Backend, identity: Identity) -> list[t.InstanceRep
         instances += [
             report
             for report in reports
-            if report is not None and report.file_access
+            if report is not None and (report.file_access or report.worker_access)
             if all(readable.covers(*range_of(layer)) for layer in report.prefixes)
         ]
     return instances

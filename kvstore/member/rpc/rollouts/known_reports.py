@@ -59,8 +59,12 @@ class KnownReports:
         """Remember a request, unless it has a message whose masking depends on the secrets."""
         request = known.request
         has_room = len(self._known) + len(self._earlier) < KNOWN_MAX
-        stored = known.report.kept_files, known.report.file_access
-        is_within_limits = (request.kept_files, request.file_access) == stored
+        stored = known.report.kept_files, known.report.file_access, known.report.worker_access
+        is_within_limits = (
+            request.kept_files,
+            request.file_access,
+            request.worker_access,
+        ) == stored
         if has_room and is_within_limits and not (request.error or request.unready):
             self._known[_name(request, caller)] = known
 

@@ -24,6 +24,7 @@ from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.file_access import WORKER_USERS_MAX
 from kvstore.types.health_rule import SERVICES
 from kvstore.types.reports import KEPT_FILE_LENGTH_MAX, KEPT_FILES_MAX
 
@@ -299,6 +300,7 @@ class Reports:
         kept_files = request.kept_files[:KEPT_FILES_MAX]
         report.kept_files = [name[:KEPT_FILE_LENGTH_MAX] for name in kept_files]
         report.file_access = request.file_access and request.file_access.limited()
+        report.worker_access = [each.limited() for each in request.worker_access[:WORKER_USERS_MAX]]
         if request.error:
             report.applied_revision = 0 if previous is None else previous.applied_revision
         if request.error or request.unready:

@@ -237,6 +237,7 @@ class StatusReader:
                 known[prefixes] = is_listed, self._visibility.may_read(report.prefixes), is_affected
             is_listed, is_readable, report.affected = known[prefixes]
             if is_listed:
+                report.worker_access = []
                 if not is_readable:
                     report.error = report.error and HIDDEN
                     report.unready = report.unready and HIDDEN

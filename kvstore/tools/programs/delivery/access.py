@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import stat
 from pathlib import Path
 
 from kvstore.tools.processes.credentials import Credentials
@@ -27,8 +26,7 @@ def access_of(
     """Return a program's access to the installed files."""
     user = User(program.uid, program.groups)
     unreadable, readable_secrets = [], set()
-    folders = {each for name in files for each in folders_of(name)}
-    for name in sorted({"", *folders}):
+    for name in _folders(files):
         folder = tree.folder(name)
         if folder is not None and not user.is_granted(SEARCH, folder):
             unreadable.append(_with_fix(name, folder))
@@ -54,6 +52,15 @@ def access_of(
     )
 
 
+def paths_of(files: Files) -> list[str]:
+    """Return the paths on which the access to some files depends."""
+    return list(dict.fromkeys([*_folders(files), *files, *origin_of(files).keys]))
+
+
+def _folders(files: Files) -> list[str]:
+    return sorted({"", *(each for name in files for each in folders_of(name))})
+
+
 def _permissions(tree: FileTree, name: str) -> Permissions | None:
     with contextlib.suppress(OSError):
         return tree.file_permissions(name)
@@ -61,8 +68,7 @@ def _permissions(tree: FileTree, name: str) -> Permissions | None:
 
 
 def _with_fix(name: str, permissions: Permissions) -> UnreadablePath:
-    group = stat.S_IRGRP | (stat.S_IXGRP if permissions.mode & stat.S_IXUSR else 0)
-    return UnreadablePath(_text(name), permissions.mode & stat.S_IRWXU | group)
+    return UnreadablePath(_text(name), permissions.mode).with_group_access()
 
 
 def _target(root: Path, key: str) -> str:

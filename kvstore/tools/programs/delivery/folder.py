@@ -11,13 +11,14 @@ from pathlib import Path
 
 from kvstore.client.recipes.config_view import ConfigView
 from kvstore.tools.processes.credentials import Credentials
-from kvstore.tools.programs.delivery.access import access_of
+from kvstore.tools.programs.delivery.access import access_of, paths_of
 from kvstore.tools.programs.delivery.former_copies import move_former_copies
 from kvstore.tools.programs.delivery.git_exclude import exclude_hidden_files
 from kvstore.tools.programs.delivery.installer import Installer
 from kvstore.tools.programs.delivery.locks import InstallationLock, has_other_holders, take_share
 from kvstore.tools.programs.delivery.manifest import Manifest
 from kvstore.tools.programs.delivery.obstacles import blocked_files
+from kvstore.tools.programs.delivery.permission_watch import PermissionWatch
 from kvstore.tools.programs.delivery.plan import FolderState, Plan
 from kvstore.tools.programs.delivery.planner import Planner
 from kvstore.tools.programs.delivery.survey import is_occupied, survey
@@ -153,6 +154,10 @@ class Folder:
         with contextlib.suppress(OSError), open_tree(self.root) as tree:
             return access_of(program, tree, self.only, self._installed, self._manifest)
         return None
+
+    def watch_permissions(self) -> PermissionWatch:
+        """Start to watch for the changes that can alter the result of ``access_of``."""
+        return PermissionWatch(self.root, paths_of(self._installed))
 
     def private_secret(self) -> Path | None:
         """Return an installed secret file that only its owner can read, if there is one."""

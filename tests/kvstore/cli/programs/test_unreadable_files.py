@@ -6,7 +6,7 @@ import json
 import os
 import stat
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ import pytest
 
 import kvstore.types as t
 from kvstore.client import Client, Store
+from kvstore.health.models import Problem
 from kvstore.health.rollout_checks import check_rollouts
 from kvstore.types import calls
 from kvstore.types.unreadable_files import WARNINGS_MAX, secret_warnings, unreadable_warnings
@@ -24,11 +25,18 @@ Run = Callable[..., tuple[int, bytes, str]]
 FIX = "chgrp bind /etc/bind/keys && chmod 640 /etc/bind/keys"
 
 
-def report(db: Store, **fields: Any) -> None:
+def report(db: Store, workers: Sequence[t.FileAccess] = (), **fields: Any) -> None:
     access = t.FileAccess("bind", "bind", "/etc/bind", **fields) if fields else None
     reporter = t.Reporter([b"dns/"], "ns1", "1", format=t.FILES_FORMAT)
-    request = t.ConfigReportRequest(reporter, 1, ttl=300, file_access=access)
+    request = t.ConfigReportRequest(
+        reporter, 1, ttl=300, file_access=access, worker_access=list(workers)
+    )
     Client.of(db.transport).call(calls.CONFIG_REPORT, request)
+
+
+def findings(db: Store) -> list[Problem]:
+    status = Client.of(db.transport).call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())
+    return list(check_rollouts(status))
 
 
 @pytest.mark.parametrize("prefix", ["dns/keys", "dns/", "d"])
@@ -79,10 +87,52 @@ def test_status_and_doctor_name_the_fix(db: Store, run: Run) -> None:
     assert FIX.encode() in run("rollout", "status")[1]
     (instance,) = json.loads(run("rollout", "status", "-w", "json")[1])["instances"]
     assert instance["file_warning"].endswith(FIX)
-    status = Client.of(db.transport).call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())
-    (problem,) = check_rollouts(status)
+    (problem,) = findings(db)
     assert problem.id == "instances-unreadable-files"
     assert FIX in f"{problem.advice} {problem.command}"
+
+
+def test_doctor_only_notes_a_file_that_the_program_may_have_read_as_root(db: Store) -> None:
+    report(db, unreadable=[t.UnreadablePath("keys", 0o640)])
+    (problem,) = findings(db)
+    assert problem.severity == "info"
+    assert "cannot know when a program reads a file" in problem.advice
+
+
+def workers(**fields: Any) -> list[t.FileAccess]:
+    return [t.FileAccess("www", "bind", "/etc/bind", **fields)]
+
+
+def test_policy_warns_once_about_workers(db: Store, run: Run) -> None:
+    db.put("dns/keys", "1")
+    report(db, workers())
+    error = run("policy", "set", "dns/keys", "--secret")[2]
+    assert "workers run as user www, and will be unable to read /etc/bind/keys" in error
+    assert "harmless if only root reads the file" in error
+    assert f"run: {FIX}\n" in error
+    assert "chgrp" not in run("policy", "set", "dns/keys", "--secret")[2]
+
+
+def test_only_the_write_that_creates_a_secret_file_warns_about_workers(db: Store, run: Run) -> None:
+    run("policy", "set", "dns/keys", "--secret")
+    report(db, workers())
+    assert run("put", "dns/keys", "1")[2].count("workers run as user www, and may be unable") == 1
+    assert "chgrp" not in run("put", "dns/keys", "1")[2]
+    assert "chgrp" not in run("put", "dns/keys", "2")[2]
+    assert "chgrp" not in run("put", "dns/plain", "1")[2]
+
+
+@pytest.mark.parametrize(
+    "fields", [{"readable_secrets": ["keys"]}, {"unreadable": [t.UnreadablePath("keys", 0o640)]}]
+)
+def test_workers_that_lose_no_access_get_no_warning_anywhere(
+    db: Store, run: Run, fields: dict[str, Any]
+) -> None:
+    db.put("dns/keys", "1")
+    report(db, workers(**fields))
+    assert "chgrp" not in run("policy", "set", "dns/", "--secret")[2]
+    assert b"chgrp" not in run("rollout", "status")[1]
+    assert findings(db) == []
 
 
 def test_fleet_gets_a_limited_number_of_warnings_with_quoted_paths() -> None:

@@ -162,7 +162,8 @@ function rejectionsPart(signal) {
   async function refresh() {
     const problems = await fetchJson("POST", "/ui/convert/rejections", { json: {}, reads: true, signal });
     show(problems);
-    return problems.length ? { tone: toneOf(problems), text: "A configuration was rejected" } : null;
+    const isRejected = problems.some(({ id }) => id === "instances-rejecting");
+    return isRejected ? { tone: toneOf(problems), text: "A configuration was rejected" } : null;
   }
   return { element, refresh };
 }

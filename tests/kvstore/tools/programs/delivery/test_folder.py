@@ -218,7 +218,7 @@ def test_advice_about_a_private_file_works(
     assert "mode 640" not in capsys.readouterr().err, "no program has failed yet"
     with monkeypatch.context() as patch:
         patch.setattr(os, "geteuid", lambda: 0)
-        AccessMonitor(folder, lambda: None, lambda _: None).explain_failure()
+        AccessMonitor(folder, lambda: None, lambda *_: None).explain_failure()
     assert "mode 640" in capsys.readouterr().err
     (root / "a").chmod(0o640)
     assert mode_after(root, is_secret=True) == 0o640
