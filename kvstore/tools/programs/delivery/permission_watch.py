@@ -16,7 +16,7 @@ PATHS_PER_POLL: Final = 150
 
 
 class _Stamp(NamedTuple):
-    """What identifies a path's permissions. Its times would also change with its content."""
+    """The identity and permissions of a path. Its times would also change with its content."""
 
     inode: int
     mode: int
@@ -28,7 +28,7 @@ class _Stamp(NamedTuple):
 class PermissionWatch:
     """Compares some paths with their state at its creation, a few at a time.
 
-    It only says when to read the permissions again, so unlike ``FileTree`` it may follow links.
+    It only triggers another read of the permissions, so unlike ``FileTree`` it may follow links.
     """
 
     def __init__(self, root: Path, names: Sequence[str]) -> None:

@@ -38,7 +38,9 @@ def test_records_keep_their_format() -> None:
     from_0_11 = (
         b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null,"","",[]]'
     )
-    assert records.encode(stored) == from_0_11[:-1] + b",null]"
+    from_0_12 = from_0_11[:-1] + b",null]"
+    assert records.encode(stored) == from_0_12[:-1] + b",[]]"
+    assert msgspec.json.decode(from_0_12, type=t.InstanceReport) == stored
     assert msgspec.json.decode(from_0_11, type=t.InstanceReport) == stored
     from_0_10 = (
         b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null,"",""]'
