@@ -27,7 +27,7 @@ from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.reach.access import Prober
-from kvstore.gateway.reach.conflicts import bypassing_routes, unused_routes
+from kvstore.gateway.reach.conflicts import bypassing_routes, second_audience_notes, unused_routes
 from kvstore.gateway.reach.report import ReachReport
 from kvstore.gateway.routing.availability import has_instance, unavailable_error
 from kvstore.gateway.routing.policy import Timeouts
@@ -67,7 +67,14 @@ def route_plan(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         KvError: The routes cannot be read.
     """
     if changes.under(reader, ROUTES.encode()):
-        yield from map(escape_text, _reach_report(reader, changes).plan())
+        try:
+            report = _reach_report(reader, changes)
+        except KvError as error:
+            if ErrorKind.PERMISSION_DENIED.matches(error):
+                before, after, changed = _own_routes(reader, changes)
+                yield from map(escape_text, second_audience_notes(after, changed, before))
+            raise
+        yield from map(escape_text, report.plan())
     if _writes_auth_service(reader, changes):
         yield from map(escape_text, auth_service_plan(*_tables(reader, changes)))
 
@@ -153,26 +160,33 @@ def _invalid_documents(reader: Reader, changes: KeyChanges) -> Iterator[str]:
 
 def _route_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     puts = [put for put in changes.puts if put.key.startswith(ROUTES.encode())]
-    changed = changes.under(reader, ROUTES.encode())
-    if not (puts or changed):
+    if not (changes.under(reader, ROUTES.encode()) or puts):
         return
     written = {_name(put.key, ROUTES) for put in puts}
     try:
         report = _reach_report(reader, changes)
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
-            # A team that may not read all routes still learns of conflicts among those it writes.
-            own = {put.key: put.resolve(reader) for put in puts if put.key not in changed}
-            earlier, routes = _documents(reader, changes, ROUTES, read_route)
-            before = Prober(build_table(own).with_routes(earlier))
-            after = Prober(build_table(own).with_routes(routes))
+            before, after, changed = _own_routes(reader, changes)
             conflicts = (
                 *unused_routes(after, written, before),
-                *bypassing_routes(after, routes, before),
+                *bypassing_routes(after, changed, before),
             )
             yield from (each.message for each in conflicts)
         raise
     yield from report.warnings(written)
+
+
+def _own_routes(reader: Reader, changes: KeyChanges) -> tuple[Prober, Prober, list[str]]:
+    """Return the written routes before and after a change, and the names of those that differ.
+
+    A team that may not read all routes still learns of conflicts among these.
+    """
+    changed = changes.under(reader, ROUTES.encode())
+    puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
+    table = build_table({put.key: put.resolve(reader) for put in puts if put.key not in changed})
+    earlier, routes = _documents(reader, changes, ROUTES, read_route)
+    return Prober(table.with_routes(earlier)), Prober(table.with_routes(routes)), list(routes)
 
 
 def _reach_report(reader: Reader, changes: KeyChanges) -> ReachReport:

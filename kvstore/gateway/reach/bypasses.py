@@ -10,6 +10,10 @@ Two protected routes may admit different callers on purpose. That is no bypass i
 the whole service, as for staff on one host and services on another, or if the second is an
 exception for a part of the first.
 
+A ``by_name`` route beside a service's only audience may be either. Routes cannot tell a public
+``/search/*`` that other services may call too from an ``/admin/*`` that they must not. Such a
+*second audience* is reported separately, as a note.
+
 A change reports only the bypasses that are new. These are compared by request, so that renaming a
 route or editing its other settings repeats nothing.
 """
@@ -82,8 +86,27 @@ class BypassSearch:
             if pairs > PAIRS_MAX:
                 yield route.name, None
             else:
-                bypasses = (self._find(service, route, each) for each in others)
+                rivals = (it for it in others if not self._is_second_audience(service, route, it))
+                bypasses = (self._find(service, route, each) for each in rivals)
                 yield route.name, list(filter(None, bypasses))
+
+    def second_audiences(self, service: str, names: Collection[str]) -> list[Bypass]:
+        """Return the calls by name to protected paths that ``of_service`` does not report."""
+        routes = self._prober.table.routes
+        calls = routes.for_calls.get(service)
+        if calls is None:
+            return []
+        compared = [
+            it for it in routes.by_service[service] if calls.name in names or it.name in names
+        ]
+        protected = _ProtectedRoutes(compared, self._entrances)
+        bypasses = (
+            self._find(service, calls, each, is_note=True)
+            for each in protected.near(calls, self._entrances[calls.name][0])
+            if self._is_second_audience(service, calls, each)
+            or not self._find(service, calls, each)
+        )
+        return list(filter(None, bypasses))
 
     def unguarded(self, service: str) -> list[str]:
         """Return the routes that a new ``by_name`` route with another ``allow`` would bypass."""
@@ -135,16 +158,18 @@ class BypassSearch:
             if others := protected.near(route, self._entrances[route.name][0]):
                 yield route, others
 
-    def _find(self, service: str, route: GatewayRoute, protected: GatewayRoute) -> Bypass | None:
+    def _find(
+        self, service: str, route: GatewayRoute, protected: GatewayRoute, *, is_note: bool = False
+    ) -> Bypass | None:
         """Return a request by which one route bypasses another, preferably a public one."""
-        if self._is_second_audience(service, route, protected):
-            return None
         rules, internal = protected.policy.rules, None
         assert rules is not None, "the route is protected"
         for bypass in self._bypasses(service, route, protected):
             if not bypass.access.exceeds(rules):
                 continue
-            if self._before and _existed(self._before, service, bypass, protected):
+            if self._before and _existed(
+                self._before, service, bypass, protected, only_paths=is_note
+            ):
                 continue
             if bypass.is_taken or bypass.access.is_public:
                 return bypass
@@ -154,7 +179,7 @@ class BypassSearch:
     def _is_second_audience(
         self, service: str, route: GatewayRoute, protected: GatewayRoute
     ) -> bool:
-        """Return whether a ``by_name`` route admits other callers than a route on purpose."""
+        """Return whether a ``by_name`` route may admit other callers than a route on purpose."""
         if not (route.is_by_name and route.policy.rules) or self._needs_guard(service, protected):
             return False
         if self._before is None or route.name not in self._before.routes:
@@ -226,8 +251,13 @@ class _ProtectedRoutes:
         return [each for each in others if _admits_others(route, each)]
 
 
-def _existed(before: Prober, service: str, bypass: Bypass, protected: GatewayRoute) -> bool:
-    """Return whether the same request and callers already avoided an ``allow`` as strict."""
+def _existed(
+    before: Prober, service: str, bypass: Bypass, protected: GatewayRoute, *, only_paths: bool
+) -> bool:
+    """Return whether the same request and callers already avoided an ``allow`` as strict.
+
+    With ``only_paths``, a rule for the whole service does not count, because it got no note.
+    """
     sample, new, rules = bypass.sample, bypass.access, protected.policy.rules
     assert rules is not None, "the route is protected"
     old = before.access(sample)
@@ -244,6 +274,7 @@ def _existed(before: Prober, service: str, bypass: Bypass, protected: GatewayRou
         and _is_same_path(old.path, guarded.path)
         and any(is_within(each, rules) and old.exceeds(each) for each in guarded.rules)
         and _share_instances(service, route, before.routes[guarded.route])
+        and not (only_paths and _covers_service(before, guarded.route))
         for guarded in filter(None, map(before.access, bypass.originals))
     ):
         return True
@@ -256,6 +287,10 @@ def _existed(before: Prober, service: str, bypass: Bypass, protected: GatewayRou
     )
     head = sample.head
     return any(not each.failing(sample.host, sample.parts, head)[1] for each in taken_from)
+
+
+def _covers_service(prober: Prober, name: str) -> bool:
+    return _is_whole(entrances_of(prober.table.services, prober.routes[name])[0])
 
 
 def _guards_calls(route: GatewayRoute, hosts: Sequence[bytes]) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import product
 from typing import Final
 
@@ -107,6 +107,26 @@ def bypassing_routes(
             yield from _described(name, service, bypasses or [])
 
 
+def second_audience_notes(prober: Prober, names: Collection[str], before: Prober) -> Iterator[str]:
+    """Yield a note for each ``by_name`` route that newly admits others to a protected path."""
+    search = BypassSearch(prober, before)
+    for service in sorted(prober.table.routes.closed):
+        if bypasses := _longest_path_first(search.second_audiences(service, names)):
+            access, sample = bypasses[0].access, bypasses[0].sample
+            routes = noun_with_names("route", [each.protected for each in bypasses])
+            host = f"{service}.{prober.table.services.suffix}"
+            yield (
+                f"route {access.route} admits other callers to the paths of {routes}: "
+                f"{access.callers} can reach {access.destination} through {sample}; unless that is "
+                f"intended, protect those paths on host {host} too"
+            )
+
+
+def _longest_path_first(bypasses: Iterable[Bypass]) -> list[Bypass]:
+    # The rule for the longest path is the most telling example.
+    return sorted(bypasses, key=lambda each: -len(each.access.path))
+
+
 def _unused(prober: Prober, route: GatewayRoute) -> Conflict | None:
     return _unused_for_calls(prober.table, route) or _shadowed(prober, route)
 
@@ -118,9 +138,7 @@ def _described(name: str, service: str, bypasses: list[Bypass]) -> Iterator[Conf
             f"client can send them to service {service}; add allow unless that is intended"
         )
         yield Conflict(name, others, problem)
-    if spellings := [each for each in bypasses if not each.is_taken]:
-        # The rule for the longest path is the most telling example.
-        spellings.sort(key=lambda each: -len(each.access.path))
+    if spellings := _longest_path_first(each for each in bypasses if not each.is_taken):
         others = tuple(each.protected for each in spellings)
         access = spellings[0].access
         problem = (

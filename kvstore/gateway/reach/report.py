@@ -16,7 +16,12 @@ from typing import Final, NamedTuple
 
 from kvstore.gateway.reach.access import Access, Prober
 from kvstore.gateway.reach.bypasses import BypassSearch
-from kvstore.gateway.reach.conflicts import Conflict, bypassing_routes, unused_routes
+from kvstore.gateway.reach.conflicts import (
+    Conflict,
+    bypassing_routes,
+    second_audience_notes,
+    unused_routes,
+)
 from kvstore.gateway.reach.differences import FUTURE_SERVICE, Difference, compare
 from kvstore.gateway.reach.samples import ANY
 from kvstore.gateway.routing.routes import GatewayRoute
@@ -62,13 +67,13 @@ class ReachReport:
         self.differences, self._is_complete = compare(self._before, self._after, changes)
 
     def plan(self) -> list[str]:
-        """Return one line for each route whose change has an intended effect on access."""
+        """Return a line for each second audience, and for each route with an intended effect."""
         effects: dict[str, dict[object, list[Difference]]] = {name: {} for name in self._changes}
         for difference in self.differences:
             if self._side_effect(difference) is None:
                 effects[difference.cause].setdefault(_kind(difference), []).append(difference)
         public = {it for route in self._before.routes.values() for it in self._published(route)}
-        lines = []
+        lines = list(second_audience_notes(self._after, self._involved, self._before))
         for name, route in self._changes.items():
             clauses = [_effect(_example(similar)) for similar in effects[name].values()]
             if len(clauses) > EFFECTS_MAX:
@@ -88,13 +93,7 @@ class ReachReport:
     def warnings(self, written: Collection[str] = ()) -> list[str]:
         """Return the side effects, and the ``written`` routes that stop applying."""
         side_effects: dict[str, str] = {}
-        involved = {
-            name
-            for name, route in self._changes.items()
-            if _routing(route) != _routing(self._before.routes.get(name))
-        }
         for difference in self.differences:
-            involved.update(it.route for it in (difference.old, difference.new) if it)
             if effect := self._side_effect(difference):
                 side_effects.setdefault(*effect)
         warnings = [
@@ -103,7 +102,7 @@ class ReachReport:
                 unused_routes(self._after, written, self._before), "can never apply"
             ),
             *conflict_messages(
-                bypassing_routes(self._after, involved, self._before), "may bypass an allow"
+                bypassing_routes(self._after, self._involved, self._before), "may bypass an allow"
             ),
             *(f"{subject}: {detail}" for subject, detail in side_effects.items()),
         ]
@@ -112,6 +111,18 @@ class ReachReport:
                 0, "too many routes overlap to check all requests; apply smaller batches"
             )
         return warnings
+
+    @cached_property
+    def _involved(self) -> set[str]:
+        """The routes whose conditions, rules or requests change."""
+        involved = {
+            name
+            for name, route in self._changes.items()
+            if _routing(route) != _routing(self._before.routes.get(name))
+        }
+        for difference in self.differences:
+            involved.update(it.route for it in (difference.old, difference.new) if it)
+        return involved
 
     def exposures(self) -> list[str]:
         """Return the warnings about the services that lose the protection of a changed route."""

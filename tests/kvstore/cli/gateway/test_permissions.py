@@ -66,6 +66,17 @@ def test_team_is_warned_about_conflicts_among_the_routes_that_it_applies(run: Ru
     assert "can never apply" not in run("gateway", "apply", *files)[2]
 
 
+def test_team_gets_the_note_about_calls_to_its_protected_path(run: Run) -> None:
+    Path("shop-api.yaml").write_text(
+        "path: /admin/*\nhost: a.test\nservice: shop\nallow: {groups: [a]}"
+    )
+    Path("shop.yaml").write_text("service: shop\nby_name: true\nallow: {groups: [services]}\n")
+    arguments = "gateway", "apply", "-f", "shop.yaml", "-f", "shop-api.yaml"
+    note = "note: route shop admits other callers to the paths of route shop-api"
+    assert note in run(*arguments)[2]
+    assert note not in run(*arguments)[2]
+
+
 def test_permission_errors_name_the_keys(run: Run) -> None:
     for command, missing in {
         "apply -f shop.yaml -f other.yaml": "read gateway/routes/other",

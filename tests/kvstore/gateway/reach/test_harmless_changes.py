@@ -102,14 +102,22 @@ ACCIDENTS: dict[str, tuple[Routes, Changes]] = {
 }
 
 
-def warnings(stored: Routes, changes: Changes) -> list[str]:
+def report(stored: Routes, changes: Changes) -> ReachReport:
     table = table_of(**{name: f"{{{text}}}" for name, text in stored.items()})
     assert not table.invalid
     routes = {
         name: read_route(name, f"{{{text}}}".encode()) if text else None
         for name, text in changes.items()
     }
-    return ReachReport(table, routes, ["web", "shop"]).warnings(changes)
+    return ReachReport(table, routes, ["web", "shop"])
+
+
+def warnings(stored: Routes, changes: Changes) -> list[str]:
+    return report(stored, changes).warnings(changes)
+
+
+def notes(stored: Routes, changes: Changes) -> list[str]:
+    return [line for line in report(stored, changes).plan() if "admits other callers" in line]
 
 
 @pytest.mark.parametrize("name", HARMLESS)
@@ -133,3 +141,47 @@ def test_many_conflicts_are_summarized() -> None:
     *details, summary = warnings({"site": PRIVATE}, hosts)
     assert len(details) == CONFLICTS_MAX
     assert summary.startswith("likewise, routes r20, r21 may bypass an allow")
+
+
+@pytest.mark.parametrize(
+    "admin", [ADMIN, f"service: web, path: /web/admin/*, rewrite: {{path: /admin/*}}, {ADMINS}"]
+)
+def test_calls_to_a_protected_path_are_reported_once_in_any_order(admin: str) -> None:
+    expected = [
+        "route calls admits other callers to the paths of route admin: group services (internal) "
+        "can reach service web at /admin/* through web.internal/admin/*; unless that is intended, "
+        "protect those paths on host web.internal too"
+    ]
+    assert notes({}, {"admin": admin, "calls": CALLS}) == expected
+    assert notes({"admin": admin}, {"calls": CALLS}) == expected
+    assert notes({"admin": admin, "calls": OPEN_CALLS}, {"calls": CALLS}) == expected
+    assert notes({"admin": admin, "calls": CALLS, "guard": GUARD}, {"guard": None}) == expected
+    whole = f"{SITE}, {ADMINS}"
+    assert notes({"admin": whole, "calls": CALLS}, {"admin": ADMIN}) == expected
+    assert notes({"calls": CALLS}, {"admin": admin}) == []
+    assert (
+        "calls bypasses the allow of route admin" in warnings({"calls": CALLS}, {"admin": admin})[0]
+    )
+
+
+@pytest.mark.parametrize(
+    ("stored", "changes"),
+    [
+        ({"admin": ADMIN, "calls": CALLS}, {"calls": f"{CALLS}, {TIMEOUT}"}),
+        ({"admin": ADMIN, "calls": CALLS}, {"admin": f"{ADMIN}, {TIMEOUT}"}),
+        ({"admin": ADMIN, "calls": CALLS}, {"admin": ADMIN.replace("a.test", "[a.test, b.test]")}),
+        ({"admin": ADMIN, "calls": CALLS}, {"admin": None, "staff": ADMIN}),
+        ({"admin": ADMIN, "calls": CALLS}, {"calls": None, "internal": CALLS}),
+        ({"admin": ADMIN, "calls": CALLS}, {"health": HEALTH}),
+        ({"admin": ADMIN, "calls": CALLS}, {"guard": GUARD}),
+        ({"admin": ADMIN}, {"calls": CALLS, "guard": GUARD}),
+        ({"admin": ADMIN}, {"calls": CALLS.replace("services", "admins")}),
+        ({"site": PRIVATE}, {"calls": CALLS}),
+    ],
+)
+def test_change_that_opens_no_protected_path_has_no_note(stored: Routes, changes: Changes) -> None:
+    assert notes(stored, changes) == []
+
+
+def test_advice_of_the_note_causes_no_warning() -> None:
+    assert warnings({"admin": ADMIN, "calls": CALLS}, {"guard": GUARD}) == []

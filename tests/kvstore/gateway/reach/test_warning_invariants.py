@@ -52,6 +52,7 @@ def other_settings_repeat_nothing(table: RoutingTable, changes: Changes) -> None
         for name, route in after.routes.by_name.items()
     }
     assert warnings(after, edited) == []
+    assert ReachReport(after, edited).plan() == []
     for name, route in edited.items():
         assert warnings(after, {name: route}) == []
 
@@ -122,6 +123,26 @@ def advised_route_for_calls_is_no_bypass(table: RoutingTable, changes: Changes) 
             assert not [each for each in warnings(after, fix) if "bypasses" in each]
 
 
+def calls_that_skip_a_path_rule_are_reported_in_any_order(
+    table: RoutingTable, changes: Changes
+) -> None:
+    calls = read_route("calls", b"{service: web, by_name: true, allow: {groups: [g]}}")
+    others = table.with_routes(changes).routes.by_name.values()
+    routes = [*(each for each in others if not each.is_by_name), calls]
+    after = table_of().with_routes({each.name: each for each in routes})
+    search = BypassSearch(Prober(after))
+    skipped = [*bypasses(after), *search.second_audiences("web", ["calls"])]
+    is_skipped = any(each.access.route == "calls" for each in skipped)
+    for order in (routes, routes[::-1]):
+        stored, lines = table_of(), []
+        for route in order:
+            report = ReachReport(stored, {route.name: route})
+            lines += [*report.plan(), *report.warnings()]
+            stored = stored.with_routes({route.name: route})
+        starts = "route calls bypasses", "route calls admits other callers"
+        assert not is_skipped or any(each.startswith(starts) for each in lines)
+
+
 def routes_that_need_two_auth_services_are_found(table: RoutingTable, changes: Changes) -> None:
     # Random routes rarely guard a protected route for calls, so add one.
     calls = read_route("calls", b"{service: web, by_name: true, allow: {groups: [g]}}")
@@ -156,6 +177,7 @@ def forwarded_parts(route: GatewayRoute) -> tuple[bytes | None, ...]:
         unused_routes_get_no_request,
         same_allow_resolves_a_bypass,
         advised_route_for_calls_is_no_bypass,
+        calls_that_skip_a_path_rule_are_reported_in_any_order,
         routes_that_need_two_auth_services_are_found,
     ],
 )
