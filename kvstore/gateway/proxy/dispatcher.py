@@ -221,7 +221,7 @@ class Dispatcher:
         return task
 
     def on_ejected(self, instance: ServiceInstance, reason: str) -> None:
-        """Log and count the ejection of an instance."""
+        """Log the ejection of an instance, and count it unless the instance was never ready."""
         fault = self.balancer.of(instance).fault
         log.warning(
             "ejected instance %s/%s (%s): %s",
@@ -230,7 +230,9 @@ class Dispatcher:
             instance.address,
             fault,
         )
-        increase(self._records.counts.ejections, (instance.service, reason))
+        # An instance may register before it is ready, and a deployment must not look like flapping.
+        if not self.balancer.health.is_starting(instance):
+            increase(self._records.counts.ejections, (instance.service, reason))
 
     def on_resting(self, instance: ServiceInstance) -> None:
         """Log that an instance rests."""

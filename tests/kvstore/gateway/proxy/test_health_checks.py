@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.proxy import health_checks
 from kvstore.gateway.proxy.health_checks import (
@@ -17,10 +18,11 @@ from kvstore.gateway.proxy.health_checks import (
     check_health,
     follow_health,
 )
-from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
+from kvstore.gateway.proxy.load_balancer import FAILURES_MAX, InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS, CheckOptions, HealthState
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
+from tests.kvstore.gateway.workers import running_gateways
 from tests.support.grpc_instance import GrpcInstance
 from tests.support.virtual_loop import run_virtual
 from tests.support.waiting import until
@@ -267,3 +269,43 @@ async def test_no_status_ejects_an_instance(statuses: list[int]):
             assert (await proxy.send(request)).startswith(b"HTTP/1.1 %d" % status)
         ejected = proxy.dispatcher.balancer.ejected_keys(proxy.dispatcher.now())
         assert ejected == []
+
+
+async def test_only_an_instance_that_has_been_ready_counts_as_ejected(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    monkeypatch.setattr("kvstore.gateway.worker.IDLE_GRACE_SECONDS", 0.01)
+    monkeypatch.setattr(health_checks, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(HealthState, "interval", lambda *_: 0.02)
+    checker = Checker(monkeypatch, [])
+    async with running_gateways(monkeypatch) as gateways:
+        running = await gateways.start()
+        balancer = running.worker._dispatcher.balancer
+
+        async def ejections_after(result: str, health: Health) -> float:
+            checker.result = result
+            await until(lambda: balancer.health.of(ONE) is health)
+            series = 'kvstore_gateway_ejections_total{service="web",why="health"}'
+            return (await running.metrics()).get(series, 0)
+
+        checker.result = "not ready"
+        await gateways.put("services/web/1", f'{{"address":"{ONE.address}","health":"/healthz"}}')
+        assert await ejections_after("not ready", Health.FAILING) == 0
+        for flaps in range(2):
+            assert await ejections_after("", Health.PASSING) == flaps
+            assert await ejections_after("timed out", Health.FAILING) == flaps + 1
+
+
+@pytest.mark.parametrize(("health", "expected"), [("/", {}), ("", {("web", "errors"): 1})])
+async def test_refused_requests_before_the_first_check_are_no_instability(
+    health: str, expected: dict[tuple[str, str], int]
+):
+    closed = await FakeInstance(echo_request).start()
+    await closed.stop()
+    instance = ServiceInstance("web", "1", f"127.0.0.1:{closed.port}", health=health)
+    async with gateway() as front:
+        front.proxy.table = front.proxy.table.with_instances({b"services/web/1": instance})
+        for _ in range(FAILURES_MAX):
+            await front.send(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n")
+        assert front.dispatcher.balancer.ejected_keys(0.0) == ["services/web/1"]
+        assert front.dispatcher._records.counts.ejections == expected
