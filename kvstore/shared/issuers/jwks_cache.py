@@ -1,7 +1,7 @@
 """A cache of issuers' published keys, refreshed in the background.
 
-A token with an unknown key ID triggers a refresh, because the issuer may have rotated its keys. Any
-client can send such a token, so refreshes are rate-limited.
+A token that no known key verifies triggers a refresh, because the issuer may have rotated its keys.
+Any client can send such a token, so refreshes are rate-limited.
 """
 
 from __future__ import annotations

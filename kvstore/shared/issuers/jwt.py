@@ -164,9 +164,8 @@ def _check_signature(
             "('kid')."
         )
     if not any(jws.has_valid_signature(token, key.public, algorithm) for key in keys):
-        # Without a matching ID, a rotated key is indistinguishable from a bad signature.
-        is_identified = key_id and keys[0].id
-        raise InvalidTokenError("The signature is invalid.", None if is_identified else refreshable)
+        # The issuer may have replaced the key, and kept its ID or given it none.
+        raise InvalidTokenError("The signature is invalid.", refreshable)
 
 
 def claim_at(claims: Mapping[str, Any], path: str) -> Any:

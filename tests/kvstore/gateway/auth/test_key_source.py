@@ -102,6 +102,26 @@ async def test_rotation_is_noticed_when_keys_have_no_id(world: World) -> None:
         assert status_of(await world.authenticate(bearer(number))) == 200
 
 
+async def test_key_replaced_under_its_id_is_fetched_after_the_cooldown(world: World) -> None:
+    async def status_with(number: int) -> int:
+        signed = token("ES256", number, header={"kid": "main"})
+        return status_of(await world.authenticate(b"Bearer " + signed))
+
+    def publish(number: int) -> None:
+        keys = [public_jwk("ES256", number, kid="main")]
+        world.responses[URL] = json.dumps({"keys": keys}).encode()
+
+    world.registry.apply(staff(URL))
+    publish(0)
+    assert await status_with(0) == 200
+    publish(1)
+    assert await status_with(1) == 401
+    world.now += COOLDOWN_SECONDS
+    # A valid token causes no fetch, so the old key is still in effect.
+    assert await status_with(0) == 200
+    assert [await status_with(number) for number in (1, 0, 2)] == [200, 401, 401]
+
+
 async def test_keys_are_discovered_and_may_move(world: World) -> None:
     discover(world)
     assert status_of(await world.authenticate(bearer())) == 200

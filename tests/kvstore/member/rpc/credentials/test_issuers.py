@@ -186,6 +186,32 @@ async def test_requests_wait_for_rotated_keys_and_withdrawn_keys_end_streams(
 
 
 @scenario(1)
+async def test_key_replaced_under_its_id_is_fetched_after_the_cooldown(cluster: Cluster) -> None:
+    root, host = await set_up(cluster), cluster[0]
+    published, put = [0], t.PutRequest(b"app/k")
+
+    async def fetch(_: str) -> bytes:
+        return json.dumps({"keys": [public_jwk("ES256", published[0], kid="main")]}).encode()
+
+    async def inline(function: Any, *arguments: Any) -> Any:
+        return function(*arguments)
+
+    old, new, forged = (jwt(host, number=it, header={"kid": "main"}) for it in range(3))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(jwks_fetch, "fetch_keys", fetch)
+        patch.setattr(asyncio, "to_thread", inline)
+        await trust(host, root, keys="", keys_url=f"{ISS}keys")
+        await host.call("put", put, old)
+        await asyncio.sleep(COOLDOWN_SECONDS + 1)
+        assert await error_of(host, "put", put, forged) == INVALID
+        published[0] = 1
+        assert await error_of(host, "put", put, new) == INVALID
+        await asyncio.sleep(COOLDOWN_SECONDS + 1)
+        await host.call("put", put, new)
+        assert await error_of(host, "put", put, old) == INVALID
+
+
+@scenario(1)
 async def test_unverified_address_gets_no_roles(cluster: Cluster) -> None:
     root, host = await set_up(cluster), cluster[0]
     address, put = "ada@example.org", t.PutRequest(b"app/k")
