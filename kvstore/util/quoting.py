@@ -8,6 +8,7 @@ from typing import Final
 
 _UNUSUAL: Final = re.compile(r"[^ !#-\[\]-~]")
 _UNUSUAL_UNQUOTED: Final = re.compile(r"[^ -\[\]-~]")
+_UNUSUAL_IN_LINES: Final = re.compile(r"(?!\r\n)[^\t\n -~]")
 _CONTROLS: Final = "\a\b\f\r\v"
 """Shown as hex codes, as in the console, because few people know their letter escapes."""
 NAMES_MAX: Final = 10
@@ -36,6 +37,11 @@ def escape_bytes(data: bytes) -> str:
 def escape_text(text: str) -> str:
     """Escape a string for display on one line."""
     return _UNUSUAL_UNQUOTED.sub(_escape_unquoted, text)
+
+
+def escape_controls(text: str) -> str:
+    """Escape what a terminal would not print, but keep line breaks, tabs and backslashes."""
+    return _UNUSUAL_IN_LINES.sub(_escape_unquoted, text)
 
 
 def some_of(names: Sequence[str]) -> str:

@@ -18,6 +18,7 @@ from kvstore.cli.common.consequences import print_warnings, warn_about_rollouts
 from kvstore.cli.common.dry_run import check_message, dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.output import write_line
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.gateway.permissions import (
     read_document,
@@ -40,6 +41,7 @@ from kvstore.gateway.config.document_types import (
 )
 from kvstore.gateway.config.older_gateways import NewField, new_fields
 from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.tools.common.terminal import print_escaped
 from kvstore.types import Compare, RequestOp
 from kvstore.util.quoting import counted, escape_text
 
@@ -111,14 +113,13 @@ def diff(client: Client, paths: tuple[Path, ...]) -> int:
         if item is not None and item.value == data:
             continue
         changed = True
-        sys.stdout.writelines(
-            difflib.unified_diff(
-                _lines(item.value if item is not None else b""),
-                _lines(data),
-                f"{name_of(key)} (stored)" if item is not None else "(not stored)",
-                name_of(key),
-            )
-        )
+        for line in difflib.unified_diff(
+            _lines(item.value if item is not None else b""),
+            _lines(data),
+            f"{name_of(key)} (stored)" if item is not None else "(not stored)",
+            name_of(key),
+        ):
+            print_escaped(line.removesuffix("\n"))
     return int(changed)
 
 
@@ -131,14 +132,16 @@ def get(client: Client, name: str | None) -> None:
     if name is None:
         items = [each for prefix in READERS for each in read_prefix(store, prefix)]
         for each in items:
-            print(name_of(each.key_bytes.decode(errors="replace")))
+            print_escaped(name_of(each.key_bytes.decode(errors="replace")))
         return
     item = read_document(store, _key_of(name))
     if item is None:
         raise click.ClickException(_not_found(name))
-    sys.stdout.buffer.write(item.value)
-    if not item.value.endswith(b"\n"):
-        print()
+    if sys.stdout.isatty():
+        text = item.value.decode(errors="surrogateescape")
+        print_escaped(text.removesuffix("\n").removesuffix("\r"))
+    else:
+        write_line(item.value.removesuffix(b"\n"))
 
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
@@ -251,7 +254,7 @@ def write(store: Store, documents: Mapping[str, bytes]) -> dict[str, int]:
             break
     for key, item in stored.items():
         outcome = "unchanged" if key in unchanged else "created" if item is None else "changed"
-        print(f"{name_of(key)} {outcome}")
+        print_escaped(f"{name_of(key)} {outcome}")
     return {key: unchanged.get(key, revision) for key in documents}
 
 
@@ -286,7 +289,7 @@ def wait_until_applied(
         return 0
     older = [str(each) for each in running if not all(field.is_known_to(each) for field in fields)]
     if older:
-        print(f"stored, but rejected by older gateways: {', '.join(older)}", file=sys.stderr)
+        print_escaped(f"stored, but rejected by older gateways: {', '.join(older)}", is_error=True)
         return 1
     seen = {each.name: each for each in running}
 
@@ -314,7 +317,7 @@ def wait_until_applied(
             file=sys.stderr,
         )
     if behind:
-        print(f"stored, but not yet in effect on: {', '.join(behind)}", file=sys.stderr)
+        print_escaped(f"stored, but not yet in effect on: {', '.join(behind)}", is_error=True)
     return int(bool(gone or behind))
 
 

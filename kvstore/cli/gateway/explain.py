@@ -35,6 +35,7 @@ from kvstore.gateway.dry_run import (
 from kvstore.gateway.explain import as_text
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock
+from kvstore.tools.common.terminal import print_escaped
 from kvstore.util.quoting import escape_text
 
 
@@ -82,7 +83,7 @@ def explain(
     with reading(GATEWAYS):
         running = [] if revision else run(gateways(store.transport))[0]
     for problem in (*problems, *fallback_notes(stored, running)):
-        print(problem, file=sys.stderr)
+        print_escaped(problem, is_error=True)
     named = None if name is None else named_consumer(stored, name)
 
     def identify(is_open: bool, is_delegated: bool) -> AuthResult:
@@ -102,7 +103,7 @@ def explain(
     else:
         if consumer is not None:
             groups = f" (groups: {', '.join(consumer.groups)})" if consumer.groups else ""
-            print(f"consumer: {consumer.name}{groups}")
+            print_escaped(f"consumer: {consumer.name}{groups}")
         print(as_text(explanation), end="")
         for warning in explanation.warnings:
             print(f"warning: {escape_text(warning)}")

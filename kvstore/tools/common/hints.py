@@ -7,6 +7,7 @@ import sys
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError, KvstoreError, UnknownOutcomeError
+from kvstore.tools.common.terminal import print_escaped
 from kvstore.util.space_advice import KEPT_HISTORY
 
 HINTS: Final = {
@@ -76,7 +77,7 @@ def describe_error(error: Exception) -> str:
 def print_error(error: KvstoreError) -> None:
     """Print an error and its hint to standard error."""
     message = f"outcome unknown: {error}" if isinstance(error, UnknownOutcomeError) else str(error)
-    print(f"error: {message}", file=sys.stderr)
+    print_escaped(f"error: {message}", is_error=True)
     if hint := hint_for(error):
         print(f"hint: {hint}", file=sys.stderr)
 
