@@ -68,12 +68,19 @@ class Name:
     """The number and text of the last lookup's error."""
     is_reported: bool = False
     """Whether a caller has logged that the name has no address."""
+    is_expired: bool = False
+    """Whether ``Resolver.expire`` was called since the last lookup began."""
     checked_at: float = -math.inf
     refresh_seconds: float = REFRESH_SECONDS
     lookup: futures.Future[None] | None = None
     """The lookup in flight."""
     failures: tuple[tuple[str, int], ...] = ()
     """The addresses and ports that have failed, oldest first."""
+
+    @property
+    def may_have_moved(self) -> bool:
+        """Whether it has only the addresses from before a call of ``Resolver.expire``."""
+        return bool(self.addresses) and self.checked_at == -math.inf
 
     def ordered(self, port: int, preferred: str) -> list[str]:
         """Return the addresses, with the preferred one first and the latest failure last.
@@ -211,19 +218,26 @@ class Resolver:
                     self._threads -= 1
                     return
                 name = self._queue.popleft()
-            try:
-                name.addresses, name.error = self.lookup(name.host), None
-                name.is_reported = False
-            except OSError as error:
-                name.error = error.errno, error.strerror or str(error)
-                if error.errno in _NO_SUCH_NAME:
-                    name.addresses = ()
+            self._look_up(name)
+            if name.is_expired:
+                # The result may predate the move, and callers are waiting for a newer one.
+                self._look_up(name)
             with self._lock:
-                name.checked_at = self.clock()
+                name.checked_at = -math.inf if name.is_expired else self.clock()
                 name.refresh_seconds = REFRESH_SECONDS if name.addresses else RETRY_SECONDS
                 lookup, name.lookup = name.lookup, None
             if lookup is not None:
                 lookup.set_result(None)
+
+    def _look_up(self, name: Name) -> None:
+        name.is_expired = False
+        try:
+            name.addresses, name.error = self.lookup(name.host), None
+            name.is_reported = False
+        except OSError as error:
+            name.error = error.errno, error.strerror or str(error)
+            if error.errno in _NO_SUCH_NAME:
+                name.addresses = ()
 
     def _begin(self, host: str, seconds: float) -> tuple[Name, futures.Future[None] | None, float]:
         """Return the name, the lookup to wait for, and how long to wait."""
@@ -273,6 +287,12 @@ class Resolver:
         """Return whether a name now has only other addresses. This never waits."""
         addresses = self.known(host)
         return bool(addresses) and address not in addresses
+
+    def expire(self, host: str) -> None:
+        """Mark a name that may have moved as stale, so that callers wait briefly for a lookup."""
+        if name := self._names.get(host):
+            with self._lock:
+                name.checked_at, name.is_expired = -math.inf, True
 
     def report_failure(self, host: str, port: int, address: str) -> None:
         """Try this address last from now on, and check soon whether the name has moved."""

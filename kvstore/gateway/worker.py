@@ -25,6 +25,7 @@ from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.active_documents import ActiveDocuments
 from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.gateway.discovery.host_names import expire_host_names
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -273,6 +274,8 @@ class Worker:
             key: None if value is None else read_instance(key, value)
             for key, value in changes.items()
         }
+        # Before ``adjust``, because a kept instance returns without having left the routing table.
+        expire_host_names(entries, self._caches[0].previous)
         if self._is_serving:
             entries = self._expired.adjust(entries, is_event=is_event)
         self._route_to(entries)

@@ -58,6 +58,33 @@ def test_known_name_is_refreshed_without_waiting(names):
     assert name.lookup is not None
 
 
+def test_expired_name_ignores_the_lookup_that_was_already_in_flight(names, monkeypatch):
+    monkeypatch.setattr(resolver, "STALE_WAIT_SECONDS", 60)
+    names.set("db.test", ONE)
+    results = [TWO, ONE]
+
+    def lookup(host: str) -> tuple[str, ...]:
+        if results[1:]:
+            RESOLVER.expire(host)
+        return (results.pop(),)
+
+    monkeypatch.setattr(RESOLVER, "lookup", lookup)
+    RESOLVER.expire("db.test")
+    assert RESOLVER.resolve("db.test", 1, 240) == [TWO]
+    assert RESOLVER.peek("db.test")[1] is None
+
+
+def test_lookup_is_repeated_only_once(names, monkeypatch):
+    def lookup(host: str) -> tuple[str, ...]:
+        RESOLVER.expire(host)
+        return names.lookup(host)
+
+    names.records["db.test"] = (ONE,)
+    monkeypatch.setattr(RESOLVER, "lookup", lookup)
+    assert RESOLVER.resolve("db.test", 1, 60) == [ONE]
+    assert names.lookups == ["db.test"] * 2
+
+
 def test_names_and_threads_are_bounded(names, monkeypatch):
     monkeypatch.setattr(resolver, "HOSTS_MAX", 2)
     monkeypatch.setattr(resolver, "THREADS_MAX", 1)

@@ -164,7 +164,7 @@ async def send_async(probe: Probe) -> ProbeResult:
     if probe.protocol != "http":
         return await _send_http2(probe)
     async with asyncio.timeout(probe.seconds):
-        addresses = await RESOLVER.resolve_async(host, port)
+        addresses = await RESOLVER.resolve_async(host, port, probe.seconds)
         with closing(await connect_any(host, port, addresses, connect)) as connection:
             return await _exchange(connection, probe)
 

@@ -22,7 +22,7 @@ from kvstore.gateway.discovery.dns_records import TTL_SECONDS, Addresses, packed
 from kvstore.gateway.discovery.dns_zone import DEFAULT_ORIGIN, QUERY_BYTES_MAX, ServiceZone
 from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.listeners import open_sockets
-from kvstore.resolver import RESOLVER
+from kvstore.resolver import RESOLVER, STALE_WAIT_SECONDS
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.listener import Listener
 from kvstore.util.cycles import drop_frames
@@ -45,7 +45,8 @@ _ANCILLARY_BYTES: Final = 64
 
 log = logging.getLogger("kvstore.gateway")
 
-_Lookups: TypeAlias = set[Future[None]]
+_Lookups: TypeAlias = dict[Future[None], float]
+"""Lookups in flight, and how long a query waits for each."""
 
 
 class DnsSockets(NamedTuple):
@@ -134,12 +135,12 @@ class _InstanceHosts:
     """The addresses of the host names that instances are registered with."""
 
     def __init__(self) -> None:
-        self._missing: _Lookups = set()
+        self._missing: _Lookups = {}
 
     def get(self, host: str) -> Addresses:
         name, lookup = RESOLVER.peek(host)
         if lookup is not None:
-            self._missing.add(lookup)
+            self._missing[lookup] = STALE_WAIT_SECONDS if name.may_have_moved else LOOKUP_SECONDS
         if name.error and not name.addresses and not name.is_reported:
             name.is_reported = True
             log.warning("cannot resolve the instance host %s; DNS has no address for it", host)
@@ -147,13 +148,13 @@ class _InstanceHosts:
 
     def take_missing(self) -> _Lookups:
         """Return the lookups of the unknown or stale hosts requested since the last call."""
-        missing, self._missing = self._missing, set()
+        missing, self._missing = self._missing, {}
         return missing
 
 
 async def _wait(lookups: _Lookups) -> None:
     with suppress(TimeoutError):
-        async with asyncio.timeout(LOOKUP_SECONDS):
+        async with asyncio.timeout(max(lookups.values())):
             for lookup in lookups:
                 await asyncio.wrap_future(lookup)
 

@@ -508,7 +508,9 @@ class Pool:
         async with asyncio.timeout(seconds):
             context, name = await self._tls("http/1.1") if self._tls else (None, "")
             address = self.host, self.port
-            return await create_connection(lambda: ClientConnection(self), address, context, name)
+            return await create_connection(
+                lambda: ClientConnection(self), address, context, name, seconds=seconds
+            )
 
     def release_doubtful(self, connection: ClientConnection) -> None:
         """Return a connection that may close soon. Repeatable requests get it as a last resort."""

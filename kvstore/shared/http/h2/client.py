@@ -358,7 +358,11 @@ class Http2Pool:
         async with asyncio.timeout(seconds):
             context, name = await self._tls("h2") if self._tls else (None, "")
             protocol = await create_connection(
-                lambda: ClientProtocol(self, self._shared), (self.host, self.port), context, name
+                lambda: ClientProtocol(self, self._shared),
+                (self.host, self.port),
+                context,
+                name,
+                seconds=seconds,
             )
             await protocol.ready
         if not protocol.connection.has_room:

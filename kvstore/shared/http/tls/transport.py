@@ -13,7 +13,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, TypeVar
 
-from kvstore.resolver import RESOLVER, connect_any
+from kvstore.resolver import RESOLVER, STALE_SECONDS, connect_any
 from kvstore.util.cycles import drop_frames
 
 P = TypeVar("P", bound=asyncio.Protocol)
@@ -333,6 +333,8 @@ async def create_connection(
     address: tuple[str, int] | str,
     context: ssl.SSLContext | None = None,
     server_hostname: str = "",
+    *,
+    seconds: float = STALE_SECONDS,
 ) -> P:
     """Connect a new protocol to a TCP address or a Unix socket.
 
@@ -341,6 +343,7 @@ async def create_connection(
         address: A host and port, or the path of a Unix socket.
         context: The TLS context, or None for plaintext.
         server_hostname: The name that the certificate must match; defaults to the host.
+        seconds: The caller's time limit. A slow lookup of a known name uses only a part of it.
 
     Raises:
         OSError: The connection or the TLS handshake failed.
@@ -352,7 +355,7 @@ async def create_connection(
             await loop.create_unix_connection(lambda: first, address)
         else:
             name, port = address
-            addresses = await RESOLVER.resolve_async(name, port)
+            addresses = await RESOLVER.resolve_async(name, port, seconds)
             await connect_any(
                 name, port, addresses, lambda ip: loop.create_connection(lambda: first, ip, port)
             )

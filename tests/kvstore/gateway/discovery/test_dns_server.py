@@ -19,6 +19,7 @@ from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.dns_server import DnsServer, DnsSockets, open_dns_sockets
 from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import ServiceInstance
+from kvstore.resolver import RESOLVER
 from tests.support.names import Names
 
 HOST = "127.0.0.1"
@@ -153,3 +154,15 @@ async def test_waiting_queries_are_bounded(names: Names, monkeypatch: pytest.Mon
         resolved.set()
         assert await next_response_to() == 1
         assert await next_response_to((4, "db")) == 4
+
+
+async def test_name_that_may_have_moved_is_awaited_only_briefly(
+    names: Names, monkeypatch: pytest.MonkeyPatch, port: int
+):
+    monkeypatch.setattr(dns_server, "LOOKUP_SECONDS", 600)
+    monkeypatch.setattr(dns_server, "STALE_WAIT_SECONDS", 0)
+    names.set("db.test", "10.0.0.8")
+    names.hold("db.test", "10.0.0.9")
+    RESOLVER.expire("db.test")
+    response = await dns.asyncquery.udp(dns.message.make_query("db.internal", "A"), HOST, 30, port)
+    assert str(response.answer[0][0]) == "10.0.0.8"
