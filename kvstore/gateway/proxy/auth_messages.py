@@ -17,6 +17,7 @@ from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders, as_lines
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import split_target
+from kvstore.gateway.proxy.cookies import AuthCookies
 from kvstore.gateway.proxy.request_headers import NOT_FORWARDED_IN_REQUESTS
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, PRIVATE
 from kvstore.gateway.proxy.response_headers import HeaderEdits, forwarded_response_head
@@ -121,14 +122,14 @@ def admission(
     return Admission(service, consumer, bool(subject), as_lines(tuple(cookies)))
 
 
-def with_cookies(edits: HeaderEdits | None, cookies: bytes) -> HeaderEdits:
+def with_cookies(edits: HeaderEdits | None, cookies: AuthCookies) -> HeaderEdits:
     """Add an auth service's cookies to a route's edits, and keep the response out of shared caches.
 
     The instance does not know of these cookies, so its response may be cacheable. A shared cache
     may store ``Set-Cookie`` too (RFC 9111 §7.3), and would give this session to other clients.
     """
     edits = edits or HeaderEdits()
-    return HeaderEdits(edits.removed | PRIVATE.removed, PRIVATE.apply(edits.lines + cookies))
+    return HeaderEdits(edits.removed | PRIVATE.removed, PRIVATE.apply(edits.lines), cookies)
 
 
 def _is_ambient(head: RequestHead, secrets: frozenset[bytes]) -> bool:

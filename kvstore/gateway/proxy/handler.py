@@ -18,6 +18,7 @@ from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import Admission, with_cookies
 from kvstore.gateway.proxy.client_ip import Networks, origin_of
+from kvstore.gateway.proxy.cookies import AuthCookies
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
@@ -294,7 +295,8 @@ class Proxy:
     ) -> None:
         if admission is not None and admission.cookies:
             # Also on errors, because the auth service may already have replaced the session.
-            relay.edits = with_cookies(relay.edits, admission.cookies)
+            cookies = AuthCookies(admission.cookies, relay.request.head.target)
+            relay.edits = with_cookies(relay.edits, cookies)
         if isinstance(consumer, GatewayError):
             relay.reject(consumer)
             return

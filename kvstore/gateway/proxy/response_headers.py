@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from kvstore.gateway.proxy.cookies import AuthCookies
 from kvstore.gateway.proxy.sse import is_event_stream
 from kvstore.shared.http.bodies import UNBUFFERED
 from kvstore.shared.http.head_parser import ResponseHead, host_name, named_by_connection
@@ -43,10 +44,12 @@ class HeaderEdits(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         removed: The lowercase names of the headers to remove.
         lines: The header lines to append afterward, each ending in CRLF.
+        cookies: An auth service's cookies to append, or None.
     """
 
     removed: frozenset[bytes] = frozenset()
     lines: bytes = b""
+    cookies: AuthCookies | None = None
 
     def apply(self, head: bytes) -> bytes:
         """Edit CRLF-terminated header lines, which may follow a status line."""
@@ -58,6 +61,8 @@ class HeaderEdits(msgspec.Struct, frozen=True, gc=False):
                     if line.partition(b":")[0].lower() not in self.removed
                 ]
             )
+        if self.cookies is not None:
+            return head + self.lines + self.cookies.not_set_by(head)
         return head + self.lines
 
 

@@ -16,7 +16,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
+from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.auth.consumer import Consumer, ConsumerDocument, read_consumer
+from kvstore.gateway.auth.issuers import read_issuer
 from kvstore.util.jws import has_valid_signature
 from tests.kvstore.gateway.auth.support import jwt_issuer, private_key, public_jwk, token
 
@@ -177,6 +179,15 @@ def test_documented_issuer_example_is_valid() -> None:
     example, with_headers = re.findall(r"```yaml\n(issuer:.*?)```", page, re.DOTALL)
     assert jwt_issuer("staff", with_headers.encode()).claim_headers
     assert jwt_issuer("staff", example.encode()).groups == ("staff",)
+
+
+def test_documented_auth_services_set_their_path() -> None:
+    page = (Path(__file__).parents[4] / "docs/gateway/authentication.md").read_text("utf-8")
+    examples = re.findall(r"```yaml\n(service:[^`]*user_header:.*?)```", page, re.DOTALL)
+    assert len(examples) == 3
+    for example in examples:
+        assert isinstance(read_issuer("sso", example.encode()), AuthService)
+        assert "\npath: /" in example
 
 
 def test_http_key_url_is_allowed_for_an_http_issuer() -> None:

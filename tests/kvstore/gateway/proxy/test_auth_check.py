@@ -6,11 +6,14 @@ import asyncio
 import contextlib
 import gc
 import json
+import re
 from base64 import b64encode
+from pathlib import Path
 
 import pytest
 
 from kvstore.gateway.auth.api_keys import hash_of_key
+from kvstore.gateway.auth.headers import ALWAYS_SET, PROXY_HEADERS
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import DENIAL_BYTES_MAX
 from kvstore.gateway.proxy.client_ip import read_networks
@@ -251,6 +254,42 @@ async def test_session_cookie_keeps_a_rejection_out_of_shared_caches(
     assert response.values(b"surrogate-control") == []
     is_unchanged_denial = check == status and not sets_cookie
     assert response.values(b"x-accel-expires") == ([b"5"] if is_unchanged_denial else [])
+
+
+@pytest.mark.parametrize(
+    ("target", "own", "is_same"),
+    [
+        (b"/", b"s=; Path=/app; Domain=a.test; Max-Age=0", True),
+        (b"/", b"s =new ;domain=.A.test;PATH= /app", True),
+        (b"/app/logout?next=/a/b", b"s=new; Domain=a.test", True),
+        (b"/app/logout", b"s=new; Domain=a.test; Path=relative", True),
+        (b"/app", b"s=new; Domain=a.test", False),
+        (b"/", b"s=new; Path=/; Domain=a.test", False),
+        (b"/", b"s=new; Path=/app; Domain=b.a.test", False),
+        (b"/", b"s=new; Path=/app", False),
+        (b"/", b"S=new; Path=/app; Domain=a.test", False),
+    ],
+)
+async def test_instance_cookie_replaces_only_the_same_cookie_of_the_auth_service(
+    target: bytes, own: bytes, is_same: bool
+) -> None:
+    renewed, other = b"s=old; Path=/app; Domain=a.test", b"csrf=1"
+    auth = verifier(Message(b"200", [(b"set-cookie", renewed), (b"set-cookie", other), EMPTY]))
+    backend = RecordingInstance(response=Message(b"200", [(b"set-cookie", own), EMPTY]))
+    async with delegated(auth, backend=backend) as front:
+        for protocol in ("http", "h2c"):
+            response = await call(front, protocol, Message(b"GET " + target))
+            expected = [own, other] if is_same else [own, renewed, other]
+            assert response.values(b"set-cookie") == expected
+            assert response.values(b"cache-control") == [b"private"]
+
+
+async def test_instance_cookie_that_the_route_removes_replaces_nothing() -> None:
+    auth = verifier(Message(b"200", [(b"set-cookie", b"s=old"), EMPTY]))
+    backend = RecordingInstance(response=Message(b"200", [(b"set-cookie", b"s=new"), EMPTY]))
+    fields = "response_headers: {remove: [set-cookie]}"
+    async with delegated(auth, backend=backend, fields=fields) as front:
+        assert (await get(front)).values(b"set-cookie") == [b"s=old"]
 
 
 async def test_identical_and_similar_requests_are_each_checked() -> None:
@@ -552,3 +591,16 @@ async def test_only_a_limit_by_address_precedes_the_check(by: str, checks: int) 
     async with delegated(auth, fields=f"rate_limit: {{requests: 2, per: 1h, by: {by}}}") as front:
         assert [(await get(front)).start for _ in range(3)] == [b"200", b"200", b"429"]
     assert len(auth.requests) == checks
+
+
+async def test_reference_names_the_forwarded_headers_that_a_client_cannot_send() -> None:
+    page = (Path(__file__).parents[4] / "docs/reference/gateway.md").read_bytes()
+    table = page.partition(b"## Differences from nginx")[2].partition(b"**Any other")[0]
+    named = [each.lower() for each in re.findall(rb"`(X-Forwarded-[^`]+)`", table)]
+    sent = {*named, *ALWAYS_SET, *PROXY_HEADERS, b"x-forwarded-user"}
+    backend = RecordingInstance()
+    async with delegated(verifier(), backend=backend) as front:
+        await get(front, *((name, b"forged") for name in sorted(sent)))
+    forged = {name for name, value in backend.requests[0].headers if b"forged" in value}
+    assert forged == {b"x-forwarded-user"}
+    assert set(named) == {name for name in sent - forged if name.startswith(b"x-forwarded-")}
