@@ -29,6 +29,7 @@ _COMMANDS: Final = {
         ("ls", "list", "keys"),
         "use 'kvstore tree [PREFIX]', or 'kvstore get PREFIX --prefix --keys-only' in scripts",
     ),
+    "grep": "use 'kvstore search TEXT', which searches keys and values",
     "kv": "omit 'kv', as in 'kvstore get KEY'",
     "kv get": "use 'kvstore get KEY'",
     "kv put": "use 'kvstore put KEY VALUE'",
@@ -103,6 +104,8 @@ _OTHER_OPTIONS: Final = {
 
 _RELATED_COMMANDS: Final = {
     "diff": "To compare two prefixes, use 'kvstore explain PREFIX --against OTHER'.",
+    "backup": "Each new backup is verified. To verify a file again, use "
+    "'kvstore snapshot status FILE'.",
     "import": "To store a configuration file, use 'kvstore apply FILE --prefix PREFIX'.",
     "export": "To print the keys, use 'kvstore export PREFIX -'.",
 }

@@ -62,6 +62,8 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("snapshot verify friday.db", "snapshot status'"),
         ("user add alice --role app", "'kvstore user grant-role USER ROLE'"),
         ("cluster --election-timeout 5s", "go after --"),
+        ("backup verify friday.backup", "'kvstore snapshot status FILE'"),
+        ("grep db1 app/", "'kvstore search TEXT'"),
         ("demo", "'make demo'"),
         ("du", "'kvstore top --once'"),
         ("diff app/ staging/", "'kvstore explain PREFIX --against OTHER'"),

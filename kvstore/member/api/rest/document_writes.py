@@ -50,7 +50,7 @@ def _text(value: bytes, _: str) -> str:
 _Text = Annotated[str, Syntax(_text, {"type": "string"})]
 
 
-class _PatchQuery(Query, frozen=True):
+class _WriteQuery(Query, frozen=True):
     prefix: Annotated[Bytes, "the prefix of the document's keys, which is required"] = b""
     dry_run: Annotated[Flag, "only check the write, and return its changes"] = False
     steps: Annotated[_Text, "start a rollout with these steps (comma-separated) instead"] = ""
@@ -61,13 +61,21 @@ class _PatchQuery(Query, frozen=True):
     ignore: Annotated[_Text, "with 'steps', the signals not to judge by (comma-separated)"] = ""
     require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
 
+
+class _PatchQuery(_WriteQuery, frozen=True):
+    format: Annotated[
+        str,
+        Syntax(_text, {"type": "string", "enum": ["json"]}),
+        "the body's format, which is always JSON",
+    ] = "json"
+
     modes = (
-        Mode("steps", f"prefix dry_run {_ROLLOUT_OPTIONS}", "start a rollout"),
-        Mode("", "prefix dry_run", "write one revision"),
+        Mode("steps", f"prefix dry_run format {_ROLLOUT_OPTIONS}", "start a rollout"),
+        Mode("", "prefix dry_run format", "write one revision"),
     )
 
 
-class _PutQuery(_PatchQuery, frozen=True):
+class _PutQuery(_WriteQuery, frozen=True):
     format: Annotated[
         str,
         Syntax(_text, {"type": "string", "enum": [*t.FILE_FORMATS, *_ALIASES]}),
@@ -144,7 +152,9 @@ class RestDocumentWrites(Handlers):
         self, request: RestRequest, query: _PatchQuery, caller: CallContext
     ) -> Response:
         """Change part of a prefix's document with a JSON Merge Patch, in one revision."""
-        write = _write_of(request, query, "json")
+        if query.format != "json":
+            raise bad_request("a patch is always JSON: omit 'format', or send a file with PUT")
+        write = _write_of(request, query, query.format)
         write.patch = True
         return _response(write, await response_to(self._service.config_apply, write, caller))
 
@@ -201,7 +211,7 @@ def _response(write: t.ConfigApplyRequest, result: t.ConfigApplyResponse) -> Res
     return json_as_of(result.revision, chain([opening(head)], changes, [b"]}\n"]))
 
 
-def _write_of(request: RestRequest, query: _PatchQuery, file_format: str) -> t.ConfigApplyRequest:
+def _write_of(request: RestRequest, query: _WriteQuery, file_format: str) -> t.ConfigApplyRequest:
     if not query.prefix:
         raise bad_request("parameter 'prefix' is missing or empty; use one such as config/shop/")
     uploads.check_whole_body(request)
@@ -221,7 +231,7 @@ def _tags(value: str | None, header: str) -> list[str]:
     return ["*"] if tags is None else tags
 
 
-def _rollout(query: _PatchQuery) -> t.Rollout | None:
+def _rollout(query: _WriteQuery) -> t.Rollout | None:
     if "steps" not in query.given:
         return None
     if problem := t.steps_problem(steps := query.steps.split(",")):

@@ -60,6 +60,11 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
 _HOW_TO_REGISTER: Final = (
     "To register, PUT an address such as 10.0.0.7:8080 to /v1/services/SERVICE/INSTANCE?ttl=30s."
 )
+_CONFIG: Final = calls.CONFIG_APPLY.rest[0].path
+_HOW_TO_DELETE: Final = (
+    f"To delete a document with all keys under its prefix, use DELETE {PATH}PREFIX/?prefix. "
+    "To delete one value, PATCH it to null."
+)
 
 _OUTDATED: Final = (
     ErrorKind.INVALID_AUTH_TOKEN.error(),
@@ -189,13 +194,15 @@ class RestRouter:
             # Without its slash, a route that takes a prefix covers all keys.
             methods = self._routes.get(f"{path}/")
         if methods is None:
-            others = ", ".join(start for start in self._routes if start[-1] != "/")
+            # A collection such as /v1/tokens also stands for its items.
+            starts = (each for each in self._routes if each[:-1] not in self._routes)
+            others = ", ".join(each for each in starts if each != PATH)
             message = f"Not Found: keys are at {PATH}, all at {PATH}?prefix"
             options = f"Add ?watch or ?history to follow or review a key, as in {PATH}KEY?watch."
             raise KvError(Code.NOT_FOUND, message, hint=f"{options} Other endpoints: {others}.")
         routes = methods.get(method)
         if routes is None:
-            raise _method_not_allowed("a key" if start == PATH else path, methods)
+            raise _method_not_allowed(method, "a key" if start == PATH else path, methods)
         rest = path[len(start) :]
         index = min(rest.strip("/").count("/"), len(routes) - 1) if len(routes) > 1 else 0
         return RestRoute(*routes[index], rest)
@@ -284,11 +291,13 @@ async def _primed(response: Response) -> Response:
     return response
 
 
-def _method_not_allowed(what: str, methods: Iterable[str]) -> HttpStatusError:
+def _method_not_allowed(method: str, what: str, methods: Iterable[str]) -> HttpStatusError:
     """Create a 405 error (RFC 9110 §15.5.6)."""
     allow = ", ".join((*methods, "OPTIONS"))
     head = f"Allow: {allow}\r\n".encode()
     hint = _HOW_TO_REGISTER if what.startswith("/v1/services") else ""
+    if (method, what) == ("DELETE", _CONFIG):
+        hint = _HOW_TO_DELETE
     return HttpStatusError(
         405, Code.UNIMPLEMENTED, f"{what} supports only {allow}", head, hint=hint
     )
