@@ -114,6 +114,10 @@ class DocumentShape(Shape):
         self._plain = self._plain or self._child(name)
         return self._plain
 
+    def item(self) -> Shape:
+        """Return the shape of a list's items, at any index."""
+        return DocumentShape([each.item() for each in self._shapes], [], is_free=True)
+
     def _mentions(self, name: str) -> bool:
         if any(each.declares(name) for each in self._shapes):
             return True

@@ -23,7 +23,10 @@ from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
     DEPTH_MAX,
     ParseError,
+    ScalarParser,
+    WrittenFloat,
     parse_document,
+    parse_exact_scalar,
     parse_scalar,
     without_newline,
 )
@@ -45,6 +48,7 @@ INHERITED_KINDS: Final = {
     bool: "boolean",
     int: "number",
     float: "number",
+    WrittenFloat: "number",
     list: "json",
     dict: "json",
 }
@@ -246,6 +250,7 @@ class ParsedLayers:
         self._tick = tick
         self._merges: dict[object, Merge] = {}
         self._is_shared = shared is not None
+        self._scalar = parse_exact_scalar if is_flat else parse_scalar
         self.stack = LayerStack()
         leading: tuple[Layer, ...] = ()
         layers = tuple(layers)
@@ -302,9 +307,10 @@ class ParsedLayers:
         if not shape.names_type or "string" in (shape.types or ()):
             return setting
         try:
-            return setting._replace(value=_parse(setting.value.encode(), shape.types, self._tick))
+            value = _parse(setting.value.encode(), shape.types, self._tick, self._scalar)
         except ValueError as error:
             raise ValueError(f"{_quoted(setting.keys[0])}: {error}") from None
+        return setting._replace(value=value)
 
 
 def _root_of(name: str) -> str:
@@ -393,7 +399,12 @@ class _InheritedHints(NamedTuple):
         return layer._replace(hints=hints)
 
 
-def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
+def typed_value(
+    text: str,
+    kind: str,
+    tick: Callable[[], None] = lambda: None,
+    scalar: ScalarParser = parse_scalar,
+) -> Any:
     """Read a value as the type of its hint.
 
     Raises:
@@ -402,10 +413,10 @@ def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -
     if kind == "string":
         return text
     if kind == "json":
-        if isinstance(document := parse_document(text, tick), dict | list):
+        if isinstance(document := parse_document(text, tick, scalar), dict | list):
             return document
     elif not _LEADING_ZERO.match(text):
-        value = parse_scalar(text) if text else None
+        value = scalar(text) if text else None
         if type_name(value) == kind:
             return value
     raise ValueError(f"the value is not of type {kind}")
@@ -432,6 +443,15 @@ def _parse_layer(
     folder: list[str] = []
     above = [shape]
     depends_on_format = False
+
+    def scalar(text: str) -> Any:
+        nonlocal depends_on_format
+        value = parse_exact_scalar(text)
+        if not isinstance(value, WrittenFloat):
+            return value
+        depends_on_format = True
+        return value if is_flat else float(value)
+
     for entry in _ordered_entries(layer, shape, tick):
         tick()
         path, key, data, hint = entry
@@ -443,11 +463,11 @@ def _parse_layer(
                 above = list(accumulate(folder, lambda at, name: at.child(name), initial=shape))
             kind = hint.kind or _kind_at(path, tree.holder[""], *earlier)
             own = above[-1].child(path[-1]) if path else shape
-            value = read_value(data, kind, own, tick)
+            value = read_value(data, kind, own, tick, scalar)
             if kind == "number" and not _has_text(value, data):
                 depends_on_format = True
                 if is_flat:
-                    value = read_value(data, "", own, tick)
+                    value = read_value(data, "", own, tick, scalar)
         except ValueError as error:
             raise ValueError(f"{_quoted(key)}: {error}") from None
         if not tree.add(path, value, above):
@@ -458,7 +478,7 @@ def _parse_layer(
 
 def _has_text(value: Any, data: bytes) -> bool:
     try:
-        return msgspec.json.encode(value) == data
+        return msgspec.json.encode(value, enc_hook=float) == data
     except UnicodeEncodeError:
         return False
 
@@ -533,22 +553,30 @@ class Tree:
         return True
 
 
-def read_value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -> Any:
+def read_value(
+    data: bytes,
+    kind: str,
+    shape: Shape,
+    tick: Callable[[], None],
+    scalar: ScalarParser = parse_scalar,
+) -> Any:
     """Read a value as the type of its schema, or else of its hint. Raises ``ValueError``."""
     # The value may have been replaced by one of another type.
     with suppress(ValueError):
         if kind and not shape.names_type:
-            return typed_value(data.decode(), kind, tick)
+            return typed_value(data.decode(), kind, tick, scalar)
         # Where a schema allows both, "007" stays a string.
         is_text = kind == "string" and kind in (shape.types or ())
         if is_text and isinstance(parse_scalar(text := data.decode()), int | float):
             return text
         if is_text and not data and shape.allows_empty_string():
             return ""
-    return _parse(data, shape.types, tick)
+    return _parse(data, shape.types, tick, scalar)
 
 
-def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) -> Any:
+def _parse(
+    data: bytes, types: frozenset[str] | None, tick: Callable[[], None], scalar: ScalarParser
+) -> Any:
     """Read a value as a document, a scalar or a string: the first that the types allow."""
     try:
         text = data.decode()
@@ -558,20 +586,20 @@ def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) 
             return None
         raise ValueError("the value is not UTF-8 text") from None
     if types is not None and types & _CONTAINERS and types <= _CONTAINERS | {"null"}:
-        return parse_document(text, tick)
+        return parse_document(text, tick, scalar)
     if types is None or types & _CONTAINERS:
         try:
-            if isinstance(document := parse_document(text, tick), dict | list):
+            if isinstance(document := parse_document(text, tick, scalar), dict | list):
                 return document
         except ParseError:
             if types is not None and "string" not in types and text.lstrip()[:1] in ("{", "["):
                 raise
-    scalar, plain = parse_scalar(text), without_newline(text)
+    value, plain = scalar(text), without_newline(text)
     if types is None:
-        return plain if isinstance(scalar, str) else scalar
-    if isinstance(scalar, float) and "string" in types and Decimal(text) != Decimal(repr(scalar)):
+        return plain if isinstance(value, str) else value
+    if isinstance(value, float) and "string" in types and Decimal(text) != Decimal(repr(value)):
         # A Decimal field accepts both, and only the string keeps every digit.
         return plain
-    if not isinstance(scalar, str) and type_name(scalar) in types:
-        return scalar
+    if not isinstance(value, str) and type_name(value) in types:
+        return value
     return None if not plain and "null" in types else plain

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
+from kvstore.documents.values import encode_written
 from kvstore.documents.variable_names import is_protected, is_variable_name
 from kvstore.documents.yaml_output import yaml_lines
 
@@ -22,6 +23,8 @@ _SMALL_OBJECT_CHARACTERS: Final = 64 * 1024
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 
 _Tick: TypeAlias = Callable[[], None]
+
+_encode: Final = msgspec.json.Encoder(enc_hook=encode_written).encode
 
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
 _DOTENV_UNQUOTED: Final = re.compile(r"(?![\s\ufeff'\"`])[^#\n\u2028\u2029]*(?<![\s\ufeff])")
@@ -71,7 +74,7 @@ def _check_size(size: int) -> None:
 
 
 def _literal(value: object) -> str:
-    return msgspec.json.encode(value).decode()
+    return _encode(value).decode()
 
 
 def _is_small(value: dict[str, Any]) -> bool:

@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from kvstore.documents.values import WrittenFloat
+
 DOTTED_PARTS_MAX: Final = 64
 """A key with more parts is taken literally."""
 
@@ -13,6 +15,7 @@ _TYPE_NAMES: Final[Mapping[type, str]] = {
     bool: "boolean",
     int: "number",
     float: "number",
+    WrittenFloat: "number",
     str: "string",
     list: "array",
     dict: "object",
@@ -110,6 +113,14 @@ class Shape:
                 children += schema.get("patternProperties", {}).values()
                 children.append(schema.get("additionalProperties"))
         return Shape(children, self._definitions)
+
+    def item(self) -> Shape:
+        """Return the shape of a list's items, at any index."""
+        items: list[Any] = []
+        for schema in self._schemas:
+            for rule in (schema.get("prefixItems"), schema.get("items")):
+                items += rule if isinstance(rule, list) else [rule]
+        return Shape(items, self._definitions)
 
     def path_of(self, names: Sequence[str]) -> list[str]:
         """Return the properties that a key's names lead to. Dots nest where the schema does."""

@@ -8,7 +8,9 @@ import json
 import math
 import re
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
+
+import msgspec
 
 from kvstore.util import yaml_reader
 from kvstore.util.yaml_reader import (
@@ -38,10 +40,30 @@ _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,400}")
 _FLOAT: Final = re.compile(
     r"[-+]?(?:\.[0-9]{1,400}|[0-9]{1,400}(?:\.[0-9]{0,400})?)(?:[eE][-+]?[0-9]{1,4})?"
 )
+_NUMBER_PARTS: Final = re.compile(r"(?:\+|(-))?0*([0-9]*)(\.[0-9]*)?(.*)")
 BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
 _LOOKS_LIKE_JSON: Final = re.compile(r'(?:\s*+[\[{]){1,64}\s*+"')
 _STRING_TAGS: Final = ("!", TAG + "str")
 _CORE_TAGS: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null", "map", "seq"))
+
+ScalarParser: TypeAlias = Callable[[str], Any]
+"""``parse_scalar``, or a variant such as ``parse_exact_scalar``."""
+
+
+class WrittenFloat(float):
+    """A number that JSON would write differently, such as ``1.20``.
+
+    Attributes:
+        text: Its digits as written, as a JSON number.
+    """
+
+    __slots__ = ("text",)
+    text: str
+
+
+def encode_written(value: WrittenFloat) -> msgspec.Raw:
+    """Encode a number with its digits. This is an ``enc_hook`` for msgspec."""
+    return msgspec.Raw(value.text)
 
 
 class ParseError(ValueError):
@@ -66,7 +88,25 @@ def parse_scalar(text: str) -> bool | int | float | str | None:
     return text
 
 
-def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
+def parse_exact_scalar(text: str) -> bool | int | float | str | None:
+    """Like ``parse_scalar``, but return a ``WrittenFloat`` if a float would change the digits."""
+    value = parse_scalar(text)
+    if not isinstance(value, float):
+        return value
+    parts = _NUMBER_PARTS.fullmatch(text.strip())
+    assert parts is not None, "every part is optional"
+    sign, whole, fraction, exponent = parts.groups("")
+    literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
+    if literal.encode() == msgspec.json.encode(value):
+        return value
+    written = WrittenFloat(value)
+    written.text = literal
+    return written
+
+
+def parse_document(
+    text: str, tick: Callable[[], None] = lambda: None, scalar: ScalarParser = parse_scalar
+) -> Any:
     """Parse JSON or YAML. Text that opens with a bracket and a double quote must be JSON.
 
     Otherwise YAML would accept broken JSON, such as a trailing comma, that applications reject.
@@ -74,13 +114,14 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
     Args:
         text: The document.
         tick: Called for each step of the work. It may raise to stop the parser.
+        scalar: Parses each unquoted value.
 
     Raises:
         ParseError: The document is malformed, has duplicate keys, or exceeds a limit.
     """
     text = text.removeprefix("\ufeff")
     try:
-        return parse_json(text, tick)
+        return parse_json(text, tick, scalar)
     except json.JSONDecodeError as error:
         if _LOOKS_LIKE_JSON.match(text):
             reason = error.msg.removesuffix(" at").removesuffix(" starting")
@@ -88,7 +129,7 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
             raise ParseError(
                 f"invalid JSON at {position}: {reason[0].lower()}{reason[1:]}"
             ) from None
-    document = _parse_yaml(text, tick)
+    document = _parse_yaml(text, tick, scalar)
     _check_size(document, tick)
     return document
 
@@ -97,7 +138,7 @@ def _too_deep() -> ParseError:
     return ParseError(f"the value is nested more than {DEPTH_MAX} levels deep")
 
 
-def parse_json(text: str, tick: Callable[[], None]) -> Any:
+def parse_json(text: str, tick: Callable[[], None], scalar: ScalarParser = parse_scalar) -> Any:
     """Parse JSON with the limits of ``parse_document``. Raises ``ValueError`` if it is invalid."""
 
     def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -109,7 +150,7 @@ def parse_json(text: str, tick: Callable[[], None]) -> Any:
 
     def number(digits: str) -> Any:
         tick()
-        value = parse_scalar(digits)
+        value = scalar(digits)
         if isinstance(value, str):
             raise ParseError("invalid JSON: a number is too large or not finite")
         return value
@@ -153,37 +194,37 @@ def _check_size(document: Any, tick: Callable[[], None]) -> None:
     raise _too_deep()
 
 
-def _parse_yaml(text: str, tick: Callable[[], None]) -> Any:
+def _parse_yaml(text: str, tick: Callable[[], None], scalar: ScalarParser) -> Any:
     try:
         # The bound on aliases admits every document that ``_check_size`` does.
         documents = read_yaml(text, alias_bytes_max=2 * CHARACTERS_MAX, is_secret=True, tick=tick)
         root = only_document(documents)
-        return None if root is None else _value(root, tick)
+        return None if root is None else _value(root, tick, scalar)
     except YamlError as error:
         position = f"line {error.line}, column {error.column}"
         raise ParseError(f"invalid YAML at {position}: {error}") from None
 
 
-def _value(node: Node, tick: Callable[[], None]) -> Any:
+def _value(node: Node, tick: Callable[[], None], scalar: ScalarParser) -> Any:
     tick()
     is_string = node.tag in _STRING_TAGS
     if node.tag and not is_string and node.tag not in _CORE_TAGS:
         raise node.error("unsupported tag; a string that starts with ! needs quotes")
     if isinstance(node, Scalar):
         is_typed = not is_string and (node.is_plain or node.tag)
-        return _plain_scalar(node.text) if is_typed else node.text
+        return _plain_scalar(node.text, scalar) if is_typed else node.text
     if isinstance(node, Sequence):
-        return [_value(item, tick) for item in node.items]
+        return [_value(item, tick, scalar) for item in node.items]
     assert isinstance(node, Mapping), "there are three kinds of node"
     values: dict[str, Any] = {}
     for key, value in node.entries:
         if key.text in values:
             raise key.error("duplicate key")
-        values[key.text] = _value(value, tick)
+        values[key.text] = _value(value, tick, scalar)
     return values
 
 
-def _plain_scalar(text: str) -> Any:
+def _plain_scalar(text: str, scalar: ScalarParser) -> Any:
     if text in ("", "~"):
         return None
-    return int(text, 0) if BASED_INTEGER.fullmatch(text) else parse_scalar(text)
+    return int(text, 0) if BASED_INTEGER.fullmatch(text) else scalar(text)

@@ -35,6 +35,9 @@ class KeyPolicies(Protocol):
     def has_secrets(self) -> bool:
         """Whether any of the policies masks values."""
 
+    def match(self, key: bytes) -> Policy:
+        """Return the policy with the longest matching prefix, or else one without rules."""
+
     def is_secret(self, key: bytes) -> bool:
         """Check whether the value of a key must be masked."""
 

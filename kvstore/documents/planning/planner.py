@@ -7,6 +7,7 @@ its messages must not assume a command line.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -34,7 +35,7 @@ from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
 from kvstore.documents.whole_file import may_have_comments
 from kvstore.errors import ConfigError
 from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
-from kvstore.util.quoting import escape_bytes, some_of
+from kvstore.util.quoting import escape_bytes, noun_with_names, some_of
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
@@ -108,6 +109,7 @@ def plan_changes(
         changes, warnings = plan_markers(hints, listing, changes, policies, options)
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes, hints)
+    warnings += _secret_warnings(source.prefix, changes, policies)
     warnings += check_outcome(
         source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
     )
@@ -193,6 +195,35 @@ def _split_warnings(
                 f"{key}: this splits the file into separate keys, so its comments are lost, and "
                 "readers of that key no longer find it; to keep the file, store it in that key"
             )
+
+
+def _secret_warnings(
+    prefix: bytes, changes: Sequence[PlannedChange], policies: KeyPolicies
+) -> Iterator[str]:
+    """Warn about deleting secrets with their own policy, which rarely have a copy in any file.
+
+    If the whole prefix is secret, the source is the file of the secrets, and may drop one.
+    """
+    revisions = {}
+    for change in changes:
+        if change.value is None and change.before is not None and not change.is_marker:
+            policy = policies.match(change.key)
+            if policy.secret and len(policy.prefix) > len(prefix):
+                revisions[change.key] = change.before.revision
+    if not revisions:
+        return
+    # Unlike the current revision, the secret's own stays valid while a policy keeps its history.
+    key, revision = next(iter(revisions.items()))
+    command = f"kvstore history {shlex.quote(escape_bytes(key))} --restore {revision}"
+    action = "restore it" if len(revisions) == 1 else "restore each"
+    if policies.rollout_policy(key):
+        action += " as root"
+        command += " --emergency -m 'restore the secret'"
+    names = noun_with_names("secret", list(map(escape_bytes, revisions)))
+    yield (
+        f"this deletes the {names}; keep secrets in a layer of their own. To undo the deletion, "
+        f"{action} from its history before that is compacted, as in: {command}"
+    )
 
 
 def _folders_of(names: Iterable[bytes]) -> set[bytes]:

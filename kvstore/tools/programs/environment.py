@@ -17,7 +17,14 @@ from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.layers import INHERITED_KINDS, Layer, typed_value, with_inherited_hints
 from kvstore.documents.merging import Merge, Setting, values_by_path
 from kvstore.documents.output import variable_values
-from kvstore.documents.values import DEPTH_MAX, parse_document, parse_json, without_newline
+from kvstore.documents.values import (
+    DEPTH_MAX,
+    WrittenFloat,
+    parse_document,
+    parse_exact_scalar,
+    parse_json,
+    without_newline,
+)
 from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
 from kvstore.tools.programs.feed import Rejected, merged_keys
 
@@ -54,7 +61,9 @@ def _merged(layers: Sequence[Layer]) -> dict[bytes, bytes]:
             kind = hints.get(key, NO_HINT).kind
             value: Any = without_newline(data.decode(errors="surrogateescape"))
             with suppress(ValueError):
-                value = typed_value(data.decode(), kind) if kind else value
+                value = (
+                    typed_value(data.decode(), kind, scalar=parse_exact_scalar) if kind else value
+                )
             settings[-1].append(Setting(_path(key), value, (key,), is_untyped=not kind))
             originals[key] = value, _text(data, kind)
     try:
@@ -65,7 +74,7 @@ def _merged(layers: Sequence[Layer]) -> dict[bytes, bytes]:
     for setting in (each for each in merged if each.keys):
         original, text = originals[setting.keys[0]]
         if setting.value is not original:
-            text = json.dumps(setting.value, ensure_ascii=False).encode(errors="replace")
+            text = _json_text(setting.value).encode(errors="replace")
         keys["/".join(setting.path).encode(errors="surrogateescape")] = text
     return keys
 
@@ -77,7 +86,8 @@ def _path(key: bytes) -> tuple[str, ...]:
 def _expanded(layer: Layer) -> Layer:
     """Replace a file that is stored whole, in the key that equals the prefix, with its values."""
     try:
-        document = parse_document(whole.decode()) if (whole := layer.values.get(b"")) else None
+        whole = layer.values.get(b"")
+        document = parse_document(whole.decode(), scalar=parse_exact_scalar) if whole else None
         if not isinstance(document, dict):
             return layer
         values = {key.encode(): text.encode() for key, text in variable_values(document)}
@@ -100,8 +110,19 @@ def _text(value: bytes, kind: str) -> bytes:
             parse_json(value.decode(), lambda: None)
         except ValueError:
             with suppress(ValueError):
-                return json.dumps(typed_value(value.decode(), kind), ensure_ascii=False).encode()
+                parsed = typed_value(value.decode(), kind, scalar=parse_exact_scalar)
+                return _json_text(parsed).encode()
     return b"" if (kind, value) == ("null", b"null") else value
+
+
+def _json_text(value: Any) -> str:
+    """Encode as ``json.dumps`` does, but keep the digits of numbers."""
+    if isinstance(value, list):
+        return f"[{', '.join(map(_json_text, value))}]"
+    if isinstance(value, dict):
+        members = (f"{_json_text(name)}: {_json_text(each)}" for name, each in value.items())
+        return f"{{{', '.join(members)}}}"
+    return value.text if isinstance(value, WrittenFloat) else json.dumps(value, ensure_ascii=False)
 
 
 def variables_of(

@@ -18,13 +18,14 @@ from kvstore.member.console import planning
 class PagedStore:
     """Serves one key per page."""
 
-    def __init__(self, values, state_format=t.FORMAT_WITH_HINTS):
+    def __init__(self, values, state_format=t.FORMAT_WITH_HINTS, policies=()):
         self.values = values
+        self.policies = list(policies)
         self.state_format = state_format
 
     def __call__(self, row, request):
         if isinstance(request, t.PolicyListRequest):
-            return t.PolicyListResponse()
+            return t.PolicyListResponse(policies=self.policies)
         keys = sorted(
             k for k in self.values if k.startswith(request.prefix) and k >= request.from_key
         )
@@ -61,6 +62,17 @@ def test_unsent_values_and_skipped_files_keep_their_keys():
     assert list(map(b64decode, plan["protected"])) == [b"a/sub/x"]
     with pytest.raises(ConfigError, match="preview again"):
         plan_import(store, b"a/", [(b"missing", None)])
+
+
+def test_import_warns_about_a_pruned_secret_and_lost_digits():
+    store = PagedStore({b"a/pin": b"hunter2"}, policies=[t.Policy(b"a/pin", secret=True)])
+    fields = {"hints": [(b"version", "number")], "has_types": True}
+    secret, digits = plan_import(store, b"a/", [(b"version", b"1.20")], prune=True, **fields)[
+        "warnings"
+    ]
+    assert secret.startswith("this deletes the secret a/pin;")
+    assert digits.startswith("a/version: JSON and YAML")
+    assert plan_import(store, b"a/", [(b"version", b"1.21")], **fields)["warnings"] == []
 
 
 def test_stored_keys_are_read_up_to_the_limit(monkeypatch):

@@ -1,0 +1,177 @@
+"""Every way of writing a document warns once about a deleted secret, and about lost digits."""
+
+import json
+import shlex
+from collections.abc import Callable
+from functools import partial
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.cli.keys.editor import Draft
+from kvstore.client import Client
+from kvstore.types import calls
+from tests.kvstore.cli.support import set_policy
+from tests.rules.callers import EDIT_DOCUMENTS
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+SECRET, DIGITS = "this deletes the secret", "if this is text, such as a version"
+
+
+class Writer:
+    """Sets ``app/version``, and deletes ``app/pin``. Each method returns the warnings."""
+
+    def __init__(self, run, db, tmp_path):
+        self.run, self.db, self.path = run, db, tmp_path
+        db.apply("app/", {"name": "shop", "version": 1.1})
+        db.put("app/pin", "hunter2")
+
+    def command(self, *arguments):
+        code, output, errors = self.run(*arguments)
+        assert code == (1 if arguments[0] == "diff" else 0), errors
+        assert b"hunter2" not in output
+        return errors.splitlines()
+
+    def text(self, version):
+        return f"name: shop\nversion: {version}\n"
+
+    def file(self, version, command):
+        (self.path / "app.yaml").write_text(self.text(version))
+        return self.command(*command, "--prune", "--prefix=app/", str(self.path / "app.yaml"))
+
+    def folder(self, version):
+        (self.path / "name").write_text("shop")
+        (self.path / "version").write_text(version)
+        return self.command("apply", "-y", "--prune", "--prefix=app/", str(self.path))
+
+    def editor(self, version, options=()):
+        text = self.text(version).encode()
+        with mock.patch.object(Draft, "edit", lambda draft: draft.write(text) or 10):
+            return self.command("edit", "--prefix", "app/", *options)
+
+    def upload(self, version, **options):
+        request = t.ConfigApplyRequest(b"app/", self.text(version).encode(), "yaml", **options)
+        return Client.of(self.db.transport).call(calls.CONFIG_APPLY, request).warnings
+
+    def python(self, version):
+        return self.db.apply("app/", self.text(version), format="yaml").warnings
+
+    def patch(self, version):
+        return self.db.apply("app/", f'{{"version": {version}, "pin": null}}', patch=True).warnings
+
+
+WAYS: dict[str, Callable[..., list[str]]] = {
+    "edit": Writer.editor,
+    "edit: a rollout": partial(Writer.editor, options=("--rollout", "--steps=none")),
+    "apply: a file": partial(Writer.file, command=("apply", "-y")),
+    "apply: a folder": Writer.folder,
+    "apply: its diff": partial(Writer.file, command=("diff",)),
+    "rollout start": partial(Writer.file, command=("rollout", "--steps=none")),
+    "PUT /v1/config": Writer.upload,
+    "PUT /v1/config: a dry run": partial(Writer.upload, dry_run=True),
+    "PUT /v1/config: a rollout": partial(
+        Writer.upload, rollout=t.Rollout(steps=["none"], timeout_ms=60_000)
+    ),
+    "PUT /v1/config: the stored text": partial(Writer.upload, stored=True),
+    "PUT /v1/config: from Python": Writer.python,
+    "PATCH /v1/config": Writer.patch,
+}
+
+
+@pytest.fixture
+def writer(run, db, tmp_path):
+    return Writer(run, db, tmp_path)
+
+
+def having(text, warnings):
+    return [each for each in warnings if text in each]
+
+
+def test_every_caller_has_a_way():
+    callers = {*EDIT_DOCUMENTS.commands, *EDIT_DOCUMENTS.routes}
+    assert {way.partition(":")[0] for way in WAYS} | {"put"} == callers
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_deleted_secret_and_lost_digits_get_one_warning_each(writer, db, way):
+    set_policy(db, b"app/pin", secret=True)
+
+    warnings = WAYS[way](writer, "1.20")
+
+    (secret,), (digits,) = having(SECRET, warnings), having(DIGITS, warnings)
+    assert "app/pin;" in secret
+    assert "app/version:" in digits
+    assert not having("hunter2", warnings)
+
+
+@pytest.mark.parametrize("policy", [b"other/", b"app/", b""])
+def test_key_without_its_own_secret_policy_is_deleted_without_a_warning(writer, db, policy):
+    set_policy(db, policy, secret=True)
+    assert writer.upload("1.21") == []
+    assert db.get("app/pin") is None
+
+
+@pytest.mark.parametrize("options", [{"keep": True}, {"whole": True}])
+def test_kept_secret_gets_no_warning(writer, db, options):
+    set_policy(db, b"app/pin", secret=True)
+    assert writer.upload("1.21", **options) == []
+    assert db.get("app/pin").text == "hunter2"
+
+
+def test_mask_in_a_folder_keeps_the_secret_without_a_warning(writer, db, tmp_path):
+    set_policy(db, b"app/pin", secret=True)
+    (tmp_path / "pin").write_text("********\n")
+    assert not having("warning", writer.folder("1.21"))
+    assert db.get("app/pin").text == "hunter2"
+
+
+@pytest.mark.parametrize("keeps_history", [False, True])
+def test_advised_command_restores_the_secret_after_a_compaction(writer, db, run, keeps_history):
+    options = ["--keep-history=5"] if keeps_history else []
+    writer.command("policy", "set", "app/pin", "--secret", *options)
+    db.put("app/pin2", "hunter3")
+
+    def compact():
+        db.put("other", "x")
+        writer.command("compaction", str(db.get("other").revision))
+
+    compact()
+    (warning,) = having(SECRET, writer.upload("1.21"))
+    assert "secrets app/pin, app/pin2;" in warning
+    assert db.get("app/pin") is None
+    if keeps_history:
+        compact()
+
+    assert run(*shlex.split(warning.rpartition(": kvstore ")[2]))[0] == 0
+    assert db.get("app/pin").text == "hunter2"
+
+
+def test_advised_command_works_where_rollouts_are_required(writer, db):
+    set_policy(db, b"app/pin", secret=True)
+    set_policy(db, b"app/", require_rollout=True)
+    (warning,) = having(SECRET, writer.upload("1.21", dry_run=True))
+    writer.command("del", "app/pin", "--emergency", "-m", "as the rollout would")
+
+    writer.command(*shlex.split(warning.rpartition(": kvstore ")[2]))
+
+    assert db.get("app/pin").text == "hunter2"
+
+
+def test_put_warns_only_about_new_digits_of_a_number(writer):
+    assert len(having(DIGITS, writer.command("put", "app/version", "1.20"))) == 1
+    assert writer.command("put", "app/version", "1.20") == []
+    assert writer.command("put", "app/version", "1.21") == []
+    assert writer.command("put", "plain/version", "1.20") == []
+    (warning,) = writer.command("put", "whole/", "version: 1.20")
+    assert warning.startswith("warning: version in whole/:")
+
+
+def test_folder_without_types_is_checked_only_under_a_schema(writer, db, tmp_path):
+    (tmp_path / "rules.yaml").write_text("ratio: 0.50\n")
+    (tmp_path / "amount").write_text("12345678901234567.89")
+    assert not having("warning", writer.command("apply", "-y", "--prefix=a/", str(tmp_path)))
+    set_policy(db, b"b/", schema=json.dumps({"properties": {"amount": {"type": "number"}}}))
+    warnings = writer.command("apply", "-y", "--prefix=b/", str(tmp_path))
+    assert "b/amount" in having(DIGITS, warnings)[0]
