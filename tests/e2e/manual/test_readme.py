@@ -241,7 +241,7 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
     try:
         run_in_one_terminal(network, *pages, setup=f"export TMPDIR={tmp_path}")
     finally:
-        for prefix in ("config/shop/", "config/shop-prod/"):
+        for prefix in ("config/shop/", "config/shop-prod/", "secrets/shop-prod/"):
             network.run(f"curl -X DELETE http://127.0.0.1:2379/v1/policies/{prefix}")
 
 
