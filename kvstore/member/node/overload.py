@@ -4,6 +4,9 @@ A lease must not expire because its renewal waits in a member's intake. So each 
 reports at every tick how far it has read. The report follows the renewals that it has forwarded on
 the same link, and the leader expires no lease that was due later. A member that falls silent keeps
 its last report in effect, because it may be busier still.
+
+A client that gives up on a waiting connection and dials again has waited for longer than any
+connection shows. While that keeps happening, a member reports the time since it began.
 """
 
 import logging
@@ -27,6 +30,8 @@ MARGIN_SECONDS: Final = 1.0
 """Added to a reported delay, for the time that the report and the renewals before it travel."""
 CALM_SECONDS: Final = 2.0
 """A member keeps reporting for this long after its overload, which often returns."""
+REDIAL_SECONDS: Final = 5.0
+"""A client that gave up on a connection has tried the other members, and is back, in this time."""
 WARNING_SECONDS: Final = 10.0
 """The minimum interval between warnings, each of which covers the time since the last."""
 WARNING_DELAY_SECONDS: Final = 0.5
@@ -51,6 +56,8 @@ class Overload:
         self._reports: dict[int, tuple[float, float]] = {}
         """When each overloaded member last reported, and its delay then."""
         self._calm_at = -inf
+        self._redialing_since = inf
+        """When the first of the clients that still dial again began to wait."""
         self._is_reported = False
         """Whether the leader may hold a report of this member."""
         self._last_tick = inf
@@ -73,8 +80,10 @@ class Overload:
             self._calm_at = now + CALM_SECONDS
         self._last_tick = now
         is_overloaded = now < self._calm_at
+        is_redialing = is_overloaded and now < self.intake.given_up_at + REDIAL_SECONDS
+        self._redialing_since = min(self._redialing_since, now - delay) if is_redialing else inf
         if is_overloaded or self._is_reported:
-            self._report(delay if is_overloaded else None, now)
+            self._report(max(delay, now - self._redialing_since) if is_overloaded else None, now)
         view = self._view
         for member, (at, _) in list(self._reports.items()):
             is_gone = member != view.member_id and not view.is_linked(member)

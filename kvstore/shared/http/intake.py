@@ -21,6 +21,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from enum import IntEnum
 from functools import partial
+from math import inf
 from typing import Final, Protocol, TypeAlias
 
 from kvstore.shared.http.handshake_window import HandshakeWindow
@@ -53,6 +54,8 @@ DEPARTED_SECONDS: Final = 0.25
 
 Without a wait, a client may send a request and close its side immediately.
 """
+GIVEN_UP_SECONDS: Final = 1.0
+"""A client that has left a connection which stayed unopened for this long has likely timed out."""
 WAITING_BYTES_MAX: Final = 16 * 1024
 """A connection is not read while more of its input waits."""
 ADDRESSES_MAX: Final = 20_000
@@ -123,6 +126,7 @@ class Intake:
         postponed_total: The work that had to wait, by ``Priority``.
         is_http_renewal: Recognizes the start of an HTTP/1 request that renews a lease.
         dropped_total: The waiting inputs and connections whose clients left.
+        given_up_at: When a connection whose client had likely timed out was last dropped unopened.
         addresses: How often each client address had to wait, since ``forget_served``.
     """
 
@@ -152,6 +156,7 @@ class Intake:
         self.postponed_total = [0 for _ in Priority]
         self.is_http_renewal: Callable[[bytes], bool] = lambda _: False
         self.dropped_total = 0
+        self.given_up_at = -inf
         self.addresses: Counter[str] = Counter()
 
     def waiting(self, priority: Priority) -> int:
@@ -393,6 +398,8 @@ class Intake:
             self._on_open()
         else:
             self.dropped_total += 1
+            if now - arrived >= GIVEN_UP_SECONDS:
+                self.given_up_at = now
 
 
 def _first_arrival(queue: _Queue) -> float:
