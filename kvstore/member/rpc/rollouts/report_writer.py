@@ -126,7 +126,8 @@ class ReportWriter:
     def _next_batch(self) -> list[_Update]:
         """Return the oldest updates, and finish those that another write has overtaken."""
         store = self._access.store
-        batch, overtaken, size_bytes = [], [], 0
+        batch: list[_Update] = []
+        overtaken, size_bytes = [], 0
         for key, update in self._queue.items():
             if size_bytes >= BATCH_BYTES or len(batch) >= BATCH_REPORTS_MAX:
                 break
