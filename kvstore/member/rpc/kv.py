@@ -105,10 +105,17 @@ class KvHandlers:
         reply: Reply[t.RangeResponse],
         *,
         is_serializable: bool,
+        is_heartbeat: bool = False,
     ) -> None:
-        """Read one non-empty key. This is the common case of ``range``, in half the steps."""
+        """Read one non-empty key. This is the common case of ``range``, in half the steps.
+
+        A heartbeat's read waits even on a stalled member, which renews its lease in the meantime.
+        """
         if not is_serializable:
-            if not self._backend.reject_if_unavailable(caller, reply):
+            if self._backend.view.is_stalled and not is_heartbeat:
+                # The general path rejects it.
+                self.range(t.RangeRequest(key), caller, reply)
+            elif not self._backend.reject_if_unavailable(caller, reply):
                 # ``Backend.read``, inlined to avoid creating closures for every get.
                 deadline = self._backend.deadline(caller)
                 self._reads.submit(partial(self._get_here, key, caller, reply, deadline), deadline)

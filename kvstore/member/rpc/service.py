@@ -1,6 +1,7 @@
 """The facade through which every protocol calls the RPC handlers."""
 
 from collections.abc import Sequence
+from functools import partial
 
 from kvstore.errors import KvError
 from kvstore.member.node.node import Node
@@ -66,8 +67,9 @@ class Service(RpcMethods):
         self.intake = lease.manager.overload.intake
         is_intercepted = self.lease_keep_alive != lease.lease_keep_alive
         leases = None if is_intercepted else lease.manager
-        renewal_get = _wrapped(handlers.kv.get, interceptors)
-        self.heartbeats = Heartbeats(backend, self.get, renewal_get, self.lease_keep_alive, leases)
+        heartbeat_get = partial(handlers.kv.get, is_heartbeat=True)
+        get, renewal_get = _wrapped(heartbeat_get, chain), _wrapped(heartbeat_get, interceptors)
+        self.heartbeats = Heartbeats(backend, get, renewal_get, self.lease_keep_alive, leases)
 
     @property
     def machine(self) -> StateMachine:

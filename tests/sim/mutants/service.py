@@ -248,12 +248,13 @@ def read_is_judged_before_its_round(
     reply: Any,
     *,
     is_serializable: bool,
+    **options: bool,
 ) -> None:
     """A read is authorized against local state on arrival, not when it executes (etcd's applierV3
     checks the auth revision again after a range).
     """
     if is_serializable or not self._backend.machine.auth.enabled:
-        original(self, key, caller, reply, is_serializable=is_serializable)
+        original(self, key, caller, reply, is_serializable=is_serializable, **options)
         return
     request = RangeRequest(key)
 

@@ -309,7 +309,7 @@ class Authorizer:
 
         if isinstance(rejection, KeysUnavailableError) and self._view.is_leaderless:
             self.issuers.wait_for_keys(rejection.issuer, decide)
-        elif self._view.is_leaderless:
+        elif self._view.is_leaderless or self._view.is_stalled:
             conclude()
         else:
             self._reads.submit(current, min(recheck_deadline, deadline))

@@ -8,14 +8,15 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.maintenance.stall_detector import STALL_SECONDS
-from kvstore.member.rpc.context import ANONYMOUS_CALLER
+from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.node.revocations import READ_HERE, outcome, prepare
 from tests.kvstore.member.node.support import LOG_HELD_SECONDS, SMALL, wait_log_gone
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
 from tests.support.host import Host
-from tests.support.scenario import scenario
+from tests.support.scenario import run_scenario, scenario
 
 pytestmark = pytest.mark.long
 
@@ -105,6 +106,61 @@ async def test_hung_disk_ends_and_rejects_followers_until_it_recovers(cluster: C
     resume()
     await cluster.wait(lambda: not member.node.view.is_stalled, 2)
     assert (await client("GET", f"{PATHS[0]}wait=1s")).status == 304
+
+
+async def stall(cluster: Cluster, member: Host, caller: CallContext = ANONYMOUS_CALLER) -> None:
+    """Stall a member for a further ten seconds."""
+    resume = member.disk.hang("wal")
+    await (await cluster.wait_leader()).call("put", t.PutRequest(b"other"), caller=caller)
+    await cluster.wait(lambda: member.node.view.is_stalled, 30)
+    cluster.loop.call_later(10, resume)
+
+
+@scenario(1)
+async def test_stalled_member_rejects_every_linearizable_read_immediately(cluster: Cluster) -> None:
+    member = (await cluster.followers())[0]
+    await stall(cluster, member)
+    client, started = RestClient(member), cluster.loop.now
+    for path in PATHS:
+        response = await client("GET", path[:-1])
+        assert (response.status, response.json["message"]) == (503, STALLED.message), path
+    with pytest.raises(KvError, match="not caught up"):
+        await member.get(KEY)
+    assert cluster.loop.now - started < 1
+
+
+@scenario(1)
+async def test_stalled_member_does_not_wait_to_confirm_a_denial(cluster: Cluster) -> None:
+    root, alice = await prepare(cluster)
+    member = (await cluster.followers())[0]
+    await stall(cluster, member, root)
+    started = cluster.loop.now
+    denied = await outcome(member, "range", t.RangeRequest(b"other", serializable=True), alice)
+    assert denied == ErrorKind.RIGHTS_UNKNOWN.error()
+    assert await outcome(member, "range", READ_HERE, alice) is None
+    assert cluster.loop.now - started < 1
+
+
+@pytest.mark.parametrize("path", ["kv/services/web/1", "services/web/1"])
+def test_heartbeat_keeps_its_lease_while_it_waits_on_a_stalled_member(path: str) -> None:
+    async def run(cluster: Cluster) -> None:
+        leader, member = await cluster.wait_leader(), (await cluster.followers())[0]
+
+        async def beat() -> None:
+            while True:
+                await RestClient(member)("PUT", f"/v1/{path}?ttl=3s", b"host:1")
+                await asyncio.sleep(1)
+
+        beating = asyncio.ensure_future(beat())
+        await cluster.wait(lambda: member.machine.store.get(KEY))
+        await stall(cluster, member)
+        beating.cancel()
+        waiting = asyncio.ensure_future(RestClient(member)("PUT", f"/v1/{path}?ttl=3s", b"host:1"))
+        await asyncio.sleep(6)
+        assert await leader.get(KEY) is not None
+        assert (await waiting).status == 503
+
+    run_scenario(run, 1)
 
 
 @scenario(1)
