@@ -3,6 +3,7 @@
 import logging
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import TypeAlias
 
 from kvstore.errors import Code, ErrorKind, KvError
@@ -450,13 +451,28 @@ class WatchHandlers:
         such a report, so the polls that end together share a quorum round.
         """
         backend = self._backend
-
-        def current() -> None:
-            # Watches deliver nothing until the permissions are known.
-            is_withheld = backend.authorizer.revocations.pending
-            reply(ErrorKind.RIGHTS_UNKNOWN.error() if is_withheld else None)
-
+        current = partial(self._wait_for_permissions, backend.deadline(caller), reply)
         backend.renewal_batches.add(lambda _: backend.read(caller, reply, current))
+
+    def _wait_for_permissions(self, deadline: float, reply: Reply[None]) -> None:
+        """Reply once watches deliver changes again, which they do not just after a handover."""
+        backend, revocations = self._backend, self._backend.authorizer.revocations
+
+        def waited(error: KvError | None) -> None:
+            unknown = ErrorKind.RIGHTS_UNKNOWN.error()
+            has_time = backend.loop.time() < deadline and not backend.view.is_leaderless
+            if not revocations.pending:
+                reply(None)
+            elif error == unknown and has_time:
+                # Each wait ends after an election timeout.
+                self._wait_for_permissions(deadline, reply)
+            else:
+                reply(error or unknown)
+
+        if revocations.pending:
+            revocations.wait(waited, deadline)
+        else:
+            reply(None)
 
     def open_watch(self, caller: CallContext, on_ready: Callable[[], None]) -> ServiceWatch:
         """Open a watch stream.

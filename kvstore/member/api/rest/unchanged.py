@@ -4,7 +4,8 @@ A timer does not show that, because the member may be behind. A poll of keys, se
 configuration therefore ends with 304 only if all of these hold:
 
 1. After the wait, the member has applied every acknowledged write (``WatchHandlers.catch_up``).
-2. No such write has changed the subject after the follower's revision.
+2. No such write has changed the subject after the follower's revision. After a leader change, the
+   poll first waits until its watch knows the permissions again.
 3. If the follower sent an ETag, it is the current one.
 4. If it sent none, no policy has changed that shapes the subject. Policies have no revision of
    their own, so a change counts until the follower's revision is later than the store's was then.

@@ -1,8 +1,16 @@
 """Status 304 and a quiet stream mean that the follower is current, and give it a position."""
 
 import asyncio
+from functools import partial
+from itertools import permutations
+from unittest import mock
 
+import pytest
+
+from kvstore.errors import ErrorKind
+from kvstore.member.node.revocations import Revocations
 from kvstore.store.mvcc.policy_timeline import CHANGES_MAX, PolicyTimeline
+from kvstore.types import MoveLeaderRequest
 from tests.kvstore.member.api.rest.document_layers import PORT, SHOP, put, set_schema
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import upgraded
@@ -10,6 +18,7 @@ from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 
 KEY = "/v1/kv/shop/port"
+RIGHTS_UNKNOWN = ErrorKind.RIGHTS_UNKNOWN.error()
 MISTAKE = {"properties": {"port": {"type": "boolean"}}}
 
 
@@ -57,6 +66,34 @@ async def test_every_304_has_the_position_for_the_next_poll(cluster: Cluster) ->
         assert quiet.status == 304
         await put(host, services_web_1=f"host:{number + 1}")
         assert (await client("GET", f"/v1/{path}wait=1s&revision={quiet.revision}")).status == 200
+
+
+@scenario(1)
+async def test_polls_that_end_during_a_handover_wait_for_it(cluster: Cluster) -> None:
+    leader, (successor, member) = await cluster.wait_leader(), await cluster.followers()
+    for sender, receiver in permutations(cluster.hosts, 2):
+        cluster.wire.slow(sender.known_id, receiver.known_id, 0.02)
+    polls = [
+        asyncio.ensure_future(RestClient(host)("GET", f"{KEY}?wait={wait}ms"))
+        for host in (leader, member)
+        for wait in range(1000, 1200, 10)
+    ]
+    await asyncio.sleep(1)
+    await leader.call("move_leader", MoveLeaderRequest(successor.member_id))
+    assert {each.status for each in await asyncio.gather(*polls)} == {304}
+
+
+@scenario(1, size=1)
+async def test_poll_never_gets_304_while_changes_are_withheld(cluster: Cluster) -> None:
+    client = RestClient(host := await upgraded(cluster))
+    started = cluster.loop.now
+    poll = asyncio.ensure_future(client("GET", f"{KEY}?wait=1s"))
+    await asyncio.sleep(0.5)
+    with mock.patch.object(Revocations, "_catch_up"):
+        host.run(partial(host.node.coordination.revocations.on_link, host.member_id, up=True))
+        response = await poll
+    assert (response.status, response.json["message"]) == (503, RIGHTS_UNKNOWN.message)
+    assert cluster.loop.now - started == pytest.approx(1 + host.node.view.timeout_seconds, abs=0.2)
 
 
 @scenario(1)
