@@ -11,6 +11,7 @@ import msgspec
 from kvstore.agent.config_url.copies import Copies
 from kvstore.agent.definitions import CheckDefinition, CheckStatus, ServiceDefinition
 from kvstore.agent.indexes import Results, digest
+from kvstore.agent.last_known import LastKnown
 from kvstore.atomic_file import replace_file
 from kvstore.errors import ConfigError
 from wal.durability import sync_directory
@@ -23,7 +24,7 @@ _ADDRESS: Final = "address"
 
 
 class SavedCheck(msgspec.Struct):
-    """A check and its last published result."""
+    """A check and its last result."""
 
     definition: CheckDefinition
     status: CheckStatus
@@ -40,6 +41,7 @@ class SavedService(msgspec.Struct):
     lease: int
     node: str = ""
     is_drained: bool = False
+    rejection: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def last_address(path: Path) -> str | None:
@@ -89,6 +91,10 @@ class DataDirectory:
         except OSError as error:
             raise ConfigError(f"cannot use {path}: {error.strerror}") from None
         return copies if is_enabled else None
+
+    def open_last_known(self) -> LastKnown:
+        """Return the problems that the last run knew of."""
+        return LastKnown(self._root / "last-known.json")
 
     def save_address(self, address: str) -> None:
         """Save the advertised address, for ``last_address``."""

@@ -33,6 +33,7 @@ class MonitoringEndpoints:
                 "copies": len(status.ages),
                 "copy_age_seconds": max((age for age, _ in status.ages), default=0),
                 "unreadable_documents": status.unreadable,
+                "idle_copies": status.idle,
             }
         )
 

@@ -13,6 +13,7 @@ from kvstore.agent.cluster import QUORUM_SECONDS, SERVICES, Cluster, Range, Snap
 from kvstore.agent.errors import AgentError, is_denied
 from kvstore.agent.indexes import Indexes, digest
 from kvstore.agent.kept import KeptInstances
+from kvstore.agent.last_known import LastKnown
 from kvstore.agent.request import Call
 from kvstore.agent.watches import Watches
 from kvstore.client import is_transient
@@ -27,7 +28,6 @@ JITTER: Final = 1 / 16
 BLOCKED_MAX: Final = 20_000
 POLL_SECONDS: Final = 2.0
 """The interval between reads of a result that can change without an event in the watched range."""
-STATUSES_MAX: Final = 100_000
 UNKNOWN_CONTACT_MS: Final = 365 * 86_400_000
 """The ``X-Consul-LastContact`` without a quorum, when the age of a member's data is unknown.
 
@@ -40,6 +40,8 @@ SPRING_EMPTY_SECONDS: Final = 1.0
 Spring watches its four prefixes in turn, and most are empty. In Consul, those respond after any
 write to the store. Waiting for each of them would delay a refresh by up to 165 seconds.
 """
+
+_STOPPING: Final = "the agent is stopping; retry when it is up"
 
 
 class Query(NamedTuple):
@@ -77,25 +79,49 @@ class _Result(NamedTuple):
 class Queries:
     """Runs queries. Those that start together with the same token share one read."""
 
-    def __init__(self, cluster: Cluster, indexes: Indexes, kept: KeptInstances) -> None:
+    def __init__(
+        self, cluster: Cluster, indexes: Indexes, kept: KeptInstances, last_known: LastKnown
+    ) -> None:
         self._kept = kept
         self._cluster = cluster
         self._indexes = indexes
         self._watches = Watches(cluster)
         self._pending: dict[tuple[object, ...], asyncio.Task[_Result]] = {}
         self._random = random.Random()
-        self._statuses: dict[bytes, str] = {}
-        """The last known status of each checked instance, for reads without a quorum."""
+        self._last_known = last_known
+        self._running: set[asyncio.Timeout] = set()
+        """A timeout for each query in flight, with which ``close`` interrupts it."""
         self._blocked = 0
         self._is_closing = False
 
     async def close(self) -> None:
-        """Make blocking queries respond now."""
+        """Fail the queries in flight, and reject new ones."""
         self._is_closing = True
+        for timeout in self._running:
+            timeout.reschedule(0)
         await self._watches.close()
 
     async def respond(self, call: Call, query: Query) -> web.Response:
-        """Respond once the index exceeds the request's ``index``, or its ``wait`` has passed."""
+        """Respond once the index exceeds the request's ``index``, or its ``wait`` has passed.
+
+        A stopping agent responds with 503. After a result, clients such as fabio send further
+        requests, and drop the services that they then cannot read.
+        """
+        if self._is_closing:
+            raise AgentError(_STOPPING, 503)
+        timeout = asyncio.timeout(None)
+        self._running.add(timeout)
+        try:
+            async with timeout:
+                return await self._respond(call, query)
+        except TimeoutError:
+            if not timeout.expired():
+                raise
+            raise AgentError(_STOPPING, 503) from None
+        finally:
+            self._running.remove(timeout)
+
+    async def _respond(self, call: Call, query: Query) -> web.Response:
         # Spring sends -1 until it has an index.
         index = 0 if call.text("index") == "-1" else call.number("index") or 0
         seconds = min(call.seconds("wait") or WAIT_SECONDS, WAIT_SECONDS_MAX)
@@ -111,7 +137,7 @@ class Queries:
         deadline = started + seconds * (1 + self._random.random() * JITTER)
         first = result.consul_index
         # A result that changes is sent even to a client whose index is from a former cluster.
-        while first == result.consul_index <= index and now() < deadline and not self._is_closing:
+        while first == result.consul_index <= index and now() < deadline:
             await self._block(call.token, query, result, deadline)
             result = await self._read(call.token, query, stale=stale)
         headers = {
@@ -197,11 +223,9 @@ class Queries:
             return snapshot
         if has_quorum:
             statuses = await self._cluster.statuses(token, keys, snapshot.revision)
-            if len(self._statuses) > STATUSES_MAX:
-                self._statuses.clear()
-            self._statuses |= statuses
+            self._last_known.note_statuses(statuses)
         else:
-            statuses = {key: self._statuses.get(key, UNCHECKED) for key in keys}
+            statuses = {key: self._last_known.status(key) for key in keys}
         return snapshot._replace(statuses=statuses, is_polled=True)
 
     async def _snapshot(

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 from weakref import WeakValueDictionary
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kvstore.agent.checks import Check
@@ -109,7 +110,7 @@ class LocalService:
             SavedCheck(each.definition, each.state.status, each.state.output)
             for each in self.checks.values()
         ]
-        fields = self.token, self.lease, self.node.name, self.is_drained
+        fields = self.token, self.lease, self.node.name, self.is_drained, self.rejection or UNSET
         return SavedService(1, self.definition, checks, *fields)
 
 
@@ -129,6 +130,7 @@ class Registry:
             service = LocalService(node, saved.service, saved.token, lease)
             service.saved, service.is_restored = saved, True
             service.is_drained, service.revision = saved.is_drained, 1
+            service.rejection = "" if saved.rejection is UNSET else saved.rejection
             for each in saved.checks:
                 service.checks[each.definition.CheckID] = self._check(saved.service.ID, each)
             self._start(service, service.checks.values())
@@ -139,6 +141,12 @@ class Registry:
         for service in self.services.values():
             self._stop(service)
         await asyncio.gather(*tasks, return_exceptions=True)
+        for service in list(self.services.values()):
+            if (record := service.record()) != service.saved:
+                try:
+                    await asyncio.to_thread(self._directory.save, record)
+                except OSError as error:
+                    log.warning("cannot save service %r: %s", service.definition.ID, error)
 
     def replace_token(self, old: str, new: str) -> None:
         """Maintain the registrations of a rotated token with its successor."""
@@ -335,24 +343,33 @@ class Registry:
                         log.warning("deregistering %r, which stayed critical", service_id)
                         await self._remove(service.token, service)
                         return
-                    await self._publish(service, RENEWAL_SECONDS)
-                    await self._save(service)
+                    await self._publish_and_save(service)
                 if service.problem:
                     log.info("service %r is up to date again", service_id)
-                service.problem = service.rejection = ""
+                service.problem = ""
             except (KvError, OSError, AgentError) as error:
                 if service.problem != str(error):
                     log.warning("cannot maintain service %r: %s", service_id, error)
                 service.problem = str(error)
-                if isinstance(error, KvError) and not is_transient(error):
-                    service.rejection = str(error)
             seconds = jittered(RETRY_SECONDS) if service.problem else RENEWAL_SECONDS
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
                     await service.changed.wait()
 
+    async def _publish_and_save(self, service: LocalService) -> None:
+        """Save a service even if publishing fails, so that a restart does not revive its checks."""
+        try:
+            await self._publish(service, RENEWAL_SECONDS)
+        except KvError as error:
+            if not is_transient(error):
+                service.rejection = str(error)
+            await self._save(service)
+            raise
+        service.rejection = ""
+        await self._save(service)
+
     async def _save(self, service: LocalService) -> None:
-        """Save a service that was just published, and keep publishing it while the disk hangs."""
+        """Save a service if it has changed, and keep publishing it while the disk hangs."""
         record = service.record()
         if record == service.saved:
             return

@@ -52,7 +52,8 @@ _RENEWALS: Final = (
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 HEADER_BYTES_MAX: Final = 32 * 1024
 CONNECTIONS_MAX: Final = 20_000
-SHUTDOWN_SECONDS: Final = 3.0
+SHUTDOWN_SECONDS: Final = 0.5
+"""aiohttp waits twice this long for requests in flight, while no other client can connect."""
 
 _FEATURES: Final = {
     "/v1/session": ("sessions and locks", "use 'kvstore lock' or an etcd client"),
@@ -283,7 +284,9 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         directory.save_address(settings.node.address)
         copies = directory.open_copies(is_enabled=settings.keeps_copies)
         members = Members(cluster.urls, cluster.tls, cluster.tracker)
-        keeper = CopyKeeper(members, copies, default_token)
+        last_known = directory.open_last_known()
+        stack.push_async_callback(last_known.close)
+        keeper = CopyKeeper(members, copies, default_token, last_known)
         stack.push_async_callback(keeper.close)
         tokens = partial(_known_tokens, settings, default_token, members, cluster)
         stack.callback(asyncio.create_task(MemberChecks(members, tokens).run()).cancel)
@@ -295,7 +298,7 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         default_token.on_rotation.append(registry.replace_token)
         kept = KeptInstances(cluster, registry.passes)
         stack.push_async_callback(kept.close)
-        queries = Queries(cluster, indexes, kept)
+        queries = Queries(cluster, indexes, kept, last_known)
         routes = [
             *MonitoringEndpoints(keeper).routes,
             *KeyEndpoints(cluster, queries).routes,
@@ -307,7 +310,6 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         application.router.add_route("*", r"/{path:[\s\S]*}", router.handle)
         application.on_response_prepare.append(_forbid_caching)
         application.on_shutdown.append(lambda _: config.disconnect())
-        application.on_shutdown.append(lambda _: queries.close())
         log.addFilter(_omits_request)
         runner = web.AppRunner(
             application, handler_cancellation=True, shutdown_timeout=SHUTDOWN_SECONDS
@@ -323,6 +325,8 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         )
         stack.push_async_callback(listener.wait_closed)
         stack.callback(listener.close)
+        # This runs first, so that no query gets a result after the listener has closed.
+        stack.push_async_callback(queries.close)
         try:
             await listener.open((settings.host, settings.port))
         except OSError as error:

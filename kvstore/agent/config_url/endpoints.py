@@ -107,14 +107,15 @@ class ConfigEndpoints:
         fetch = asyncio.create_task(self._keeper.fetch(read, read.upstream))
         try:
             await asyncio.wait([fetch], timeout=FALLBACK_SECONDS)
-            if not _has_reply(fetch):
+            # A stopping agent cannot reach the members, which may well have a newer document.
+            if not _has_reply(fetch) and not self._members.is_closed:
                 copy = await self._keeper.load(read)
                 if copy is not None and not _has_reply(fetch):
                     self._keeper.note_outage(f"no response within {FALLBACK_SECONDS} s")
                     return _stale(copy, "no member can serve the request")
             reply = await fetch
         except UnavailableError as error:
-            if read.is_conditional or not read.is_kept:
+            if read.is_conditional or not read.is_kept or self._members.is_closed:
                 raise
             return _unavailable(error, self._why_no_copy(read))
         finally:

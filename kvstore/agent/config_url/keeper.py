@@ -27,6 +27,7 @@ from kvstore.agent.config_url.members import (
 from kvstore.agent.config_url.position import read_position
 from kvstore.agent.config_url.read import Read, refresh_request, without_parameter
 from kvstore.agent.default_token import DefaultToken
+from kvstore.agent.last_known import LastKnown
 from kvstore.documents.keys import describe_empty_layers
 from kvstore.errors import Code
 
@@ -52,11 +53,13 @@ class Status(NamedTuple):
     Attributes:
         ages: Each copy's age in seconds, and whether the agent keeps it current.
         unreadable: The number of copies in use whose document the members cannot build.
+        idle: The number of copies that no caller has read since the start.
         is_outage: Whether no member served the last request.
     """
 
     ages: list[tuple[int, bool]]
     unreadable: int
+    idle: int
     is_outage: bool
 
 
@@ -67,17 +70,22 @@ class CopyKeeper:
         members: The members, which ``close`` disconnects from.
         copies: The copies, or None to keep none.
         default_token: Its copies follow it when it is rotated.
+        last_known: Remembers an outage across a restart.
     """
 
     def __init__(
-        self, members: Members, copies: Copies | None, default_token: DefaultToken
+        self,
+        members: Members,
+        copies: Copies | None,
+        default_token: DefaultToken,
+        last_known: LastKnown | None = None,
     ) -> None:
         self._members = members
         self._copies = copies
         self._default_token = default_token
         self._disk = ThreadPoolExecutor(1, "copies")
         self._next_disk_warning = 0.0
-        self._is_outage = False
+        self._last_known = last_known or LastKnown()
         self._random = random.Random()
         self._in_use: dict[str, Subject] = {}
         """The copies that callers have read since the start, by file name. The others are *idle*:
@@ -101,13 +109,14 @@ class CopyKeeper:
     def status(self) -> Status:
         """Return the state of the copies, without waiting for the disk."""
         if self._copies is None:
-            return Status([], 0, self._is_outage)
+            return Status([], 0, 0, self._last_known.is_outage)
         ages = self._copies.ages()
         defaults = set(self._copies.names_of(self._default_token.current()))
         refreshed = self._in_use.keys() | (defaults - self._unreadable.keys())
         unreadable = ages.keys() & self._in_use.keys() & self._unreadable.keys()
         labeled = [(age, name in refreshed) for name, age in ages.items()]
-        return Status(labeled, len(unreadable), self._is_outage)
+        idle = ages.keys() - self._in_use.keys()
+        return Status(labeled, len(unreadable), len(idle), self._last_known.is_outage)
 
     async def close(self) -> None:
         """Disconnect, and finish writing the copies."""
@@ -121,8 +130,8 @@ class CopyKeeper:
 
     def note_outage(self, reason: str) -> None:
         """Log the start of an outage."""
-        if not self._is_outage and not self._members.is_closed:
-            self._is_outage = True
+        if not self._last_known.is_outage and not self._members.is_closed:
+            self._last_known.note_outage(is_outage=True)
             log.warning("no member serves configuration; readers get copies or 503: %s", reason)
 
     # --- callers' requests ------------------------------------------------------------------------
@@ -194,8 +203,8 @@ class CopyKeeper:
         except UnavailableError as error:
             self.note_outage(str(error))
             raise
-        if self._is_outage:
-            self._is_outage = False
+        if self._last_known.is_outage:
+            self._last_known.note_outage(is_outage=False)
             log.info("the members serve configuration again")
         return reply
 
@@ -330,6 +339,10 @@ class CopyKeeper:
         # A round that ends early must not always skip the same copies.
         self._random.shuffle(sources)
         await self._refresh_all(sources)
+        if self._last_known.is_outage and not sources:
+            # After a restart, no copy may be in use whose refresh would notice the outage's end.
+            with suppress(UnavailableError):
+                await self._send(AUTH_STATUS, None, is_required=False)
 
     async def _refresh_all(self, sources: Sequence[Source]) -> None:
         """Refresh copies one at a time, so that an agent never causes a burst of requests."""

@@ -11,8 +11,8 @@ import asyncio
 import math
 import random
 import ssl
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -136,6 +136,7 @@ class Members:
         self._probe: asyncio.Task[None] | None = None
         self._random = random.Random()
         self._slow_url, self._slow_until = "", -math.inf
+        self._responses: set[aiohttp.ClientResponse] = set()
         self._session = aiohttp.ClientSession(
             # The agent limits its clients' connections, and a poll must not wait for another one.
             connector=tcp_connector(connections_max=0),
@@ -150,6 +151,9 @@ class Members:
 
     async def close(self) -> None:
         """Close all connections, which fails the requests in flight."""
+        # Closing the session alone would leave the readers of bodies waiting.
+        for response in self._responses:
+            response.close()
         await self._session.close()
         for task in (self._member_check, self._probe):
             if task is not None:
@@ -324,12 +328,13 @@ class Members:
         except (aiohttp.ClientError, OSError) as error:
             return _describe(error)
 
-    def _open(
+    @asynccontextmanager
+    async def _open(
         self, url: str, request: Request, wait_seconds: float = 0.0
-    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
         if self.is_closed:
             raise aiohttp.ClientConnectionError("the agent is stopping")
-        return self._session.request(
+        async with self._session.request(
             request.method,
             URL(url.rstrip("/") + request.target, encoded=True),
             headers=request.headers,
@@ -339,7 +344,12 @@ class Members:
             timeout=aiohttp.ClientTimeout(
                 sock_connect=RESPONSE_SECONDS, sock_read=wait_seconds + STREAM_SILENCE_SECONDS
             ),
-        )
+        ) as response:
+            self._responses.add(response)
+            try:
+                yield response
+            finally:
+                self._responses.remove(response)
 
 
 async def _read_reply(url: str, response: aiohttp.ClientResponse, *, has_waited: bool) -> Reply:

@@ -50,7 +50,7 @@ def test_registrations_survive_restarts_and_expire_without_the_agent(
     waiting = api.start("GET", f"health/service/web?passing&index={before.consul_index}")
     api.get("kv/anything")
     assert agent.stop() == 0
-    assert finish(waiting).body == before.body
+    assert finish(waiting).status == 503
     modes = {stat.S_IMODE(p.stat().st_mode) for p in (agent.data_dir, *agent.data_dir.rglob("*"))}
     assert modes == {0o600, 0o700}
     agent.start()

@@ -53,7 +53,9 @@ class ClusterModel:
         assert wait is None
         if self.health == "down":
             raise UnavailableError("connection refused")
-        access = self.data.tokens.get(request.headers["Authorization"].removeprefix("Bearer "))
+        access = self.data.tokens.get(
+            request.headers.get("Authorization", "").removeprefix("Bearer ")
+        )
         if self.health == "leaderless" or access in (None, "revoked"):
             return _error(401)
         if request.target == AUTH_STATUS.target:

@@ -224,6 +224,7 @@ async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
     await agent.close()
     assert kinds == ({"json": "true", "yaml": "idle"} if is_default else {"json": "true"})
     assert status.unreadable == 1
+    assert status.idle == 1
     assert sorted(is_refreshed for _, is_refreshed in status.ages) == [False, True]
 
 
