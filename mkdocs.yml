@@ -89,6 +89,7 @@ nav:
       - Upgrading:
           - docs/operations/upgrades.md
           - docs/reference/versions.md
+          - Upgrade notes: docs/reference/older-versions.md
           - Changelog: CHANGELOG.md
       - Migration:
           - docs/guides/migrating.md

@@ -29,7 +29,8 @@ def prose(page: Path) -> str:
 @functools.cache
 def anchors(page: Path) -> set[str]:
     headings = re.findall(r"(?m)^#+ (.*)", prose(page))
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    slugs = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return slugs | set(re.findall(r'<a id="([\w-]+)">', prose(page)))
 
 
 def resolves(link: str, source: Path = ROOT / "README.md") -> bool:
