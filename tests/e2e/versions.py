@@ -34,6 +34,7 @@ FORMER = {
     "461ea0cd": 8,
     "9f9a255b": 8,
     "33da7cf8": 8,
+    "eea3f83f": 8,
 }
 """The commits to upgrade from, oldest first, and their state formats."""
 *OLDER_RELEASES, PREVIOUS_RELEASE = FORMER

@@ -17,7 +17,7 @@ class Intended(NamedTuple):
     added: str = ""
 
 
-CORRECTED_STEPS: Final[dict[str, dict[str, str]]] = {"33da7cf8": {}}
+CORRECTED_STEPS: Final[dict[str, dict[str, str]]] = {"eea3f83f": {}}
 """The steps of ``test_lifecycles.py`` that a release got wrong, and their correct results."""
 
 _NO_GATEWAYS: Final = Intended(
@@ -59,4 +59,5 @@ INTENDED: Final[dict[str, list[Intended]]] = {
     "461ea0cd": [_NO_GATEWAYS],
     "9f9a255b": [_NO_GATEWAYS],
     "33da7cf8": [_NO_GATEWAYS],
+    "eea3f83f": [],
 }

@@ -5,7 +5,7 @@
 - ``first``: log 1, snapshot file 1, state 2, commands 1 and 2. Revisions have no timestamps.
 - ``second`` and ``third``: the same, but with state 3, which adds timestamps.
 - ``fourth`` to ``seventh``: states 4 to 7. ``eighth`` and ``ninth`` have state 7 too.
-- ``tenth`` to ``thirteenth``: state 8.
+- ``tenth`` to ``fourteenth``: state 8.
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ HAS_TIMES = {
     "eleventh": True,
     "twelfth": True,
     "thirteenth": True,
+    "fourteenth": True,
 }
 
 

@@ -10,9 +10,9 @@ From the repository root::
 and everything a client read from both. ``first`` comes from ccf8c53, ``second`` from de7dd6f,
 ``third`` from b1a53b3, ``fourth`` from 8d448ae9, ``fifth`` from 55abdc3f, ``sixth`` from
 9e9facf2, ``seventh`` from a65fbefd, ``eighth`` from 85b42300, ``ninth`` from 3d5b0532,
-``tenth`` from aaf8a96c, ``eleventh`` from 461ea0cd, ``twelfth`` from 9f9a255b, and
-``thirteenth`` from 33da7cf8. Each release gets an archive and a row in ``test_former_formats.py``.
-The log is zero-padded, so it needs compression.
+``tenth`` from aaf8a96c, ``eleventh`` from 461ea0cd, ``twelfth`` from 9f9a255b,
+``thirteenth`` from 33da7cf8, and ``fourteenth`` from eea3f83f. Each release gets an archive and a
+row in ``test_former_formats.py``. The log is zero-padded, so it needs compression.
 """
 
 from __future__ import annotations
