@@ -114,6 +114,7 @@ nav:
           - docs/reference/python-client.md
           - Metrics: docs/reference/metrics.md
           - docs/reference/members.md
+          - docs/reference/restarts.md
           - docs/reference/authentication.md
           - docs/reference/documents.md
           - docs/reference/ways.md

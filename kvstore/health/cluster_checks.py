@@ -362,8 +362,7 @@ def _backups(cluster: ClusterHealth) -> Iterator[Problem]:
         is_critical = seconds > BACKUP_CRITICAL_SECONDS
         title = f"The last backup was downloaded {format_duration(seconds)} ago"
     else:
-        # Members forget earlier backups when they restart.
-        seconds = min([each.up_seconds or 0.0 for each in reachable], default=0.0)
+        seconds = backups_known_seconds(reachable)
         if seconds <= BACKUP_CRITICAL_SECONDS:
             return
         title = f"No backup has been taken for {format_duration(seconds)}"
@@ -379,10 +378,16 @@ def _backups(cluster: ClusterHealth) -> Iterator[Problem]:
     )
 
 
+def backups_known_seconds(members: Sequence[MemberHealth]) -> float:
+    """Return for how long these members would know of any backup."""
+    known = [each.backups_known_seconds or each.up_seconds or 0.0 for each in members]
+    return min(known, default=0.0)
+
+
 def unknown_backups(cluster: ClusterHealth) -> str:
-    """Return a caveat if members are down, since only the source of a backup knows of it."""
+    """Return a caveat if members are down, since their last backup may not have been copied."""
     names = [member.display_name for member in cluster.members if not member.reachable]
-    return f" Backups taken from {listed(names)} (unreachable) are not counted." if names else ""
+    return f" Backups taken from {listed(names)} (unreachable) may be missing." if names else ""
 
 
 def _elections(cluster: ClusterHealth) -> Iterator[Problem]:

@@ -156,8 +156,10 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         alarms: Its active alarms: ``NOSPACE`` or ``CORRUPT``.
         certificates: The certificates that it serves.
         client_certificates: The first few client certificates in use, soonest expiry first.
-        backup_age_seconds: Time since a client last downloaded a complete backup from it; None if
-            none has since it started. It cannot tell whether the client saved that backup.
+        backup_age_seconds: Time since a client last downloaded a complete backup from any member;
+            None if it knows of none. It cannot tell whether the client saved that backup.
+        backups_known_seconds: How long the members have kept track of backups, across rolling
+            restarts. None before version 0.13.0, which knew only its own since it started.
         tokens: The first few tokens in use that expire, soonest first.
         plaintext_urls: The client and peer URLs beyond loopback on which it listens without TLS.
         open_client_urls: Its client URLs beyond loopback that require no credentials.
@@ -180,8 +182,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         startup_errors: Why its next start would reject its keys, certificates or configuration.
         peer_url_error: Why peers cannot reach it at its registered URL, or empty.
         disk_full_error: Set while its disk is full. Without a NOSPACE alarm, it is not replicating.
-        compaction_age_seconds: Time since it last applied a compaction; None if it has not since it
-            started.
+        compaction_age_seconds: Time since the last compaction; None if it knows of none.
         started_unix_seconds: When its process started; distinguishes processes with one member ID.
         is_restored: Whether a restore or a recovery created its data directory.
         settings: Empty for version 0.1.0.
@@ -225,6 +226,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     certificates: tuple[Certificate, ...] = ()
     client_certificates: tuple[ClientCertificate, ...] = ()
     backup_age_seconds: float | None = None
+    backups_known_seconds: float | None = None
     clock_seconds: float | None = None
     up_seconds: float | None = None
     tokens: tuple[TokenExpiry, ...] = ()

@@ -5,6 +5,7 @@ from typing import Final
 
 from kvstore.health.cluster_checks import (
     BACKUP_CRITICAL_SECONDS,
+    backups_known_seconds,
     prefix_quotas,
     quota_finding,
     unknown_backups,
@@ -60,7 +61,7 @@ def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:
 def _no_backup(cluster: ClusterHealth, members: list[MemberHealth]) -> Iterator[Problem]:
     if any(member.backup_age_seconds is not None for member in members):
         return
-    if min(member.up_seconds or 0.0 for member in members) > BACKUP_CRITICAL_SECONDS:
+    if backups_known_seconds(members) > BACKUP_CRITICAL_SECONDS:
         # After this long, the cluster checks report it as a problem instead.
         return
     yield warning(

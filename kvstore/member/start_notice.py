@@ -20,9 +20,14 @@ async def wait_started(node: Node) -> None:
     """Wait until a member serves requests, and then until it is linked with every running voter.
 
     A script that restarts a member may run ``doctor`` or stop the next member as soon as the start
-    has ended. Both need those links.
+    has ended. Both need those links, and the notes that the member copies over them.
     """
     await node.ready.wait()
+    await _wait_linked(node)
+    await node.notes.wait_copied()
+
+
+async def _wait_linked(node: Node) -> None:
     # Unlike a future, a queue accepts a reply that arrives after the timeout.
     problems: asyncio.Queue[str] = asyncio.Queue()
     problem = ""

@@ -98,7 +98,8 @@ class ExpiriesResponse(Record):
         removed: The keys of those that were drained, deregistered, replaced or revoked.
         kept: The instances that gateways keep.
         known_since: The member knows all expiries after this revision.
-        failed: For each service, the key of the last instance whose program failed.
+        failed: For each service, the key of the last instance whose program failed. If the
+            prefix is the key of an expired instance that cannot be kept, it is listed too.
     """
 
     header: ResponseHeader | None = None

@@ -18,6 +18,7 @@ from kvstore.member.metrics import (
     peers,
     process,
     rollouts,
+    services,
     snapshots,
     storage,
     watches,
@@ -113,5 +114,6 @@ def of_node(node: Node) -> Metrics:
     )
     census = rollouts.Census(lambda: node.view.machine.store)
     metrics.add(rollouts.METRICS, lambda: census)
+    metrics.add(services.METRICS, lambda: services.Parts(node.view.machine, node.credential_time()))
     metrics.add(process.METRICS, process.sampler())
     return metrics

@@ -19,6 +19,7 @@ from kvstore.member.node.auth_worker import AuthWorker, new_tokens
 from kvstore.member.node.formatting import replacement_advice
 from kvstore.member.node.identity import MemberIdentity
 from kvstore.member.node.layers import Coordination, Maintenance, Replication, Storage
+from kvstore.member.node.maintenance.cluster_health import HEALTH_CALL
 from kvstore.member.node.maintenance.memory_budget import (
     catch_up_bytes,
     fit_quota,
@@ -26,6 +27,7 @@ from kvstore.member.node.maintenance.memory_budget import (
     tail_bytes,
 )
 from kvstore.member.node.maintenance.replica_memory import ReplicaMemory
+from kvstore.member.node.peer_notes import PeerNotes
 from kvstore.member.node.startup.publish import publish_member
 from kvstore.member.node.storage import bootstrap
 from kvstore.member.node.storage.data_dir import begin_log
@@ -172,6 +174,10 @@ class Node:
         storage.snapshots.memory_bytes_max = states_bytes(environment.memory_limit)
         core.wire(storage.snapshots)
         self.coordination = Coordination(config, core, storage, recovery.bootstrap_info, rng)
+        self.notes = PeerNotes(self.view, self.peers, self.round_robin)
+        self.notes.share("upkeep", storage.health_sampler.upkeep.topic(HEALTH_CALL))
+        self.notes.share("learners", self.coordination.cluster_health.learners_topic())
+        self.coordination.peer_handler.link_observers.append(self.notes.on_link)
         self.maintenance = Maintenance(
             config,
             core,
@@ -202,6 +208,7 @@ class Node:
         # The snapshot may include deleted users or changed passwords.
         self.tokens.clear()
         self.proposals.forget_applied(machine.origins.has_applied)
+        self.notes.pull_again()
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -287,6 +294,8 @@ class Node:
         if not self.failed.done():
             await self.coordination.transfer.hand_over()
             await self._wait(lambda: not self.proposals and not self.reads, DRAIN_SECONDS_MAX)
+            await self.notes.hand_over()
+        await self.notes.stop()
         self.driver.stop()
         self.proposals.fail_all(ErrorKind.STOPPED)
         self.reads.fail_all(ErrorKind.STOPPED)

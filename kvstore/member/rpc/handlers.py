@@ -15,6 +15,7 @@ from kvstore.member.rpc.credentials.sessions import Sessions
 from kvstore.member.rpc.credentials.tokens import ServiceTokens
 from kvstore.member.rpc.discovery.drain_status import DrainHandlers
 from kvstore.member.rpc.discovery.lookup import LookupHandlers
+from kvstore.member.rpc.discovery.service_notes import ServiceNotes
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.documents.explain import ExplainHandlers
 from kvstore.member.rpc.documents.handlers import DocumentHandlers
@@ -112,7 +113,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         layer_cache_bytes(node.memory_limit),
     )
     documents = Documents(access, checker, tasks)
-    registry = ReaderRegistry(access, node.view, node.peers, node.credential_time)
+    registry = ReaderRegistry(access, node.view, node.peers, node.notes, node.credential_time)
     reports = ReportIndex(access, node.hub)
     instance_readers = InstanceReaders(access, reports)
     readers = ReaderHandlers(access, registry, instance_readers, documents, tasks)
@@ -128,6 +129,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     waiters = LockWaiters(backend, kv, lease, watch, node.replication.internal_proposals)
     node.before_stop.append(waiters.stop)
     statuses = Statuses(backend)
+    node.notes.share("services", ServiceNotes(node.view).topic())
     rollouts = RolloutHandlers(
         access, node.hub, reports, watch, kv, policies, statuses.states, tasks.deliveries
     )
@@ -168,7 +170,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         scheduler,
         TopHandlers(backend, scheduler),
         DrainHandlers(backend),
-        LookupHandlers(access, kv, tasks, statuses),
+        LookupHandlers(access, kv, tasks, statuses, node.notes),
     )
 
 
@@ -177,12 +179,13 @@ def _create_authorizer(node: Node) -> Authorizer:
     issuers = IssuerVerifier(node.view, node.credential_time, sessions)
     node.storage.health_sampler.issuer_failures = issuers.failures
     node.before_stop.append(issuers.stop)
+    last_use = LastUse(node.view, node.peers, node.notes, node.credential_time)
     return Authorizer(
         node.view,
         node.reads,
         node.coordination.revocations,
         node.tokens,
-        ServiceTokens(LastUse(node.view, node.peers), node.credential_time, node.secret_rng),
+        ServiceTokens(last_use, node.credential_time, node.secret_rng),
         issuers,
         node.auth_worker,
         node.credential_time,

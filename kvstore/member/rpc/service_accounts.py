@@ -121,7 +121,7 @@ class CredentialHandlers:
         def caught_up(_: object) -> None:
             last_use.merge(partial(self._auth.read, request, caller, reply, response))
 
-        # The merge keeps only the tokens that this member knows.
+        # Only an authorized caller may cause calls to the peers.
         self._auth.read(
             request, caller, forward_errors(caught_up, reply), lambda _: t.TokenListResponse()
         )

@@ -222,6 +222,7 @@ class SnapshotLoader:
         machine.roster.version = head.roster_version
         machine.auth.restored(head.auth_revision, enabled=head.auth_enabled)
         machine.expiries.since = machine.store.revision
+        machine.failures.clearing_index = head.index
         if machine.policies.revision:
             # A snapshot does not say at which revisions its policies changed.
             machine.policies.timeline.add(b"", head.revision)

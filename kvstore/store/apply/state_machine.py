@@ -340,7 +340,7 @@ class StateMachine(ReplicatedState):
             return None
         response = compare_and_set(self.store, self.lessor, body)
         if self.store.dirty:
-            self.failures.on_publish(self.store, self._publish_one())
+            self.failures.on_publish(self.store, self._publish_one(), self.applied_index + 1)
         return response
 
     def _apply_sliced(
@@ -407,7 +407,7 @@ class StateMachine(ReplicatedState):
         deleted = yield from delete_range(self.store, self.lessor, request, self._budget)
         yield from self._publish()
         self.expiries.on_delete(request, self.store.revision)
-        self.failures.on_delete(request)
+        self.failures.on_delete(request, self.applied_index + 1)
         return DeleteRangeResponse(None, len(deleted), deleted if request.prev_kv else [])
 
     def _txn(self, request: TxnRequest) -> Sliced[TxnResponse]:
@@ -433,7 +433,7 @@ class StateMachine(ReplicatedState):
         store = self.store
         if store.unpublished_count < 2:
             if store.dirty:
-                self.failures.on_publish(store, self._publish_one())
+                self.failures.on_publish(store, self._publish_one(), self.applied_index + 1)
             return
         self.effects_hash, records = yield from extend_by_unpublished(
             self.effects_hash, store, self._budget, self._limits.watch_records_max
@@ -445,7 +445,7 @@ class StateMachine(ReplicatedState):
             self._hub.publish_range(store.revision)
         else:
             self._hub.publish(store.revision, records)
-            self.failures.on_publish(store, records)
+            self.failures.on_publish(store, records, self.applied_index + 1)
 
     # --- leases -----------------------------------------------------------------------------------
 
@@ -465,7 +465,9 @@ class StateMachine(ReplicatedState):
             return None
         for lease_id in matching_leases(self.lessor, request.ids, request.granted):
             lease = self.lessor.leases[lease_id]
-            self.expiries.on_expiry(self.store, lease, self.lessor.attached(lease_id))
+            keys = self.lessor.attached(lease_id)
+            self.expiries.on_expiry(self.store, lease, keys)
+            self.failures.on_expiry(self.store, keys)
             yield from self._revoke_lease(lease_id)
             if self._budget.spent():
                 yield

@@ -360,7 +360,7 @@ def test_alarms_come_from_the_most_recent_state(current: Any, stale: Any) -> Non
 
 
 def test_backup_warnings_name_the_members_that_could_not_be_asked() -> None:
-    caveat = "Backups taken from n3 (unreachable) are not counted."
+    caveat = "Backups taken from n3 (unreachable) may be missing."
     old = [a_member(each, backup_age_seconds=2.0 * DAY) for each in (1, 2)]
     assert problems(a_cluster(*old, down(3)))[0].advice.endswith(caveat)
     none = [a_member(each, backup_age_seconds=None, up_seconds=5.0) for each in (1, 2)]

@@ -20,6 +20,7 @@ from kvstore.health.readiness import member_problem
 from kvstore.health.setup_warnings import setup_warnings
 from kvstore.member.node.formatting import alarm_name
 from kvstore.member.node.maintenance.member_health import MemberHealthSampler
+from kvstore.member.node.peer_notes import Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.types import AlarmMember, Member
@@ -35,7 +36,7 @@ CHECK_SECONDS: Final = 5.0
 ERROR_CHARACTERS_MAX: Final = 1000
 """An error may quote the response of whatever listens at a peer URL."""
 
-_HEALTH: Final = "health.told"
+HEALTH_CALL: Final = "health.told"
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,6 +62,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(HealthReport).decode
 
+_LearnerAge = tuple[int, float]
 HealthReply = Callable[[ClusterHealth], None]
 ReadinessCheck = Callable[[Callable[[tuple[str, ...]], None]], None]
 
@@ -101,7 +103,7 @@ class ClusterHealthCollector:
         self._known_since: dict[tuple[int, bool], float] = {}
         """When each (member ID, is learner) pair was first seen."""
         self._next_check = 0.0
-        peers.serve(_HEALTH, self._on_request)
+        peers.serve(HEALTH_CALL, self._on_request)
         view.on_tick(self._tick)
 
     # --- tracking ---------------------------------------------------------------------------------
@@ -115,6 +117,22 @@ class ClusterHealthCollector:
         self._known_since = {each: self._known_since.get(each, now) for each in known}
         for member in set(self._silent_since) - set(map(int, members)):
             del self._silent_since[member]
+
+    def learners_topic(self) -> Topic[_LearnerAge]:
+        """Return the topic that keeps a restart from resetting a learner's wait."""
+        decode = msgspec.msgpack.Decoder(_LearnerAge).decode
+        return Topic(decode, self._learner_ages, self._merge_learner_age)
+
+    def _learner_ages(self, _since: float) -> list[_LearnerAge]:
+        now, known = self._view.now(), self._known_since.items()
+        return [(member, now - since) for (member, is_learner), since in known if is_learner]
+
+    def _merge_learner_age(self, note: _LearnerAge, _as_of: float) -> bool:
+        # The earliest time wins, so it must not move further back at each exchange.
+        (member, seconds), now = note, self._view.now()
+        known = self._known_since.get((member, True), now)
+        self._known_since[member, True] = min(known, now - seconds)
+        return True
 
     def on_link(self, member: int, *, up: bool) -> None:
         """Record when a peer became unreachable."""
@@ -203,7 +221,7 @@ class ClusterHealthCollector:
         self._waiting = {view.member_id, *others}
         for member in others:
             on_response = partial(self._on_response, member, view.now())
-            self._peers.call(member, _HEALTH, b"", CALL_SECONDS_MAX, on_response)
+            self._peers.call(member, HEALTH_CALL, b"", CALL_SECONDS_MAX, on_response)
         self._report(self._on_own_report)
 
     def _on_own_report(self, report: HealthReport) -> None:

@@ -23,6 +23,7 @@ from kvstore.member.config.server import ServerConfig, field_of
 from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.maintenance.build import BUILD
 from kvstore.member.node.maintenance.prefix_quotas import PrefixQuotas
+from kvstore.member.node.maintenance.upkeep import Upkeep
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.storage.bootstrap import layout
@@ -87,6 +88,7 @@ class MemberHealthSampler:
         issuer_failures: Returns the trusted issuers whose keys cannot be loaded.
         tokens: Returns the service tokens in use that expire, soonest first.
         prefix_quotas: Tracks the prefix quotas, and the writes that they reject.
+        upkeep: Tracks backups and compactions.
         startup_errors: Why the next start would reject the member's files.
         lags: On the leader, each follower's replication lag in entries at each sample.
     """
@@ -116,7 +118,6 @@ class MemberHealthSampler:
         self._disk = disk
         self._lane = lane
         self._hub = hub
-        self._exports = exports
         self._rebuild = rebuild
         self._scrub = scrub
         self._reencryption = reencryption
@@ -126,6 +127,7 @@ class MemberHealthSampler:
         self.issuer_failures: Callable[[], tuple[IssuerFailure, ...]] = tuple
         self.tokens: Callable[[], Sequence[TokenExpiry]] = tuple
         self.prefix_quotas = PrefixQuotas(view)
+        self.upkeep = Upkeep(view, exports)
         self.startup_errors: tuple[str, ...] = ()
         self.lags: dict[int, deque[int]] = {}
         self._started = view.now()
@@ -133,16 +135,11 @@ class MemberHealthSampler:
         self._slowest_syncs: deque[float] = deque(maxlen=SAMPLES_MAX - 1)
         self._next_sample = 0.0
         self._free_bytes: int | None = None
-        self._backups_total = 0
-        self._backup_at: float | None = None
-        self._compacted_revision = view.machine.store.compacted_revision
-        self._compaction_at: float | None = None
         view.on_tick(self._tick)
 
     # --- history ----------------------------------------------------------------------------------
 
     def _tick(self, now: float) -> None:
-        self._record_events(now)
         if now >= self._next_sample:
             self._next_sample = now + SAMPLE_SECONDS
             self._samples.append(self._sample(now))
@@ -150,15 +147,6 @@ class MemberHealthSampler:
             self._wal.reset_slowest_sync()
             self._record_lags()
             self._lane.submit(lambda: self._disk.free_bytes(self._directory), self._on_free_bytes)
-
-    def _record_events(self, now: float) -> None:
-        if self._exports.exported_total != self._backups_total:
-            self._backups_total = self._exports.exported_total
-            self._backup_at = now
-        compacted = self._view.machine.store.compacted_revision
-        if compacted != self._compacted_revision:
-            self._compacted_revision = compacted
-            self._compaction_at = now
 
     def _on_free_bytes(self, result: int | BaseException) -> None:
         self._free_bytes = None if isinstance(result, BaseException) else result
@@ -193,6 +181,7 @@ class MemberHealthSampler:
         before = _since(self._samples, sample, RATE_SECONDS)
         clients = None if self.clients is None else self.clients()
         outdated = self._reencryption.outdated
+        ages = self.upkeep.ages()
         return MemberHealth(
             id=f"{view.member_id:x}",
             role=view.role_name,
@@ -219,8 +208,9 @@ class MemberHealthSampler:
             ),
             startup_errors=self.startup_errors,
             issuer_failures=self.issuer_failures(),
-            backup_age_seconds=_age(self._backup_at, now),
-            compaction_age_seconds=_age(self._compaction_at, now),
+            backup_age_seconds=_rounded(ages.backup),
+            backups_known_seconds=_rounded(ages.backups_known),
+            compaction_age_seconds=_rounded(ages.compaction),
             up_seconds=round(now - self._started, 1),
             tokens=tuple(self.tokens()[:TOKENS_REPORTED_MAX]),
             plaintext_urls=self._exposure.plaintext,
@@ -271,8 +261,8 @@ def _shared_settings(config: ServerConfig) -> tuple[SettingValue, ...]:
     return tuple([SettingValue(flag=flag, value=value) for flag, value in values.items()])
 
 
-def _age(at: float | None, now: float) -> float | None:
-    return None if at is None else round(now - at, 1)
+def _rounded(seconds: float | None) -> float | None:
+    return None if seconds is None else round(seconds, 1)
 
 
 def _since(samples: Sequence[Sample], now: Sample, seconds: float = math.inf) -> Sample:

@@ -1,60 +1,80 @@
 """The approximate last use of each service token, which never goes through Raft.
 
-Each member records the uses that it sees, and merges those of its peers periodically and before a
-listing. The times therefore survive a rolling restart, but not an outage of all members.
+Each member records the uses that it sees, and copies those of its peers (``node/peer_notes.py``),
+also before a listing. The times therefore survive a rolling restart, but not an outage of all
+members.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
+from kvstore.member.node.peer_notes import PeerNotes, Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import PeerResponses, Peers
 
-MERGE_SECONDS: Final = 60.0
+PRUNE_SECONDS: Final = 60.0
 PEER_SECONDS_MAX: Final = 1.0
 
 _METHOD: Final = "auth.last_use"
-_decode: Final = msgspec.msgpack.Decoder(dict[bytes, float]).decode
+_Use: TypeAlias = tuple[bytes, float]
+"""A token's digest, and a Unix time."""
 
 
 class LastUse:
     """One member's record of token use.
 
+    Args:
+        wall_clock: Returns Unix time.
+
     Attributes:
         times: Unix times by token digest.
     """
 
-    def __init__(self, view: NodeStatus, peers: Peers) -> None:
+    def __init__(
+        self, view: NodeStatus, peers: Peers, notes: PeerNotes, wall_clock: Callable[[], float]
+    ) -> None:
         self._view = view
         self._peers = peers
-        self._next_merge = 0.0
+        self._wall_clock = wall_clock
+        self._next_prune = view.now() + PRUNE_SECONDS
         self.times: dict[bytes, float] = {}
         peers.serve(_METHOD, lambda _, reply: reply(msgspec.msgpack.encode(self.times)))
+        decode = msgspec.msgpack.Decoder(_Use).decode
+        notes.share("tokens", Topic(decode, self._used_since, self._merge_use, _METHOD, _uses_in))
         view.on_tick(self._tick)
 
     def merge(self, then: Callable[[], None]) -> None:
         """Merge the times of the peers that respond in time, and then call ``then``."""
 
         def responded(responses: PeerResponses) -> None:
-            known = [self.times]
             for response in responses.values():
                 if isinstance(response, bytes):
                     with suppress(msgspec.DecodeError):
-                        known.append(_decode(response))
-            self.times = {
-                digest: latest
-                for digest in self._view.machine.auth.services.by_digest
-                if (latest := max(times.get(digest, 0.0) for times in known))
-            }
+                        for use in _uses_in(response):
+                            self._merge_use(use)
             then()
 
         self._peers.call_each(self._view.others, _METHOD, b"", PEER_SECONDS_MAX, responded)
 
+    def _used_since(self, since: float) -> Iterable[_Use]:
+        oldest = self._wall_clock() - (self._view.now() - since)
+        return [(digest, time) for digest, time in self.times.items() if time >= oldest]
+
+    def _merge_use(self, use: _Use, _as_of: float = 0.0) -> bool:
+        digest, time = use
+        self.times[digest] = max(time, self.times.get(digest, 0.0))
+        return True
+
     def _tick(self, now: float) -> None:
-        is_needed = self._view.machine.auth.services.tokens and not self._view.is_leaderless
-        if is_needed and now >= self._next_merge:
-            self._next_merge = now + MERGE_SECONDS
-            self.merge(lambda: None)
+        """Forget the deleted tokens, but not at once: a starting member does not know them all."""
+        if now >= self._next_prune and not self._view.is_leaderless:
+            self._next_prune = now + PRUNE_SECONDS
+            known = self._view.machine.auth.services.by_digest
+            self.times = {digest: time for digest, time in self.times.items() if digest in known}
+
+
+def _uses_in(response: bytes) -> Iterable[_Use]:
+    return msgspec.msgpack.decode(response, type=dict[bytes, float]).items()

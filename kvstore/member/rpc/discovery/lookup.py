@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, KvError
+from kvstore.member.node.peer_notes import PeerNotes
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
@@ -41,7 +42,12 @@ class LookupHandlers:
     """
 
     def __init__(
-        self, access: SystemAccess, kv: KvHandlers, tasks: Tasks, statuses: Statuses
+        self,
+        access: SystemAccess,
+        kv: KvHandlers,
+        tasks: Tasks,
+        statuses: Statuses,
+        notes: PeerNotes,
     ) -> None:
         self._access = access
         self._backend = access.backend
@@ -52,7 +58,7 @@ class LookupHandlers:
         self._version: object = None
         self._timer: asyncio.TimerHandle | None = None
         self._statuses = statuses
-        self._summarizer = Summarizer(access, statuses)
+        self._summarizer = Summarizer(access, statuses, notes)
         self.verdicts = statuses.verdicts
         self.states = statuses.states
         self.admit = access.admit
@@ -120,8 +126,11 @@ class LookupHandlers:
         if not request.only_missing:
             verdicts = self.verdicts(revision, request.prefix, prefix_end(request.prefix))
             response.kept = list(verdicts.kept)
-            failures = backend.machine.failures.services.values()
-            response.failed = [each.key for each in failures if each.key.startswith(request.prefix)]
+            log, prefix = backend.machine.failures, request.prefix
+            response.failed = [e.key for e in log.services.values() if e.key.startswith(prefix)]
+            is_listed = prefix in (*response.failed, *(each.key for each in response.expired))
+            if prefix in log.expired and not (is_listed or self._access.store.get(prefix)):
+                response.failed.append(prefix)
         return response
 
     def summaries(

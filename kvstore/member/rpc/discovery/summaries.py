@@ -6,14 +6,14 @@ from typing import Final, TypeVar
 import msgspec
 
 from kvstore import types as t
+from kvstore.member.node.peer_notes import PeerNotes
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.discovery.statuses import Statuses
-from kvstore.member.rpc.records.departures import Departures
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import Visibility
-from kvstore.store.apply.expiries import Expiry
+from kvstore.store.apply import StateMachine
 from kvstore.store.apply.failures import Failure
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
@@ -30,6 +30,7 @@ from kvstore.types.service_health import (
     NEEDS_ATTENTION,
     READY,
     UNCHECKED,
+    service_prefix,
 )
 from kvstore.util.quoting import escape_text
 from kvstore.util.time_slicing import Budget, Sliced
@@ -98,8 +99,9 @@ class ServiceSummaries(msgspec.Struct):
 class Summarizer:
     """Summarizes the services that a caller may read."""
 
-    def __init__(self, access: SystemAccess, statuses: Statuses) -> None:
+    def __init__(self, access: SystemAccess, statuses: Statuses, notes: PeerNotes) -> None:
         self._access = access
+        self._notes = notes
         self._statuses = statuses
         self._routed = RoutedServices(access)
 
@@ -127,12 +129,24 @@ class Summarizer:
     async def _summarize(
         self, prefix: bytes, identity: Identity, *, wants_layers: bool = True
     ) -> ServiceSummaries:
+        await self._notes.wait_copied()
         routing = await self._routed.read()
         readable = read_coverage(self._access.backend.machine.auth, identity)
         tally = _Tally(
             self._access, self._statuses, readable, prefix, routing, wants_layers=wants_layers
         )
         return await self._access.sliced(tally.run)
+
+
+def count_dead(machine: StateMachine, unix_seconds: float) -> int:
+    """Count the services that a recent failure or expiry has left without instances.
+
+    These are ``down``, and their reason names the cause. No registration is read.
+    """
+    since_ms = 1000 * (unix_seconds - EXPIRED_SECONDS)
+    notes = (*machine.failures.services.values(), *machine.failures.expired.values())
+    prefixes = {service_prefix(each.key) for each in notes if each.time >= since_ms}
+    return sum(not machine.store.count_keys(each, prefix_end(each)) for each in prefixes)
 
 
 class _Tally:
@@ -158,10 +172,10 @@ class _Tally:
         self._has_gateways = statuses.has_gateways
         self._routing = routing
         self._wants_layers = wants_layers and prefix != _SERVICES
-        self._departures = Departures(self._machine, self._revision)
         self._expired_since_ms = 1000 * (access.backend.authorizer.wall_clock() - EXPIRED_SECONDS)
         self._services: dict[bytes, ServiceSummary] = {}
         self._failures = list(self._machine.failures.services.values())
+        self._expiries = list(self._machine.failures.expired.values())
         self._causes: dict[str, str] = {}
         """The failure that has left each service without instances."""
         self._more = False
@@ -175,8 +189,7 @@ class _Tally:
         yield from _for_each(items, self._add_instance, budget)
         if not self._more:
             # Beyond the limit, a service with instances would seem to have none.
-            expiries = list(self._machine.expiries.instances.values())
-            yield from _for_each(expiries, self._add_expiry, budget)
+            yield from _for_each(self._expiries, self._add_expiry, budget)
             yield from _for_each(self._failures, self._add_failure, budget)
         reports = yield from self._read(REPORTS, prefix_end(REPORTS), INSTANCES_MAX, budget)
         yield from _for_each(reports, self._add_report, budget)
@@ -218,14 +231,12 @@ class _Tally:
         else:
             summary.not_serving[status] = summary.not_serving.get(status, 0) + 1
 
-    def _add_expiry(self, expiry: Expiry) -> None:
-        key = expiry.item.key
+    def _add_expiry(self, expiry: Failure) -> None:
+        key = expiry.key
         if expiry.time < self._expired_since_ms or not self._is_visible(key):
             return
         known = self._services.get(_service_name(key))
-        if known is not None and EXPIRED not in known.not_serving:
-            return
-        if self._departures.is_lost(key):
+        if known is None or EXPIRED in known.not_serving:
             counts = self._summary_of(key).not_serving
             counts[EXPIRED] = counts.get(EXPIRED, 0) + 1
 

@@ -11,10 +11,14 @@ later versions may add fields::
 Times are sent as ages, so the members' clocks need not agree. ``served_age_seconds`` is the age of
 the read that got ``revision``. Version 0.7.0 omits it, and counts an agent's refresh as a read, so
 its revisions are disregarded.
+
+The same rows are the notes that members copy from each other (``node/peer_notes.py``). A listing
+asks the peers only for their own reads, and adds this member's copies. The copies do not move
+``complete_since``, because a member that crashed may have served a read after the last copy.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
@@ -22,9 +26,19 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.node.peer_notes import PeerNotes, Topic
 from kvstore.member.node.status import NodeStatus
-from kvstore.member.node.transport.peers import PeerResponses, Peers
-from kvstore.member.rpc.readers.table import ReaderTable
+from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
+from kvstore.member.rpc.readers.copies import ReaderCopies
+from kvstore.member.rpc.readers.table import (
+    REMEMBERED_SECONDS,
+    TABLE_BYTES_MAX,
+    LastRead,
+    Reader,
+    ReaderTable,
+    readers_under,
+    size_of,
+)
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -65,18 +79,28 @@ class ReaderRegistry:
     """
 
     def __init__(
-        self, access: SystemAccess, view: NodeStatus, peers: Peers, wall_clock: Callable[[], float]
+        self,
+        access: SystemAccess,
+        view: NodeStatus,
+        peers: Peers,
+        notes: PeerNotes,
+        wall_clock: Callable[[], float],
     ) -> None:
         self._access = access
         self._view = view
         self._peers = peers
+        self._notes = notes
         self._wall_clock = wall_clock
         self._silent_until: dict[int, float] = {}
         self.table = ReaderTable(view.now)
-        peers.serve(_METHOD, lambda prefix, reply: reply(msgspec.msgpack.encode(self._own(prefix))))
+        self._copies = ReaderCopies(view.now, lambda: len(view.roster.members))
+        peers.serve(_METHOD, self._on_request)
+        decode = msgspec.msgpack.Decoder(_Row).decode
+        notes.share("readers", Topic(decode, self._changed_since, self._copy, _METHOD, _rows_in))
 
     async def under(self, prefix: bytes) -> t.ConfigReadersResponse:
         """List the readers of any key under a prefix."""
+        await self._notes.wait_copied()
         view, now = self._view, self._view.now()
         self._silent_until = {each: end for each, end in self._silent_until.items() if end > now}
         others = view.others
@@ -85,6 +109,7 @@ class ReaderRegistry:
             partial(self._peers.call_each, asked, _METHOD, prefix, PEER_SECONDS_MAX)
         )
         tables, missing = [self._own(prefix)], []
+        copies = readers_under(self._copies.readers(), prefix, view.now())
         for member in others:
             result = self._result(member, responses.get(member))
             if isinstance(result, str):
@@ -92,25 +117,42 @@ class ReaderRegistry:
             else:
                 tables.append(result)
         wall = self._wall_clock()
-        readers = await self._access.sliced(partial(_merged, tables, wall))
+        readers = await self._access.sliced(partial(_merged, tables, copies, view.now(), wall))
         since = 0 if missing else _milliseconds(wall - min(e.complete_seconds for e in tables))
         return t.ConfigReadersResponse(self._access.backend.header(), readers, since, missing)
 
     def _own(self, prefix: bytes) -> _MemberReaders:
         now = self._view.now()
-        rows = [
-            _Row(
-                user,
-                address,
-                *selection,
-                now - read.time,
-                read.revision,
-                read.has_failed,
-                now - read.served_at if read.revision else None,
-            )
-            for (user, address), selection, read in self.table.under(prefix)
-        ]
+        rows = [_row(each, now) for each in self.table.under(prefix)]
         return _MemberReaders(now - self.table.complete_since, rows)
+
+    def _on_request(self, prefix: bytes, reply: CallReply) -> None:
+        response = self._own(prefix)
+        if self._notes.has_old_peers:
+            # The caller may have no copies. Send no more of them than one table would have.
+            now, size_bytes = self._view.now(), 0
+            for each in readers_under(self._copies.readers(), prefix, now):
+                size_bytes += each[2].size_bytes
+                if size_bytes > TABLE_BYTES_MAX:
+                    break
+                response.readers.append(_row(each, now))
+        reply(msgspec.msgpack.encode(response))
+
+    def _changed_since(self, since: float) -> Iterator[_Row]:
+        """Yield this member's own readers, the most recent first, and then its copies."""
+        own = [each for each in self.table.readers() if each[2].changed_at >= since]
+        copies = [each for each in self._copies.readers() if each[2].changed_at >= since]
+        for reader in (*reversed(own), *copies):
+            yield _row(reader, self._view.now())
+
+    def _copy(self, row: _Row, as_of: float) -> bool:
+        client, selection = (row.user, row.address), (row.prefixes, row.format, row.is_required)
+        read = LastRead(size_of(client, selection), as_of - row.age_seconds, row.has_failed)
+        if row.served_age_seconds is not None:
+            read.served_at, read.revision = as_of - row.served_age_seconds, row.revision
+        if row.age_seconds < REMEMBERED_SECONDS:
+            self._copies.merge(client, selection, read)
+        return True
 
     def _result(self, member: int, response: bytes | KvError | None) -> _MemberReaders | str:
         """Return a peer's readers, or why they are unknown."""
@@ -126,11 +168,28 @@ class ReaderRegistry:
         return _UNREACHABLE
 
 
+def _row(reader: Reader, now: float) -> _Row:
+    (user, address), selection, read = reader
+    served_age = now - read.served_at if read.revision else None
+    return _Row(
+        user, address, *selection, now - read.time, read.revision, read.has_failed, served_age
+    )
+
+
+def _rows_in(response: bytes) -> Iterable[_Row]:
+    return _decode(response).readers
+
+
 def _merged(
-    tables: list[_MemberReaders], wall: float, budget: Budget
+    tables: list[_MemberReaders], copies: list[Reader], now: float, wall: float, budget: Budget
 ) -> Sliced[list[t.ConfigReader]]:
     """Combine the reads that one client has made through several members."""
-    rows = sorted((row for each in tables for row in each.readers), key=lambda row: row.age_seconds)
+    rows = [row for each in tables for row in each.readers]
+    for start in range(0, len(copies), _STEP):
+        rows += [_row(each, now) for each in copies[start : start + _STEP]]
+        if budget.spent():
+            yield
+    rows.sort(key=lambda row: row.age_seconds)
     readers: dict[tuple[object, ...], t.ConfigReader] = {}
     served_ages: dict[tuple[object, ...], float] = {}
     for count, row in enumerate(rows, 1):

@@ -51,25 +51,14 @@ class Departures:
             # A value from a backup is older than the one that the caller knows.
             return current.mod_revision > self._restored
         if expiry := self.expiry(key):
-            return not self.is_lost(key) or self._is_revoked(expiry)
+            is_drained = registered_status(key, expiry.item.value) not in READY
+            return is_drained or log.is_deleted(key, expiry.revision) or self._is_revoked(expiry)
         if last := self._last(key):
             known_from = max(log.since, store.compacted_revision, last.mod_revision)
             is_drained = registered_status(key, last.value) not in READY
             if store.get(key, known_from) or (is_drained and last.mod_revision > self._restored):
                 return True
         return log.is_deleted(key, 0)
-
-    def is_lost(self, key: bytes) -> bool:
-        """Return whether an instance has expired, and was neither drained nor deregistered.
-
-        This includes a revoked one: it may not be kept, but its service still misses it.
-        """
-        expiry = self.expiry(key)
-        return (
-            expiry is not None
-            and registered_status(key, expiry.item.value) in READY
-            and not self._log.is_deleted(key, expiry.revision)
-        )
 
     def manner(self, key: bytes) -> str:
         """Return how a missing instance left, as in ``InstanceReport.departure``."""

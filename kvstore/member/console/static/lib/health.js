@@ -32,7 +32,7 @@ export function roleOf(member) {
   return seconds === null ? "unreachable" : `unreachable for ${duration(seconds)}`;
 }
 
-/** Return the seconds since the last backup; null if no reachable member has served one since it started. */
+/** Return the seconds since the last backup; null if no reachable member knows of one. */
 export function backupAge({ members }) {
   const ages = members.map((member) => member.backup_age_seconds).filter((age) => age !== null);
   return ages.length ? Math.min(...ages) : null;

@@ -9,9 +9,9 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.membership import cluster_version
+from kvstore.member.node.peer_notes import PULL_SECONDS
 from kvstore.member.rpc.audit_record import line
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
-from kvstore.member.rpc.credentials.last_use import MERGE_SECONDS
 from kvstore.store.apply.snapshot_sections import SECTIONS
 from kvstore.store.auth import service_accounts
 from kvstore.store.auth.identity import Identity
@@ -244,7 +244,7 @@ async def test_last_use_is_shared_between_members_without_a_proposal(cluster: Cl
     times = await last_use()
     assert (abs(times["web"] - now) < 2, times["unused"]) == (True, 0)
     assert used.machine.applied_index == other.machine.applied_index == index
-    await asyncio.sleep(MERGE_SECONDS + 1)
+    await asyncio.sleep(PULL_SECONDS + 1)
     for host in {used: None, cluster[0]: None}:
         host.crash()
         await host.start()
