@@ -85,6 +85,7 @@ nav:
               - docs/runbooks/issuers.md
               - docs/runbooks/tokens.md
               - docs/runbooks/rollouts.md
+              - docs/runbooks/services.md
               - docs/runbooks/gateway.md
       - Upgrading:
           - docs/operations/upgrades.md

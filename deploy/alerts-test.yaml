@@ -245,6 +245,22 @@ tests:
     - {labels: '{alertname="KvstoreInstancesRejecting", job="etcd-stuck"}', value: 1}
     - {labels: '{alertname="KvstoreRolloutPaused", job="etcd-stuck"}', value: 1}
 
+- name: A dead service alerts through a restart and a crash loop, but a short gap in a deploy does not
+  interval: 15s
+  input_series:
+  - {series: 'up{job="etcd", instance="a"}', values: 1x40}
+  - {series: 'kvstore_services_down{job="etcd-dead", instance="a"}', values: 0x10 1x25 stale 0 1x2}
+  - {series: 'kvstore_services_down{job="etcd-dead", instance="b"}', values: 0x10 1x30}
+  - {series: 'kvstore_services_down{job="etcd-loop", instance="a"}', values: 0x22 1x2 0 1x2 0 1x2 0 1x2 0 1x1}
+  - {series: 'kvstore_services_down{job="etcd-deploy", instance="a"}', values: 0x32 1x3 0x3}
+  - {series: 'kvstore_services_down{job="etcd-cured", instance="a"}', values: 1x30 0x9}
+  promql_expr_test:
+  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="KvstoreServiceDown", job="etcd-dead"}', value: 1}
+    - {labels: '{alertname="KvstoreServiceDown", job="etcd-loop"}', value: 1}
+
 - name: An unreadable document alerts while it is read, but one failed read does not
   interval: 1m
   input_series:

@@ -651,3 +651,15 @@ groups:
         Processes that rejected the stored values: {{ $value }}. They keep their previous values, and may be
         unable to restart.
       runbook_url: docs/runbooks/rollouts.md#kvstoreinstancesrejecting
+
+  # The median ignores a member that has just restarted, and the short lives of a program that keeps crashing.
+  - alert: KvstoreServiceDown
+    expr: max without (instance, pod) (quantile_over_time(0.5, kvstore_services_down[2m])) >= 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: A service in {{ $labels.job }} has lost all its instances.
+      description: >-
+        Services whose instances have all crashed or expired: {{ $value }}. Calls to them fail. Run kvstore doctor
+        for their names and the reasons.
+      runbook_url: docs/runbooks/services.md#kvstoreservicedown

@@ -25,6 +25,7 @@ from tests.e2e.monitoring.incidents import (
     load,
     members,
     rollouts,
+    services,
     space,
 )
 from tests.e2e.monitoring.site import ROOT, Site
@@ -169,6 +170,9 @@ INCIDENTS: Final = (
              "KvstoreInstancesRejecting", "instances-rejecting", "kvstore revert --prefix"),
     Incident(rollouts.document_is_unreadable,
              "KvstoreDocumentUnreadable", "readers-failing", "fix or revert it"),
+    # Services
+    Incident(services.last_instance_expires,
+             "KvstoreServiceDown", "services-down", "kvstore del --prefix services/SERVICE/"),
 )
 # fmt: on
 VARIANTS: Final = (
