@@ -69,9 +69,9 @@ class RolloutHandlers:
         request: t.ConfigReportRequest,
         caller: CallContext,
         reply: Reply[t.ConfigReportResponse],
-    ) -> None:
-        """Write, renew or remove an instance's report."""
-        self._reports.start(request, caller, reply)
+    ) -> Callable[[], None] | None:
+        """Write, renew or remove an instance's report. See ``Reports.start`` for the result."""
+        return self._reports.start(request, caller, reply)
 
     def rollout_status(
         self,

@@ -16,6 +16,7 @@ from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.known_reports import KnownReport, KnownReports
 from kvstore.member.rpc.rollouts.renewal import JointRenewal
 from kvstore.member.rpc.rollouts.report_writer import ReportWriter
+from kvstore.member.rpc.rollouts.sender import Sender
 from kvstore.member.rpc.rollouts.transactions import delete, put
 from kvstore.member.rpc.rollouts.turns import TurnKeeper, pools_of
 from kvstore.member.rpc.rollouts.views import ConfigViews, SharedResult, checked
@@ -63,8 +64,12 @@ class Reports:
         request: t.ConfigReportRequest,
         caller: CallContext,
         reply: Reply[t.ConfigReportResponse],
-    ) -> None:
-        """Serve a report, and renew the registration that it carries."""
+    ) -> Callable[[], None] | None:
+        """Serve a report, and renew the registration that it carries.
+
+        Returns:
+            A callback to call if the client disconnects first, unless the report is a repetition.
+        """
         renewal = None
         if request.renewal is not None:
             renewal = JointRenewal(self._access, request.renewal, caller, reply)
@@ -79,22 +84,24 @@ class Reports:
         ):
             known = None
 
+        if known is None:
+            if renewal is not None:
+                renewal.start()
+            sender = Sender(self._access)
+            self._views.tasks.start(self._process(request, caller, sender), reply)
+            return sender.leave
+
         def begin(_: None = None) -> None:
             if renewal is not None:
                 renewal.start()
-            if known is None:
-                self._views.tasks.start(self._process(request, caller), reply)
-            else:
-                self._repeat(known, caller, reply)
+            self._repeat(known, caller, reply)
 
-        if known is None:
-            begin()
-            return
         self._known.add(known, caller)
         if request.turn or self._is_periodic(request, caller):
             self._access.backend.renewal_batches.add(begin)
         else:
             begin()
+        return None
 
     def _is_periodic(self, request: t.ConfigReportRequest, caller: CallContext) -> bool:
         is_awaited = request.turn or request.error or request.rollout
@@ -133,7 +140,7 @@ class Reports:
         return t.ConfigReportResponse(backend.header(), report.turn, outage_round, stamp)
 
     async def _process(
-        self, request: t.ConfigReportRequest, caller: CallContext
+        self, request: t.ConfigReportRequest, caller: CallContext, sender: Sender | None = None
     ) -> t.ConfigReportResponse:
         """Store or remove a report. An unchanged one only renews its lease."""
         access = self._access
@@ -167,6 +174,10 @@ class Reports:
                 await access.outcome(access.backend.renewal_batches.add)
         if not await access.renew(lease, request.ttl or t.REPORT_TTL_SECONDS):
             record = None
+        has_given_up = sender is not None and sender.has_given_up
+        if has_given_up and not request.turn and previous and _is_routine(previous, report):
+            # The instance retries, perhaps at another member, and the two writes would conflict.
+            raise ErrorKind.CANCELED.error()
         await self._update(key, report, request, previous, record)
         record = access.store.get(key)
         if record is not None and record.value == encode(report):

@@ -104,6 +104,52 @@ async def test_repeated_reports_are_written_once_even_if_overload_lasts(cluster:
     assert host.machine.store.revision == before + 1
 
 
+async def abandon(host: Host, reporter: t.Reporter, **fields: Any) -> None:
+    """Send a report, and disconnect before the member has renewed its lease."""
+    host.begin("config_report", t.ConfigReportRequest(reporter, ttl=60, **fields)).cancel()
+    await asyncio.sleep(0.5)
+
+
+@scenario()
+async def test_abandoned_routine_report_only_renews_its_lease(cluster: Cluster) -> None:
+    host = await started(cluster)
+    await asyncio.sleep(40)
+    with overloaded():
+        await abandon(host, FLEET[0], revision=2)
+    await asyncio.sleep(30)
+    assert await revisions(host) == [1]
+    await report_all(host, FLEET[:1], revision=2)
+    assert await revisions(host) == [2]
+
+
+@scenario()
+async def test_routine_report_that_timed_out_is_not_stored(cluster: Cluster) -> None:
+    host, leader = await started(cluster), await cluster.wait_leader()
+    leader.pause(0.5)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(report(host, FLEET[0], revision=2, ttl=60), 0.3)
+    await asyncio.sleep(1)
+    assert await revisions(host) == [1] * len(FLEET)
+
+
+@scenario()
+async def test_prompt_member_stores_a_report_whose_caller_does_not_wait(cluster: Cluster) -> None:
+    host = await started(cluster)
+    await abandon(host, FLEET[0], revision=2)
+    assert await revisions(host) == [2] + [1] * 39
+
+
+@scenario()
+async def test_other_abandoned_reports_are_stored_even_in_an_overload(cluster: Cluster) -> None:
+    host = await started(cluster)
+    with overloaded():
+        await abandon(host, FLEET[0], revision=2, error="bad port")
+        await abandon(host, FLEET[1], revision=2, rollout=ID)
+        await abandon(host, FLEET[2], remove=True)
+        await abandon(host, t.Reporter([b"shop/"], "new", "first"), revision=2)
+    assert await revisions(host) == [2, 2] + [1] * 37 + [2]
+
+
 @scenario()
 async def test_repeated_first_report_grants_one_lease(cluster: Cluster) -> None:
     host = await upgraded(cluster)
