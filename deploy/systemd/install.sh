@@ -41,7 +41,8 @@ warn() {
 copy() {
   errors=$(cp "$@" 2>&1) ||
     fail "$(printf '%s\n' "$errors" | sed -n 1p). The copy needs $(du -sh "$2" | cut -f1) in" \
-      "${3%/*}; correct that, and run this again."
+      "${3%/*}, in addition to the files that it copies from. If the disk is full, delete the folders" \
+      "in $home/releases that no program runs from, except the current one. Then run this again."
 }
 
 is_root() {

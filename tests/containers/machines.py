@@ -25,6 +25,7 @@ FORMER_COMMIT: Final = "461ea0cd"
 BARE: Final = "localhost/kvstore-machine"
 WITH_CLONE: Final = f"{BARE}-{FORMER_COMMIT}"
 WITH_ANSIBLE: Final = f"{BARE}-ansible"
+WITH_OLDEST_ANSIBLE: Final = f"{BARE}-oldest-ansible"
 MEMBERS: Final = ("n1", "n2", "n3")
 OPERATOR: Final = "n9"
 
@@ -42,7 +43,7 @@ RUN useradd --system --user-group --home-dir /var/lib/kvstore --shell /usr/sbin/
 _ANSIBLE_INSTALLATION: Final = """
 RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
 RUN python3 -m venv /opt/ansible && /opt/ansible/bin/pip install {packages} \\
-    && ln -s /opt/ansible/bin/ansible-playbook /usr/local/bin
+    && ln -s /opt/ansible/bin/ansible-playbook /opt/ansible/bin/ansible-vault /usr/local/bin
 """
 _ANSIBLE_PACKAGES: Final = (
     *("ansible-core", "cffi", "cryptography", "Jinja2", "MarkupSafe"),
@@ -80,6 +81,12 @@ def build_image_with_ansible(podman: Podman, context: Path) -> None:
     pins = (ROOT / "requirements/ansible.lock").read_text("utf-8").splitlines()
     packages = " ".join(pin for pin in pins if pin.partition("==")[0] in _ANSIBLE_PACKAGES)
     podman.add_derived(WITH_ANSIBLE, BARE, _ANSIBLE_INSTALLATION.format(packages=packages), context)
+
+
+def build_image_with_oldest_ansible(podman: Podman, context: Path) -> None:
+    """Build a machine with Debian 12's ansible-core, which is the oldest supported version."""
+    steps = "RUN apt-get update && apt-get install -y --no-install-recommends ansible-core"
+    podman.add_derived(WITH_OLDEST_ANSIBLE, BARE, steps, context)
 
 
 def build_image_with_clone(podman: Podman, context: Path) -> None:

@@ -12,6 +12,9 @@ from tests.containers.project import documented
 INSTALLATION: Final = documented("deployment.md", "Ansible")
 UPGRADE: Final = documented("upgrades.md", "Upgrade with Ansible")
 ROLLBACK: Final = documented("upgrades.md", "Rolling back")
+PRIVATE_COPY: Final = documented("ansible.md", "The cluster's folder")
+PORT_CONFLICT: Final = documented("ansible.md", "Port conflicts")
+DISK_SPACE: Final = documented("ansible.md", "Disk space")
 ARCHIVE: Final = "kvstore-VERSION-linux-x86_64"
 
 _STATE: Final = (
@@ -48,7 +51,9 @@ class Operator:
         """Run the playbook, which must fail, and return its output from the first failure on."""
         result = self.machines.attempt(self.machines.fill_in(f"{INSTALLATION[-1]} {options}"))
         assert result.returncode != 0, result.stdout
-        return result.stdout[result.stdout.index("[ERROR]") :]
+        # Before 2.19, Ansible printed no [ERROR].
+        start = "[ERROR]" if "[ERROR]" in result.stdout else "fatal:"
+        return result.stdout[result.stdout.index(start) :]
 
     def fail_without_change(self, options: str = "") -> str:
         """Like ``fail``, and check that the machines and the folder stay as they were."""
@@ -118,3 +123,8 @@ def restarts(output: str) -> list[str]:
     """Return the machines on which a run has restarted or started a service, in order."""
     tasks = r"(?:Restart the member|Start or restart kvstore-\w+)"
     return re.findall(rf"{tasks}\] \**\nchanged: \[(\S+)\]", output)
+
+
+def next_steps(output: str) -> list[str]:
+    """Return the lines for pasting at the end of a run, exactly as they are printed."""
+    return re.findall(r'(?m)^ +"  (.*)",?$', output[output.index("Show the next steps") :])

@@ -11,24 +11,31 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+import yaml
 
 from tests.containers import podman
 from tests.containers.machines import (
     MEMBERS,
     WITH_ANSIBLE,
+    WITH_OLDEST_ANSIBLE,
     Machines,
     build_archive,
     build_bare_image,
     build_image_with_ansible,
+    build_image_with_oldest_ansible,
     current_archive,
 )
 from tests.containers.playbook import (
     ARCHIVE,
+    DISK_SPACE,
     INSTALLATION,
+    PORT_CONFLICT,
+    PRIVATE_COPY,
     ROLLBACK,
     UPGRADE,
     Operator,
     changes,
+    next_steps,
     restarts,
 )
 from tests.e2e.drills.operator import blocks
@@ -164,6 +171,41 @@ def assert_no_temporary_files(operator: Operator) -> None:
         operator.machines.run("test ! -e /opt/kvstore-incoming", on=name)
 
 
+def follow_next_steps(operator: Operator, output: str) -> None:
+    """Paste the lines that a run has printed, and open its addresses."""
+    *commands, job = next_steps(output)
+    operator.type("test ! -e /opt/kvstore")
+    assert re.search("(?m)^password: .", operator.type("\n".join(commands)))
+    operator.type("KVSTORE_CONFIG=prod/clients/shop/client.yaml kvstore get config/shop/port")
+    (scrape,) = yaml.safe_load(job)
+    urls = [f"{scrape['scheme']}://{it}/metrics" for it in scrape["static_configs"][0]["targets"]]
+    urls += re.findall(r"https://\S+/ui/", output)
+    assert len(urls) == len(MEMBERS) + 1
+    request = f"import urllib.request as r; [r.urlopen(url) for url in {urls}]"
+    operator.type(f"SSL_CERT_FILE=prod/ca.pem python3 -c {shlex.quote(request)}")
+
+
+def assert_unusable_settings_stop_the_run(operator: Operator) -> None:
+    edit = "sed -i.kept '/^n2/s/$/ kvstore_address={{ansible_facts.eth1.ipv4.address}}/' inventory"
+    with temporarily(operator, edit, "mv inventory.kept inventory"):
+        assert "A setting of n2 cannot be evaluated" in operator.fail_without_change()
+    for options, error in {
+        "-e kvstore_encrypt=ture": "must be true or false",
+        "-e kvstore_directory=": "kvstore_directory must not be empty",
+        "-e 'kvstore_gateway_options=--listen=:80 --listen-dns=:53'": "setting --listen-dns,",
+    }.items():
+        assert error in operator.fail(options)
+
+
+def assert_vaulted_key_stops_the_run(operator: Operator) -> None:
+    """Encrypt a key that would be copied, and one that would not."""
+    vault = "ansible-vault {} --vault-password-file=password prod/ca-key.pem prod/n2/peer.pem"
+    operator.type("echo secret >password")
+    with temporarily(operator, vault.format("encrypt"), vault.format("decrypt")):
+        output = operator.fail_without_change("--vault-password-file=password")
+    assert "used: n2/peer.pem is encrypted with ansible-vault. " in output
+
+
 class TestInstallation:
     def test_three_commands_install_a_cluster_and_a_second_run_changes_nothing(
         self, operator: Operator
@@ -174,10 +216,15 @@ class TestInstallation:
         assert "No backup has been taken" not in output
         assert re.search(r"Keep /\w+/prod safe", output)
         assert "DEPRECATION" not in output
-        operator.type(f"test ! -e /opt/kvstore; {ARCHIVE}/install.sh")
+        assert "Member n2: 10.0.0.2, not encrypted at rest." in output
+        assert operator.type("grep -v '^#' prod/.gitignore") == "*\n"
+        follow_next_steps(operator, output)
         assert_complete(operator)
         assert_no_temporary_files(operator)
+        assert_vaulted_key_stops_the_run(operator)
 
+        # The new client's files enter the folder's history otherwise.
+        operator.type("rm -r prod/clients/shop")
         before = operator.state()
         assert changes(operator.play()) == 0
         assert operator.state() == before
@@ -210,6 +257,7 @@ class TestEncryptedCluster:
         edit = "sed -i.kept '/^n2/s/$/ kvstore_backup_public_key=age1other/' inventory"
         with temporarily(operator, edit, "mv inventory.kept inventory"):
             assert "kvstore_backup_public_key applies to the whole cluster" in operator.fail()
+        assert_unusable_settings_stop_the_run(operator)
         operator.type("kvstore init plain n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3")
         output = operator.fail_without_change("-e kvstore_directory=plain")
         assert "was created without encryption" in output
@@ -223,7 +271,10 @@ class TestEncryptedCluster:
 
     def test_check_mode_describes_the_installation(self, operator: Operator) -> None:
         before = operator.state()
-        assert "Create a cluster of n1, n2, n3" in operator.play("--check")
+        output = operator.play("--check")
+        assert "Create a cluster of n1, n2, n3" in output
+        assert "Member n3: 10.0.0.3, encrypted at rest." in output
+        assert "Warning" not in output
         assert operator.state() == before
 
     def test_interrupted_installation_is_finished_and_shows_no_secret(
@@ -278,6 +329,48 @@ class TestEncryptedCluster:
             assert copied == operator.type("cat prod/clients/gateway/token")
         unedited = "grep -L '# edited' /etc/kvstore*/*.yaml /etc/kvstore/encryption.key || true"
         assert operator.machines.run(unedited, on="n3") == ""
+
+    def test_encrypted_files_that_are_not_copied_leave_no_trace(self, operator: Operator) -> None:
+        vault = "ansible-vault {} --vault-password-file=password prod/ca-key.pem prod/n2/peer.pem"
+        history = operator.type("echo secret >password; cat prod/playbook-history.json")
+        with temporarily(operator, vault.format("encrypt"), vault.format("decrypt")):
+            assert changes(operator.play("--limit '!n2'")) == 0
+        assert operator.type("cat prod/playbook-history.json") == history
+
+    def test_encrypted_copy_restores_the_folder(self, operator: Operator) -> None:
+        encrypt, decrypt = PRIVATE_COPY
+        operator.type(
+            f"export ANSIBLE_VAULT_PASSWORD_FILE=password; {encrypt}; mv prod saved; {decrypt}",
+            "diff -r saved prod; rm -r saved",
+        )
+
+    def test_address_of_an_existing_member_is_not_ignored_silently(
+        self, operator: Operator
+    ) -> None:
+        edit = (
+            "sed -i.kept -e '/^n1 /s/$/ kvstore_address={{ansible_host}}:2379/' "
+            "-e '/^n2 /s/$/ kvstore_address=10.0.0.22/' inventory"
+        )
+        with temporarily(operator, edit, "mv inventory.kept inventory"):
+            output = operator.play("--check")
+        assert re.findall(r"Warning: (\w+)'s kvstore_address", output) == ["n2"]
+
+    def test_program_on_the_metrics_port_does_not_pass_for_a_gateway(
+        self, operator: Operator
+    ) -> None:
+        start = (
+            "systemctl stop kvstore-gateway; mkdir site; touch site/readyz; "
+            "systemd-run --unit=exporter python3 -m http.server --directory=$PWD/site 9100"
+        )
+        with temporarily(operator, start, "systemctl stop exporter", on="n4"):
+            operator.machines.wait(": </dev/tcp/127.0.0.1/9100", on="n4")
+            output = operator.fail("--limit n4")
+            assert "cannot listen on 127.0.0.1:9100, because python3" in output
+            for line in PORT_CONFLICT[1].splitlines()[1:-1]:
+                assert f"'{line}'" in output
+            operator.machines.run("\n".join(PORT_CONFLICT), on="n4")
+            operator.play("--limit n4")
+            operator.machines.run(": </dev/tcp/127.0.0.1/8080", on="n4")
 
     def test_wrong_folder_changes_nothing(self, operator: Operator) -> None:
         assert "is missing" in operator.fail_without_change("-e kvstore_directory=absent")
@@ -381,6 +474,25 @@ class TestEncryptedCluster:
         assert [operator.installed_release(name) for name in ("n1", "n2")] == [previous] * 2
         assert operator.pids()[:2] == pids[:2]
 
+    def test_full_disk_error_states_what_an_upgrade_needs(self, operator: Operator) -> None:
+        previous, pids = operator.installed_release("n2"), operator.pids()
+        small = (
+            "mv /opt /saved; mkdir /opt; mount -t tmpfs -o size={}m small /opt; cp -a /saved/. /opt"
+        )
+        undo = "umount /opt; rmdir /opt; mv /saved /opt"
+        # These have room for the release that is installed, and for one or two of the three copies.
+        for megabytes in (300, 500):
+            with temporarily(operator, small.format(megabytes), undo, on="n2"):
+                error = operator.fail("--limit n2").rpartition("fatal:")[2]
+                assert operator.installed_release("n2") == previous
+            assert error.count("No space left on device") == 1
+            assert "The copy needs" not in error
+        needed = re.search(r"needs about (\d+) MB of free space in /opt", error)
+        assert needed, error
+        sizes = operator.type(f"du -sB1 {ARCHIVE} {ARCHIVE}.tar.gz | cut -f1").split()
+        assert 1 <= int(needed[1]) * 1e6 / (2 * int(sizes[0]) + int(sizes[1])) < 1.1
+        assert operator.pids() == pids
+
     def test_upgrade_and_rollback_lose_no_request(self, operator: Operator) -> None:
         assert len(UPGRADE) == 2
         previous = operator.installed_release("n1")
@@ -411,6 +523,13 @@ class TestEncryptedCluster:
         operator.play()
         assert {operator.running_release(name)[-14:] for name in MEMBERS} == {"29990101000000"}
 
+    def test_documented_command_lists_the_releases_in_use(self, operator: Operator) -> None:
+        listing, in_use = DISK_SPACE
+        assert len(operator.machines.run(listing, on="n2").split()) == 2
+        # grep fails if a process exits while it reads.
+        output = operator.machines.run(f"set +o pipefail; {in_use}", on="n2")
+        assert output == f"/opt/kvstore/releases/{operator.running_release('n2')}\n"
+
     def test_no_member_starts_without_data(self, operator: Operator) -> None:
         operator.type("ssh-keygen -R 10.0.0.2")
         operator.machines.reinstall("n2", WITH_ANSIBLE)
@@ -421,6 +540,38 @@ class TestEncryptedCluster:
             operator.machines.run(wipe, on=name)
         output = operator.fail_without_change("-e ansible_control_path=none")
         assert "no member's data or installation on n1, n2, n3" in output
+
+
+@pytest.mark.release
+class TestOldestAnsible:
+    @pytest.fixture
+    def operator(self, engine: podman.Podman, archive: Path, tmp_path: Path) -> Iterator[Operator]:
+        build_image_with_oldest_ansible(engine, tmp_path)
+        machines = Machines(engine, archive)
+        try:
+            machines.boot(WITH_ANSIBLE, WITH_OLDEST_ANSIBLE)
+            yield Operator(machines)
+        finally:
+            machines.remove()
+
+    def test_stated_minimum_installs_updates_and_upgrades(self, operator: Operator) -> None:
+        page = (podman.ROOT / "docs/operations/ansible.md").read_text("utf-8")
+        (minimum,) = re.findall(r"ansible-core ([\d.]+) or newer", page)
+        assert f"[core {minimum}." in operator.type("ansible-playbook --version")
+        operator.type(*INSTALLATION[:2], r"printf '[kvstore_gateways]\nn3\n' >>inventory")
+        assert_unusable_settings_stop_the_run(operator)
+        follow_next_steps(operator, operator.play())
+        assert_complete(operator)
+        assert_vaulted_key_stops_the_run(operator)
+
+        operator.kvstore("init renew prod")
+        release = operator.rebuild("29990101000000")
+        operator.type(*UPGRADE)
+        assert {operator.running_release(name) for name in MEMBERS} == {release}
+        assert operator.running_release("n3", "kvstore-gateway") == release
+        copied = operator.machines.run("cat /etc/kvstore/peer.pem", on="n2")
+        assert copied == operator.type("cat prod/n2/peer.pem")
+        assert changes(operator.play()) == 0
 
 
 @pytest.mark.release

@@ -15,15 +15,21 @@
     - name: Run kvstore init
       ansible.builtin.command:
         argv: >-
-          {{ kvstore_run + ['', 'init', 'cluster', kvstore_partial] + kvstore_addresses.split()
+          {{ kvstore_run + ['', 'init', 'cluster', kvstore_partial] + kvstore_addresses
           + (['--encrypt'] if kvstore_encrypt | bool else []) }}
       vars:
         kvstore_addresses: >-
-          {% for member in kvstore_members %}
-          {% set host = hostvars[member.host] %}
-          {{ member.name }}={{ host.kvstore_address | default(host.ansible_host) | default(member.host) }}
-          {% endfor %}
+          {{ kvstore_members | map(attribute='name')
+          | zip(kvstore_members | map(attribute='host') | map('extract', hostvars, 'kvstore_new_address')) | map('join', '=') | list }}
       changed_when: true
+
+    - name: Keep the folder out of Git
+      ansible.builtin.copy:
+        dest: "{{ kvstore_partial }}/.gitignore"
+        content: |
+          # This folder has the CA's key and root's password. Delete this file only if Git encrypts them.
+          *
+        mode: "0600"
 
     # Unlike mv, this fails if the target has files, and never moves the folder into it.
     - name: Give the folder its name

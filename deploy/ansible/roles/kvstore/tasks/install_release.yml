@@ -34,13 +34,36 @@
         directory_mode: "0700"
       diff: false
 
-    # The module unarchive would read the archive three times.
-    - name: Unpack and install the release # noqa: command-instead-of-module
+    # The module unarchive would read the archive three times. On a full disk, tar prints an error for every file.
+    - name: Unpack and install the release
       ansible.builtin.shell:
-        cmd: tar -xf archive.tar.gz --strip-components=1 --no-same-owner && ./install.sh
+        cmd: |
+          errors=$(tar -xf archive.tar.gz --strip-components=1 --no-same-owner 2>&1) || { sed 1q >&2 <<EOF; exit 1; }
+          $errors
+          EOF
+          ./install.sh
         chdir: /opt/kvstore-incoming
       register: kvstore_installation
       changed_when: true
+  rescue:
+    # The installer's own figure is only the last of the three copies. With any_errors_fatal, machines without a failure get here too.
+    - name: Stop without the release
+      ansible.builtin.fail:
+        msg: >-
+          {% if ansible_failed_result is undefined %}
+          The run has stopped, because another machine could not install the release.
+          {% else %}
+          Cannot install {{ kvstore_release }} on {{ inventory_hostname }}:
+          {{ ansible_failed_result.stderr | default(ansible_failed_result.msg, true) | regex_replace(' The copy needs .*', '') }}
+          If the disk is full: an installation or upgrade needs about
+          {{ (kvstore_kilobytes | int * kvstore_copies * 1024 / 1e7) | round(0, 'ceil') | int * 10 }} MB
+          of free space in /opt, for the archive, its unpacked files and the installed release. To delete old releases, see
+          {{ kvstore_docs }}/operations/ansible.md#disk-space
+          {% endif %}
+      vars:
+        kvstore_kilobytes: "{{ lookup('pipe', 'du -sk ' ~ kvstore_paths.target | quote).split()[0] }}"
+        # The compressed archive is less than half the size of the other two.
+        kvstore_copies: 2.4
   always:
     - name: Remove the machine's copy
       ansible.builtin.file:

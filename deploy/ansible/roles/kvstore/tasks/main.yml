@@ -21,10 +21,11 @@
 
 - name: Show the plan
   ansible.builtin.debug:
-    msg: "{{ kvstore_plan or 'Nothing needs to change.' }}"
+    msg: "{{ lookup('template', 'settings.j2').splitlines() | select | list + (kvstore_plan or ['Nothing needs to change.']) }}"
   vars:
     # A template without output yields None.
     kvstore_plan: "{{ (lookup('template', 'plan.j2') or '').splitlines() | select | list }}"
+  register: kvstore_shown_plan
   changed_when: ansible_check_mode and kvstore_plan | length > 0
   run_once: true
 

@@ -13,10 +13,10 @@
 # A start succeeds even if the program then exits. After a restart, it reports its newest earlier backup.
 - name: Wait for the backup service
   block:
-    - name: Find the address of its metrics
+    - name: Wait until it listens for metrics
       ansible.builtin.command:
-        argv: [sh, -s, kvstore-backup, --listen-metrics-urls]
-        stdin: "{{ lookup('file', 'read-option.sh') }}"
+        argv: [sh, -s, kvstore-backup, --listen-metrics-urls, "{{ kvstore_listen_seconds }}"]
+        stdin: "{{ lookup('file', 'wait-for-listener.sh') }}"
       register: kvstore_backup_urls
       changed_when: false
 
@@ -31,7 +31,7 @@
 
     - name: Wait until a backup is verified
       ansible.builtin.uri:
-        url: "{{ kvstore_backup_urls.stdout.split(',')[0].rstrip('/') }}/metrics"
+        url: "{{ kvstore_backup_urls.stdout }}/metrics"
         use_proxy: false
         return_content: true
       register: kvstore_metrics
@@ -45,4 +45,9 @@
       ansible.builtin.fail:
         msg: >-
           The cluster runs, but the backup service on {{ inventory_hostname }} has stopped, or has no verified backup.
+          {% if kvstore_backup_urls.rc | default(0) == kvstore_port_conflict %}
+          {{ kvstore_backup_urls.stderr }} Move that program, or add --listen-metrics-urls=http://127.0.0.1:9380 to BACKUP_OPTIONS in
+          /etc/default/kvstore-backup there. Then run this again.
+          {% else %}
           'journalctl -u kvstore-backup' there shows why. Correct that, and run this again. See {{ kvstore_docs }}/runbooks/backups.md.
+          {% endif %}

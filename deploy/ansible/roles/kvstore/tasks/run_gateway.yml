@@ -10,10 +10,10 @@
 # This also waits for a gateway that an interrupted run has restarted.
 - name: Wait for the gateway
   block:
-    - name: Find the address of its probes
+    - name: Wait until it listens for probes
       ansible.builtin.command:
-        argv: [sh, -s, kvstore-gateway, --listen-metrics]
-        stdin: "{{ lookup('file', 'read-option.sh') }}"
+        argv: [sh, -s, kvstore-gateway, --listen-metrics, "{{ kvstore_listen_seconds }}"]
+        stdin: "{{ lookup('file', 'wait-for-listener.sh') }}"
       register: kvstore_probes
       changed_when: false
 
@@ -30,4 +30,11 @@
       ansible.builtin.fail:
         msg: >-
           The gateway on {{ inventory_hostname }} is not ready, so no other gateway was restarted after it.
+          {% if kvstore_probes.rc | default(0) == kvstore_port_conflict %}
+          {{ kvstore_probes.stderr }} Move that program, or the gateway's metrics: run 'systemctl edit kvstore-gateway' there, and add the
+          lines '[Service]', 'ExecStart=' and
+          'ExecStart=/opt/kvstore/bin/kvstore gateway --data-dir=%S/kvstore-gateway --listen-metrics=127.0.0.1:9180 $GATEWAY_OPTIONS'.
+          Then run this again. See {{ kvstore_docs }}/operations/ansible.md#port-conflicts.
+          {% else %}
           'journalctl -u kvstore-gateway' there shows why. Correct that, and run this again. {{ kvstore_way_back }}
+          {% endif %}

@@ -27,6 +27,9 @@ kvstore_client_access:
 kvstore_client_checks:
   gateway: [member, list]
   backup: [get, __kvstore/backup]
+# The time limit of files/wait-for-listener.sh, and its exit code if another program has the port.
+kvstore_listen_seconds: 80
+kvstore_port_conflict: 3
 kvstore_policy: [config/, --keep-history=90d, --quota=100MB]
 kvstore_options:
   gateway: "{{ 'GATEWAY_OPTIONS=' ~ kvstore_gateway_options if kvstore_gateway_options else '' }}"
