@@ -162,12 +162,18 @@ class ReaderCheck:
         for group in groups[:SELECTIONS_MAX]:
             if budget.spent():
                 yield
-            if self._overrides.is_partial(group[0].prefixes, replaced):
+            # Hiding a layer of secrets from those who write the others is its purpose.
+            layers = [each for each in group[0].prefixes if not self._is_hidden_secret(each)]
+            if self._overrides.is_partial(layers, replaced):
                 hidden += len(group)
         if not hidden:
             return []
         readers = counted(hidden, "reader")
         return [f"overrides not checked for {readers} with layers that you may not read"]
+
+    def _is_hidden_secret(self, layer: bytes) -> bool:
+        is_secret = self._access.backend.machine.policies.is_secret(layer)
+        return is_secret and not self._visibility.may_read([layer])
 
     def _concerns(self, layers: Sequence[bytes]) -> bool:
         """Return whether the writes change one of some layers, and the caller may learn of it."""

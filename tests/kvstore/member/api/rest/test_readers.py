@@ -266,11 +266,14 @@ async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: C
     assert await patch(client, "base/", {"db.host": "b"}) == [warning]
 
     await add_user(host, "dev", (t.PermissionType.READWRITE, b"base/", b"base0"))
-    await enable(host)
+    root = RestClient(host, await enable(host))
     dev = RestClient(host, await log_in(host, "dev"))
     for change in ({"db.host": "c"}, {"n": 3}):
         (warning,) = await patch(dev, "base/", change)
         assert warning.startswith("overrides not checked for 1 reader")
+    for number, (secret, count) in enumerate((("prod/pin", 1), ("prod/", 0)), 4):
+        assert (await root("PUT", f"/v1/policies/{secret}", b'{"secret": true}')).status == 200
+        assert len(await patch(dev, "base/", {"n": number})) == count
 
 
 @scenario(1)
