@@ -16,7 +16,8 @@ import pytest
 import kvstore
 from kvstore.agent import local, queries, registry, server
 from kvstore.agent.config_url import endpoints, keeper, members
-from kvstore.client import Client
+from kvstore.client import Client, prefix_end
+from kvstore.types import PermissionType
 from kvstore.types.service_health import FAILING
 from tests.e2e.agent import SECONDS, ConsulApi, agent_thread, finish, token_for
 from tests.e2e.cluster import Cluster, free_ports
@@ -58,7 +59,7 @@ def status_of(api: ConsulApi, service: str) -> bytes:
 
 
 def copy_when_saved(directory: Path, text: bytes) -> Path:
-    """Return the files that a kill would leave, once they contain a text."""
+    """Return the files that a kill would leave, once they contain a string."""
     agent = directory / "host1"
 
     def is_saved() -> bool:
@@ -71,7 +72,7 @@ def copy_when_saved(directory: Path, text: bytes) -> Path:
 
 @pytest.fixture
 def without_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make a stop fail the test unless it ends every request by itself."""
+    """Make a stop fail the test unless it ends every request before its deadline."""
     monkeypatch.setattr(server, "SHUTDOWN_SECONDS", 2 * SECONDS)
     monkeypatch.setattr(members, "STREAM_SILENCE_SECONDS", 2 * SECONDS)
 
@@ -136,14 +137,13 @@ def test_rejected_registration_stays_critical_until_it_is_accepted(
         token = token_for(root, "web", write="services/web/")
         with agent_thread(tmp_path, secured.urls) as api:
             ConsulApi(api.port, token).register(Name="web", Port=80)
-        permissions = root.role_get("web").perm
-        root.role_revoke_permission("web", permissions[0].key, permissions[0].range_end)
+        keys = b"services/web/", prefix_end(b"services/web/")
+        root.role_revoke_permission("web", *keys)
         with agent_thread(tmp_path, secured.urls):
             directory = copy_when_saved(tmp_path, b"permission denied")
         with agent_thread(directory, down) as api:
             assert status_of(ConsulApi(api.port, token), "web") == b"critical"
-        granted = permissions[0]
-        root.role_grant_permission("web", granted.permType, granted.key, granted.range_end)
+        root.role_grant_permission("web", PermissionType.READWRITE, *keys)
     with agent_thread(directory, secured.urls) as api:
         owner = ConsulApi(api.port, token)
         wait_for("the service passes", lambda: status_of(owner, "web") == b"passing", SECONDS)
