@@ -129,3 +129,16 @@ tests:
     exp_samples:
     - {labels: '{alertname="KvstoreGatewayDown", instance="b"}', value: 1}
     - {labels: '{alertname="KvstoreGatewayDown", instance="c"}', value: 1}
+
+- name: A restart that loses the outdated state does not resolve the alert, but reaching the store does
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_gateway_revision_age_seconds{job="kvstore-gateway", instance="empty"}', values: 0+60x20 0x20}
+  - {series: 'kvstore_gateway_revision{job="kvstore-gateway", instance="empty"}', values: 7x20 0x20}
+  - {series: 'kvstore_gateway_revision_age_seconds{job="kvstore-gateway", instance="cured"}', values: 0+60x20 0x20}
+  - {series: 'kvstore_gateway_revision{job="kvstore-gateway", instance="cured"}', values: 7x20 0x5 9x14}
+  promql_expr_test:
+  - expr: count by (instance) (ALERTS{alertname="KvstoreGatewayOutdated", alertstate="firing"})
+    eval_time: 40m
+    exp_samples:
+    - {labels: '{instance="empty"}', value: 1}

@@ -28,8 +28,11 @@ groups:
         --endpoints, user and certificates; its log has the error.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewaywithoutstore
 
+  # A restart without --data-dir resets the age, although the gateway then has no state at all.
   - alert: KvstoreGatewayOutdated
-    expr: kvstore_gateway_revision_age_seconds > 900
+    expr: |
+      kvstore_gateway_revision_age_seconds > 900
+        or (max_over_time(kvstore_gateway_revision_age_seconds[1d]) > 900 and kvstore_gateway_revision == 0)
     for: 1m
     labels: {severity: critical}
     annotations:
