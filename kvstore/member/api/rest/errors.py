@@ -39,8 +39,6 @@ READ_HEAD: Final = NO_CACHE + CORS
 """The headers of every response to a GET, unless it must not be stored at all."""
 JSON_HEAD: Final = b"Content-Type: application/json\r\n" + NO_SNIFF + READ_HEAD
 
-"""Appears in the hint of every request size error."""
-
 _RETRY: Final = "Retry the request, possibly on another member."
 _READ_FIRST: Final = (
     "Nothing was written. Read again, then retry with the new 'ETag' in 'If-Match'."
