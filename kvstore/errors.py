@@ -8,6 +8,25 @@ errors by both. Each protocol maps the code to its own status (``kvstore/member/
 import enum
 from typing import Final
 
+__all__ = [
+    "RETRYABLE",
+    "UNCONFIRMED_HINT",
+    "Code",
+    "CommandError",
+    "ConfigError",
+    "DivergedError",
+    "ErrorKind",
+    "KvError",
+    "KvstoreError",
+    "LostStateError",
+    "RemovedError",
+    "RenamedError",
+    "StateError",
+    "UnknownOutcomeError",
+    "UnsupportedStateError",
+    "is_unconfirmed_rejection",
+]
+
 
 class Code(enum.IntEnum):
     """gRPC status codes."""

@@ -7,6 +7,18 @@ from kvstore.client.lease import BaseLease
 from kvstore.client.models import range_of
 from kvstore.client.transport.json_codec import Data, as_bytes
 
+__all__ = [
+    "at_revision",
+    "delete",
+    "delete_prefix",
+    "exists",
+    "get",
+    "has_value",
+    "missing",
+    "put",
+    "unchanged",
+]
+
 
 def at_revision(key: Data, revision: int) -> t.Compare:
     """Require that the key was last modified at ``revision``."""

@@ -8,6 +8,8 @@ import pytest
 
 from kvstore.testing.server import MemoryServer
 
+__all__ = ["kvstore_server"]
+
 
 @pytest.fixture
 def kvstore_server() -> Iterator[MemoryServer]:
