@@ -1,5 +1,3 @@
-# syntax=docker/dockerfile:1
-
 # The build stages have pip, a C compiler and the sources; the runtime image has none of them.
 FROM python:3.13-slim AS environment
 
