@@ -135,7 +135,7 @@ test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds, data or p
 
 test-long: test-extended test-release test-searches ## Run the three targets above
 
-test-containers: $(DEV_STAMP) ## Test the image and the Compose file (needs Docker, or Podman as root), and the archive (Podman)
+test-containers: $(DEV_STAMP) ## Test the image, the Compose file and the archive on private engines (as root: .ci/run test-containers)
 	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/containers $(ARGS)
 
 test-kubernetes: $(DEV_STAMP) ## Run the chart on a real kubelet (as root, or ARGS="--kubeconfig=FILE --image=NAME:TAG")
@@ -152,7 +152,7 @@ lint-ansible: $(ANSIBLE_STAMP) ## Check the playbook with ansible-lint
 	@cd deploy/ansible && PATH="$(CURDIR)/$(ANSIBLE)/bin:$$PATH" ansible-lint -q --offline </dev/null
 
 lint-ci: ## Check the GitHub workflow and the shell scripts (needs actionlint and shellcheck)
-	@actionlint .github/workflows/*.yml && shellcheck .ci/run deploy/systemd/*.sh deploy/ansible/roles/*/files/*.sh tests/kubelet/*.sh
+	@actionlint .github/workflows/*.yml && shellcheck .ci/run .ci/install-docker deploy/systemd/*.sh deploy/ansible/roles/*/files/*.sh tests/kubelet/*.sh
 
 lint-js: release/lint/node_modules/.package-lock.json ## Lint and type-check new JavaScript and TypeScript files (needs Node.js)
 	@node release/lint/check.js

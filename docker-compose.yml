@@ -15,8 +15,11 @@
 #   docker compose run --rm admin doctor
 #   docker compose exec -T secure1 cat /etc/kvstore/ca.pem > ca.pem
 #   curl --cacert ca.pem https://127.0.0.1:12379/health
+# This profile needs Docker 26 and Compose 2.26 or later.
+#
+# `down` skips the profiles that it is not given. To remove every container: `docker compose --profile '*' down`.
 
-x-node: &node
+x-container: &container
   build: . # the Dockerfile defines the health check
   restart: unless-stopped
   init: true
@@ -26,6 +29,9 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   # Long enough for a node to transfer leadership, finish in-flight requests and close its log.
   stop_grace_period: 30s
+
+x-node: &node
+  <<: *container
   networks: [cluster]
 
 x-environment: &environment
@@ -47,6 +53,19 @@ x-secure: &secure
   <<: *node
   profiles: [tls]
   depends_on: {certificates: {condition: service_completed_successfully}}
+  # Older versions ignore `subpath`, and mount the whole `certificates` volume.
+  entrypoint:
+  - sh
+  - -c
+  - |
+    if [ -e /etc/kvstore/cluster/ca-key.pem ]; then
+      echo "error: this member can read the CA's key, because Docker ignored the volume's subpath;" \
+        "upgrade to Docker 26 and Compose 2.26 or later" >&2
+      exit 1
+    fi
+    exec kvstore "$$@"
+  - kvstore
+  command: [serve]
   healthcheck:
     test:
     - CMD
@@ -194,8 +213,10 @@ services:
 
   # Generates the secure cluster's files on the first start, and renews its certificates on later ones.
   certificates:
-    <<: *node
+    <<: *container
     profiles: [tls]
+    # `down` can delete the network and leave this exited container, which then could never start again.
+    network_mode: none
     restart: "no"
     healthcheck: {disable: true}
     volumes: ["certificates:/var/lib/kvstore"] # writable by the image's user

@@ -90,7 +90,8 @@ def test_every_package_has_quick_tests(targets: dict[str, list[str]]) -> None:
 @pytest.mark.parametrize(
     "part",
     [
-        "containers/test_compose.py::test_cluster_and_gateways",
+        "containers/test_compose.py::test_readme_command",
+        "containers/test_compose.py::test_secure_cluster_keeps_its_data",
         "containers/test_compose.py::test_copied_folder_runs_a_service_in_any_image",
         "containers/test_archive.py::TestInstalledCluster::",
         "kubernetes/chart_suite.py::test_upgrade_is_applied",

@@ -79,7 +79,10 @@ jobs:
           timeout 60 sh -c 'until docker inspect --format "{{.State.Health.Status}}" node | grep -x healthy; do sleep 1; done'
           docker exec agent python -c "import urllib.request as u; u.urlopen(u.Request('http://127.0.0.1:8500/v1/kv/a', b'b', method='PUT'))"
       - name: Run the Compose file with Docker and the official base image
-        run: make test-containers ARGS="--ignore=tests/containers/test_archive.py --ignore=tests/containers/test_playbook.py"
+        env:
+          # Elsewhere, the tests start a private engine, which cannot reach a registry.
+          DISPOSABLE_DOCKER: "1"
+        run: make test-containers ARGS="-k 'test_compose.py and not podman'"
       - name: Show the logs
         if: failure()
         run: docker logs node; docker logs agent

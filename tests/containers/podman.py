@@ -6,38 +6,35 @@ the host, so bridges, firewall rules and published ports stay inside it.
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
-import io
 import os
 import resource
 import shutil
-import ssl
-import subprocess
-import tarfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).resolve().parents[2]
-STORAGE: Final = Path(
-    os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvstore-test-images"
+from tests.containers.base_image import (
+    BASE_IMAGE,
+    BUILD_SECONDS,
+    INPUTS_LABEL,
+    ROOT,
+    STORAGE,
+    SUBSTITUTE,
+    Debian,
+    call,
+    digest,
+    locked,
 )
-"""Keeps the base images and the build cache for all clones. It is safe to delete."""
-BASE_IMAGE: Final = "python:3.13-slim"
+
+__all__ = ["BUILD_OPTIONS", "BUILD_SECONDS", "PROGRAMS", "ROOT", "Podman", "problem"]
+
 REGISTRY_VARIABLE: Final = "BASE_IMAGE_REGISTRY"
 """Names a registry and namespace that has the official base image."""
 PROGRAMS: Final = ("podman", "podman-compose", "catatonit", "mmdebstrap", "nft", "ip", "nsenter")
-BUILD_SECONDS: Final = 900.0
 BUILD_OPTIONS: Final = ("--format=docker", "--network=host")
 """Only builds use the machine's network."""
 
-_INPUTS_LABEL: Final = "kvstore.test.inputs"
-"""Holds the digest of everything that a base image was made from."""
-_BASE_PACKAGES: Final = (
-    "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase,passwd"
-)
 _SETTINGS: Final = """\
 [containers]
 init_path = "{init}"
@@ -66,7 +63,11 @@ _DOCKER: Final = """\
 [ "$1" = compose ] || exec podman "$@"
 shift
 # Every service's image is tagged already. Even from the cache, each build would take 20 seconds.
-for word; do shift; [ "$word" = --build ] || set -- "$@" "$word"; done
+# Without systemd, Podman runs no health checks, so --wait would never return.
+for word; do
+    shift
+    case $word in --build) ;; --wait) set -- "$@" --detach ;; *) set -- "$@" "$word" ;; esac
+done
 # In Docker, naming a service enables its profile.
 case "$*" in *secure[123]*) set -- --profile=tls "$@" ;; esac
 case "$*" in *gateway[12]*) set -- --profile=gateway "$@" ;; esac
@@ -90,8 +91,8 @@ with contextlib.suppress(ImportError, AttributeError):
 def problem() -> str:
     """Return why Podman cannot run the tests, or "" if it can."""
     if missing := [name for name in PROGRAMS if not shutil.which(name)]:
-        return f"needs Docker, or {', '.join(missing)}"
-    return "needs Docker, or root for Podman" if os.geteuid() else ""
+        return f"needs {', '.join(missing)}"
+    return "needs root for Podman" if os.geteuid() else ""
 
 
 def _prefix() -> Path:
@@ -110,7 +111,7 @@ class Podman:
 
     def __init__(self) -> None:
         # Podman records this path in its storage, and it holds sockets, so it is fixed and short.
-        self._run = Path("/run") / f"kvstore-podman-{_digest(STORAGE)}"
+        self._run = Path("/run") / f"kvstore-podman-{digest(STORAGE)}"
         self._namespace = self._run.name
         self.variables = os.environ | {
             "PATH": f"{self._run}/bin:{os.environ['PATH']}",
@@ -127,9 +128,7 @@ class Podman:
     @contextmanager
     def running(self) -> Iterator[None]:
         """Create the host's network. Test files and clones take turns with the storage."""
-        STORAGE.mkdir(parents=True, exist_ok=True)
-        with (STORAGE / "tests.lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with locked("tests"):
             self._configure()
             self._add_base_image()
             self.stop()
@@ -142,23 +141,12 @@ class Podman:
 
     def add_debian(self, name: str, suite: str, packages: str) -> None:
         """Build a minimal Debian image with these packages, unless the cache has it."""
-        options = ("--quiet", "--variant=apt", f"--include={packages}", suite)
-        files = _machine_authorities()
-        path = "ENV PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin"
-        label = f"{_INPUTS_LABEL}={_digest(options, files, path)}"
-        if self._has_image(name, label):
-            return
-        archive = STORAGE / "base.tar"
-        self._call("mmdebstrap", *options, str(archive))
-        _append(archive, files)
-        changes = (f"--change={path}", f"--change=LABEL {label}")
-        self._call("podman", "import", "--quiet", *changes, str(archive), name)
-        archive.unlink()
+        self._import(name, Debian(suite, packages))
 
     def add_derived(self, name: str, base: str, steps: str, context: Path) -> None:
         """Build an image, unless the cache has it. The name must identify the context's files."""
         base_id = self._call("podman", "image", "inspect", "--format={{.Id}}", base)
-        label = f"{_INPUTS_LABEL}={_digest(base_id, steps)}"
+        label = f"{INPUTS_LABEL}={digest(base_id, steps)}"
         if not self._has_image(name, label):
             (context / "Dockerfile").write_text(f"FROM {base}\n{steps}\nLABEL {label}\n")
             self.build(context, [name])
@@ -180,6 +168,10 @@ class Podman:
             self._call(*self.on_host, "podman", "volume", "prune", "--force")
             self._call(*self.on_host, "podman", "network", "prune", "--force")
             self._call("ip", "netns", "delete", self._namespace)
+
+    def _import(self, name: str, system: Debian) -> None:
+        if not self._has_image(name, system.label):
+            self._call("podman", "import", "--quiet", *system.import_arguments(name))
 
     def _has_image(self, name: str, label: str) -> bool:
         listing = ("podman", "images", "--format={{.Repository}}:{{.Tag}}")
@@ -210,43 +202,13 @@ class Podman:
         (self._run / "networks").mkdir(exist_ok=True)
 
     def _add_base_image(self) -> None:
-        """Pull the official image, or build one like it: Debian 13 with Python and no compiler."""
+        """Pull the official image, or import the substitute."""
         name = f"localhost/{BASE_IMAGE}"
         if registry := os.environ.get(REGISTRY_VARIABLE):
             self._call("podman", "pull", f"{registry}/{BASE_IMAGE}")
             self._call("podman", "tag", f"{registry}/{BASE_IMAGE}", name)
         else:
-            self.add_debian(name, "trixie", _BASE_PACKAGES)
+            self._import(name, SUBSTITUTE)
 
     def _call(self, *command: str) -> str:
-        result = subprocess.run(
-            command,
-            env=self.variables,
-            capture_output=True,
-            text=True,
-            timeout=BUILD_SECONDS,
-            check=False,
-        )
-        assert result.returncode == 0, f"{command}:\n{result.stdout[-4000:]}{result.stderr[-4000:]}"
-        return result.stdout
-
-
-def _digest(*inputs: object) -> str:
-    return hashlib.sha256(repr(inputs).encode()).hexdigest()[:8]
-
-
-def _machine_authorities() -> dict[str, bytes]:
-    """Return the files with which pip reaches its index through this machine's proxies."""
-    bundle = ssl.get_default_verify_paths().cafile
-    if not bundle:
-        return {}
-    settings = b"[global]\ncert = /etc/machine-ca.crt\ntimeout = 180\n"
-    return {"./etc/machine-ca.crt": Path(bundle).read_bytes(), "./etc/pip.conf": settings}
-
-
-def _append(archive: Path, files: dict[str, bytes]) -> None:
-    with tarfile.open(archive, "a") as tar:
-        for name, content in files.items():
-            entry = tarfile.TarInfo(name)
-            entry.size = len(content)
-            tar.addfile(entry, io.BytesIO(content))
+        return call(*command, variables=self.variables)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import json
+import os
 import re
 import shutil
+import signal
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, Literal
 
 import yaml
 
-from tests.containers.podman import BUILD_SECONDS, ROOT
+from tests.containers.base_image import BUILD_SECONDS, ROOT
 from tests.e2e.processes import wait_for
 
 WAIT_SECONDS: Final = 180.0
@@ -25,11 +29,10 @@ def documented(page: str, heading: str) -> list[str]:
     return [command.replace("\n> ", "\n") for command in _COMMAND.findall(section)]
 
 
-def has_docker() -> bool:
-    """Return whether a Docker engine is running."""
-    if not shutil.which("docker"):
-        return False
-    return subprocess.run(["docker", "info"], capture_output=True, check=False).returncode == 0
+def mentioned(page: str, ending: str) -> str:
+    """Return the first Compose command in a page's prose that has this ending."""
+    text = (ROOT / page).read_text("utf-8")
+    return str(re.findall(rf"`(docker compose [^`]*{re.escape(ending)})`", text)[0])
 
 
 class Project:
@@ -57,17 +60,26 @@ class Project:
 
     def image_tags(self) -> list[str]:
         """Return the tags that Podman's Compose gives the images that it builds."""
-        compose = yaml.safe_load((self._directory / "docker-compose.yml").read_text("utf-8"))
         return [
             service.get("image", f"{self.name}_{name}")
-            for name, service in compose["services"].items()
-            if "build" in service
+            for name, service in self._built_services().items()
         ]
 
-    def start(self, command: str) -> subprocess.Popen[str]:
-        """Start a shell command on the host."""
+    def build_on_host_network(self) -> None:
+        """Add an override file that changes only the network of the builds."""
+        services = {name: {"build": {"network": "host"}} for name in self._built_services()}
+        override = self._directory / "docker-compose.override.yml"
+        override.write_text(json.dumps({"services": services}), encoding="utf-8")
+
+    def _built_services(self) -> dict[str, Any]:
+        compose = yaml.safe_load((self._directory / "docker-compose.yml").read_text("utf-8"))
+        return {name: it for name, it in compose["services"].items() if "build" in it}
+
+    @contextmanager
+    def start(self, command: str) -> Iterator[subprocess.Popen[str]]:
+        """Run a shell command on the host, in a process group that is killed after the block."""
         print(f"$ {command}", flush=True)
-        return subprocess.Popen(
+        with subprocess.Popen(
             [*self._on_host, "bash", "-euo", "pipefail", "-c", command],
             cwd=self._directory,
             env=self._variables,
@@ -75,15 +87,18 @@ class Project:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-        )
+            process_group=0,
+        ) as process:
+            try:
+                yield process
+            finally:
+                if process.returncode is None:
+                    os.killpg(process.pid, signal.SIGKILL)
 
     def attempt(self, command: str) -> tuple[int, str]:
         """Run a shell command, and return its exit code and output."""
         with self.start(command) as process:
-            try:
-                output, _ = process.communicate(timeout=BUILD_SECONDS)
-            finally:
-                process.kill()
+            output, _ = process.communicate(timeout=BUILD_SECONDS)
         print(output[-2000:], flush=True)
         return process.returncode, output
 
@@ -119,13 +134,22 @@ class Project:
             status = f"docker inspect --format '={{{{.State.Health.Status}}}}' {container}"
             self.wait(f"{request}; {status}", "=healthy")
 
+    def names(self, kind: Literal["container", "volume", "network"]) -> set[str]:
+        """Return the project's objects of a kind, by their names in the Compose file."""
+        key = "service" if kind == "container" else kind
+        name = f"--format='{{{{.Label \"com.docker.compose.{key}\"}}}}'"
+        return set(self.run(f"{self._listing(kind)} {name}").split())
+
     def remove(self) -> None:
         """Remove the project's containers, volumes and network."""
-        label = f"--filter=label=com.docker.compose.project={self.name}"
-        for kind, options in (("container", "--all"), ("volume", ""), ("network", "")):
-            listing = f"docker {kind} ls --quiet {options} {label}"
-            kill = f"{listing} | xargs -r docker kill; " if kind == "container" else ""
-            self.attempt(f"set +e; {kill}{listing} | xargs -r docker {kind} rm --force")
+        containers = f"{self._listing('container')} --quiet | xargs -r docker"
+        self.attempt(f"set +e; {containers} kill; {containers} rm --force --volumes")
+        for kind in ("volume", "network"):
+            self.attempt(f"{self._listing(kind)} --quiet | xargs -r docker {kind} rm --force")
+
+    def _listing(self, kind: str) -> str:
+        options = "--all" if kind == "container" else ""
+        return f"docker {kind} ls {options} --filter=label=com.docker.compose.project={self.name}"
 
 
 def _ignore(directory: str, names: list[str]) -> list[str]:

@@ -12,7 +12,7 @@ from typing import Final
 import yaml
 
 from kvstore.version import KVSTORE_VERSION
-from tests.containers.podman import BASE_IMAGE, ROOT
+from tests.containers.base_image import BASE_IMAGE, ROOT
 from tests.containers.project import Project
 
 GUIDE: Final = ROOT / "docs/guides/containers.md"
