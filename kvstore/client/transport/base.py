@@ -717,7 +717,8 @@ class Failover(ABC, Generic[A]):
                 raise UnreachableError(Code.UNAVAILABLE, message, retryable=retryable) from error
             raise UnknownOutcomeError(
                 Code.UNAVAILABLE,
-                f"{message}; the write may or may not have been applied: read the key to find out",
+                f"{message}; the write may or may not have been applied: a retry is safe if both "
+                "attempts are conditional on the same revision",
             ) from error
 
     def _unreachable(self, reasons: list[str]) -> UnreachableError:

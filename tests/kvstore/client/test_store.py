@@ -92,7 +92,7 @@ async def test_conflict_error_has_the_current_item(db, script, http_response):
 
 async def test_write_with_an_unknown_outcome_is_not_retried(db, script, http_response):
     script.on(A, script.close)
-    with pytest.raises(UnknownOutcomeError, match="read the key to find out"):
+    with pytest.raises(UnknownOutcomeError, match="conditional on the same revision"):
         await db.put("k", "v")
     assert len(script.requests) == 1
 

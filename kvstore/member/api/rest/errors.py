@@ -135,7 +135,10 @@ def error_fields(error: KvError) -> RestError:
         detail = error.hint
     if isinstance(error, UnknownOutcomeError):
         title = "The outcome is unknown"
-        detail = "The write may have been applied, or may still be. Read before retrying it."
+        detail = (
+            "The write may have been applied, or may still be. A retry is safe if both attempts "
+            "have the same condition, such as one 'ETag' in 'If-Match'."
+        )
     elif not detail and error.code is Code.UNAVAILABLE:
         detail = _RETRY
     elif not detail and status_of(error) == 412:

@@ -167,7 +167,7 @@ async function send(method, path, { json, body, headers, message, emergency, sig
 async function failureOf(response) {
   const silent = {
     title: "The node is not responding",
-    detail: "The write may have been applied, or may still be. Check the current value before retrying.",
+    detail: "The write may have been applied, or may still be, even while you see the old value.",
   };
   const failure = new ApiError(response.status, response.status ? await response.json().catch(() => ({})) : silent);
   failure.revision = Number(response.headers.get("X-Kvstore-Revision"));
