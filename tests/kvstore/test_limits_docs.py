@@ -26,6 +26,7 @@ from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX
 from kvstore.shared.policy import layer_cache
 from kvstore.shared.runtime.throttled_log import INTERVAL_SECONDS
 from kvstore.store.auth.service_accounts import RETIRED_MAX
+from kvstore.store.lease import lessor
 from kvstore.store.watch.limits import WatchLimits
 from kvstore.types import BATCH_CHANGES_MAX, DOCUMENT_LEAVES_MAX
 
@@ -143,6 +144,8 @@ def test_every_row_has_the_default_in_the_code():
 def test_numbers_in_the_text_match_the_code():
     text = " ".join(PAGE.split())
     assert f"every {INTERVAL_SECONDS:g} seconds" in text
+    assert f"to {lessor.TTL_SECONDS_MAX:,} seconds" in text
+    assert f"minimum is {lease_manager.TTL_ELECTIONS:g} times" in text
     assert f"canceled within {seconds(h2.PREMATURE_SECONDS)} " in text
     assert f"one per {h2.BYTES_PER_UPDATE} bytes sent" in text
     assert f"{framing.FREE_CHUNKS} frames, plus one per {framing.CHUNK_BYTES} bytes" in text

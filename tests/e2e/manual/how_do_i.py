@@ -63,6 +63,10 @@ PRINTED: Final = {
     "See what uses the space (disk usage)": r"node3 .*shop/",
     "Take a backup": r"Snapshot saved at friday.backup",
     "Restore a prefix from a backup": r"added shop/prod/db/host\n\+db2\n1 added",
+    "Restore everything from a backup": r"friday.backup.*n1.*n2.*n3",
+    "Replace a failed member": r"\(node3\) is still running.*nothing was changed",
+    "Upgrade a cluster": r"node3 .*Next: nothing",
+    "Renew certificates": r"Renewed prod/n1/server.pem.*Renewed prod/n3/peer.pem",
     "Create a production cluster with TLS, and install it under systemd": (
         r"Created prod.*prod/n3/kvstore.yaml.*install.sh --member n3"
     ),
