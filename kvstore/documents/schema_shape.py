@@ -6,16 +6,12 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from kvstore.documents.values import WrittenFloat
-
 DOTTED_PARTS_MAX: Final = 64
 """A key with more parts is taken literally."""
 
 _TYPE_NAMES: Final[Mapping[type, str]] = {
     bool: "boolean",
     int: "number",
-    float: "number",
-    WrittenFloat: "number",
     str: "string",
     list: "array",
     dict: "object",
@@ -25,7 +21,8 @@ _TYPE_NAMES: Final[Mapping[type, str]] = {
 
 def type_name(value: Any) -> str:
     """Return a value's JSON type. Integers are numbers."""
-    return _TYPE_NAMES.get(type(value), "string")
+    # A ``WrittenFloat`` is a subclass, and importing it would load the YAML parser.
+    return "number" if isinstance(value, float) else _TYPE_NAMES.get(type(value), "string")
 
 
 class Shape:
