@@ -94,6 +94,23 @@ MOVED = {
     "kvstore.member.rpc.health_records": "kvstore.member.rpc.records.health",
     "kvstore.member.rpc.rollout_records": "kvstore.member.rpc.records.rollouts",
     "kvstore.member.rpc.gateway_reports": "kvstore.member.rpc.rollouts.gateway_reports",
+    # These moved in version 0.13.0.
+    "kvstore.cli.gateway.supervisor": "kvstore.gateway.supervisor",
+    "kvstore.cli.init.addresses": "kvstore.provisioning.addresses",
+    "kvstore.cli.init.client_folders": "kvstore.provisioning.client_folders",
+    "kvstore.cli.init.files": "kvstore.provisioning.files",
+    "kvstore.cli.init.joining": "kvstore.provisioning.joining",
+    "kvstore.cli.init.ledger": "kvstore.provisioning.ledger",
+    "kvstore.cli.init.member_folders": "kvstore.provisioning.member_folders",
+    "kvstore.cli.init.revocation": "kvstore.provisioning.revocation",
+    "kvstore.cli.init.rotation": "kvstore.provisioning.rotation",
+    "kvstore.member.rpc.rollouts.access": "kvstore.member.rpc.system_access",
+    "kvstore.member.rpc.rollouts.documents": "kvstore.member.rpc.document_reads.documents",
+    "kvstore.member.rpc.rollouts.poll": "kvstore.member.rpc.document_reads.poll",
+    "kvstore.member.rpc.rollouts.snapshot": "kvstore.member.rpc.document_reads.snapshot",
+    "kvstore.member.rpc.rollouts.stored_layers": "kvstore.member.rpc.stored_layers",
+    "kvstore.member.rpc.rollouts.views": "kvstore.member.rpc.document_reads.views",
+    "kvstore.member.server.fast_path": "kvstore.member.server.dispatcher",
 }
 """The new path of each module or package. Submodules move with their package."""
 

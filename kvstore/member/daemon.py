@@ -363,7 +363,7 @@ def _client_server(
     browsers = CsrfPolicy(is_enabled=config.enable_ui, is_read_only=config.ui_read_only)
     service = services.of_node(node, FORMATS)
     LeaderRollouts(node, service)
-    node.view.on_tick(BurstThreshold(service.handlers.rollouts.is_delivering).tick)
+    node.view.on_tick(BurstThreshold(service.handlers.document_reads.views.is_delivering).tick)
     service = records.intercept(node, service)
     server = ClientServer(
         service,

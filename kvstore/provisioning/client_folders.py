@@ -6,9 +6,9 @@ import sys
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
-from kvstore.cli.init import files
-from kvstore.cli.init.member_folders import with_endpoints
 from kvstore.client import config as client_config
+from kvstore.provisioning import files
+from kvstore.provisioning.member_folders import with_endpoints
 
 
 def replace_endpoint(directory: Path, old_urls: Collection[str], new_url: str) -> list[Path]:

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 import yaml
 
 from kvstore.atomic_file import replace_file
-from kvstore.cli.init.addresses import MemberAddress
 from kvstore.errors import ConfigError
 from kvstore.member.config.sources import RELATIVE_PATHS
+from kvstore.provisioning.addresses import MemberAddress
 from kvstore.shared.runtime.portable import set_mode
 from kvstore.tools.authority import CA_FILE, PEER_NAME, SERVER_NAME, Authority
 from wal.durability import sync_directory, sync_file

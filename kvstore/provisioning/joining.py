@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvstore.cli.init import client_folders, files, member_folders, revocation
-from kvstore.cli.init.addresses import MemberAddress, check_name
-from kvstore.cli.init.ledger import Ledger
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.config.urls import have_common_url
+from kvstore.provisioning import client_folders, files, member_folders, revocation
+from kvstore.provisioning.addresses import MemberAddress, check_name
+from kvstore.provisioning.ledger import Ledger
 from kvstore.tools.authority import Authority
 from kvstore.tools.membership.new_machine import NewMachine, check_unclaimed, find_lost
 from kvstore.tools.membership.replace import current_members

@@ -14,9 +14,9 @@ from typing import Final
 import msgspec
 from cryptography import x509
 
-from kvstore.cli.init import files
-from kvstore.cli.init.member_folders import REPLACED
 from kvstore.errors import ConfigError
+from kvstore.provisioning import files
+from kvstore.provisioning.member_folders import REPLACED
 from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.tools.authority import CA_DAYS, CA_FILE, CRL_FILE, certificates_in, lifetime_days
 

@@ -13,11 +13,11 @@ from typing import Final
 
 import yaml
 
-from kvstore.cli.init import files
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.sources import load
 from kvstore.member.config.urls import have_common_url
+from kvstore.provisioning import files
 from kvstore.types import Member
 from kvstore.util.text_encoding import decode_text
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from kvstore.cli.init import files, member_folders
-from kvstore.cli.init.ledger import Ledger
 from kvstore.errors import ConfigError
+from kvstore.provisioning import files, member_folders
+from kvstore.provisioning.ledger import Ledger
 from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.tools.authority import CA_FILE, CRL_FILE, Authority, certificates_in

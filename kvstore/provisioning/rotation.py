@@ -11,11 +11,11 @@ from typing import Final
 
 from cryptography import x509
 
-from kvstore.cli.init import files, revocation
-from kvstore.cli.init.ledger import Ledger
 from kvstore.errors import ConfigError
 from kvstore.health.formatting import listed
 from kvstore.health.models import MemberHealth
+from kvstore.provisioning import files, revocation
+from kvstore.provisioning.ledger import Ledger
 from kvstore.tools.authority import (
     CA_FILE,
     CA_KEY_FILE,

@@ -16,5 +16,6 @@ again. The machine's state is not stored, so a new driver repeats the current st
 driver writes that step. shop-1 confirms the new values, and then fails 9 of 30 requests while the
 others fail none of 90. The machine returns ``RollBack``, and the driver ends the rollout.
 
-``member/rpc/rollouts/`` stores the records, and gives each instance its values.
+``member/rpc/rollouts/`` stores the records, and ``member/rpc/document_reads/`` gives each instance
+its values.
 """

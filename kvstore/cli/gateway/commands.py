@@ -24,10 +24,10 @@ from kvstore.cli.common.global_options import ClientGroup, DurationType, connect
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.common.suggestions import ROUTE_ADVICE
 from kvstore.cli.gateway import config, consumers, explain, status
-from kvstore.cli.gateway.supervisor import Supervisor
 from kvstore.cli.gateway.tls import instance_tls_options, tls_options
 from kvstore.client import AsyncStore
 from kvstore.client.lowlevel import async_store_factory
+from kvstore.gateway.supervisor import Supervisor
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.shared.runtime.fd_limits import raise_fd_limit, side_connections_max
 from kvstore.shared.runtime.hangup import surviving_hangup, unblock_hangup

@@ -13,28 +13,22 @@ import click
 from kvstore.cli.admin.members import wait_option
 from kvstore.cli.auth.access_options import access_options, warn_about_grants, warn_if_unenforced
 from kvstore.cli.common import global_options, passwords, pflag
-from kvstore.cli.init import (
-    client_folders,
-    files,
-    installation,
-    member_folders,
-    revocation,
-    rotation,
-)
-from kvstore.cli.init.addresses import (
+from kvstore.cli.init import installation
+from kvstore.client import Client
+from kvstore.client import config as client_config
+from kvstore.errors import ConfigError, UnknownOutcomeError
+from kvstore.health.models import MemberHealth
+from kvstore.member.config.urls import have_common_url
+from kvstore.provisioning import client_folders, files, member_folders, revocation, rotation
+from kvstore.provisioning.addresses import (
     SYNTAX,
     check_name,
     is_member_address,
     parse_members,
     parse_names,
 )
-from kvstore.cli.init.joining import JoiningMember
-from kvstore.cli.init.ledger import LEDGER_FILE, Ledger, client_holder, is_client
-from kvstore.client import Client
-from kvstore.client import config as client_config
-from kvstore.errors import ConfigError, UnknownOutcomeError
-from kvstore.health.models import MemberHealth
-from kvstore.member.config.urls import have_common_url
+from kvstore.provisioning.joining import JoiningMember
+from kvstore.provisioning.ledger import LEDGER_FILE, Ledger, client_holder, is_client
 from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
 from kvstore.store.auth.store import ROOT
 from kvstore.tools.authority import (

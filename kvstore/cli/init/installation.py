@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from kvstore.cli.init.addresses import MemberAddress
+from kvstore.provisioning.addresses import MemberAddress
 from kvstore.shared.http.addresses import is_ip_address
 from kvstore.version import KVSTORE_VERSION
 

@@ -17,6 +17,8 @@ from kvstore.member.rpc.discovery.drain_status import DrainHandlers
 from kvstore.member.rpc.discovery.lookup import LookupHandlers
 from kvstore.member.rpc.discovery.service_notes import ServiceNotes
 from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.document_reads.documents import Documents
+from kvstore.member.rpc.document_reads.handlers import DocumentReadHandlers
 from kvstore.member.rpc.documents.explain import ExplainHandlers
 from kvstore.member.rpc.documents.handlers import DocumentHandlers
 from kvstore.member.rpc.election import ElectionHandlers
@@ -34,12 +36,12 @@ from kvstore.member.rpc.policy.write_guard import WriteGuard
 from kvstore.member.rpc.readers.handlers import ReaderHandlers
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Documents
+from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.rollouts.handlers import RolloutHandlers
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.search import SearchHandlers
 from kvstore.member.rpc.service_accounts import CredentialHandlers
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.time_repair import TimeHandlers
 from kvstore.member.rpc.upgrade import UpgradeHandlers
 from kvstore.member.rpc.waiter import Tasks
@@ -59,6 +61,7 @@ class ServiceHandlers(NamedTuple):
     policies: PolicyHandlers
     rollouts: RolloutHandlers
     documents: Documents
+    document_reads: DocumentReadHandlers
     document_edits: DocumentHandlers
     explanations: ExplainHandlers
     readers: ReaderHandlers
@@ -130,10 +133,14 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(waiters.stop)
     statuses = Statuses(backend)
     node.notes.share("services", ServiceNotes(node.view).topic())
-    rollouts = RolloutHandlers(
-        access, node.hub, reports, watch, kv, policies, statuses.states, tasks.deliveries
+    instance_tasks = Tasks(tasks.deliveries)
+    control = RolloutControl(access, kv, policies, reports, statuses.states)
+    reads = DocumentReadHandlers(
+        access, node.hub, watch, instance_tasks, policies.view_violations, control.end_conflicted
     )
-    node.before_stop.append(rollouts.stop)
+    rollouts = RolloutHandlers(access, reads.views, reports, control, instance_tasks)
+    # The hooks run in reverse order, so polls end before their tasks are awaited.
+    node.before_stop += [instance_tasks.stop, rollouts.stop, reads.stop]
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
     auth = AuthHandlers(backend, node.auth_worker)
@@ -148,6 +155,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         policies,
         rollouts,
         documents,
+        reads,
         # Its own thread, so that a large file does not delay the validation of other writes.
         DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks, reports),
         ExplainHandlers(access, documents, instance_readers, policies.view_violations, tasks),

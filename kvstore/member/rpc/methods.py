@@ -32,7 +32,8 @@ class RpcMethods:
         self.policy_list = handlers.policies.policy_list
         self.policy_validate = handlers.policies.policy_validate
 
-        self.config_view = handlers.rollouts.config_view
+        self.config_view = handlers.document_reads.config_view
+
         self.config_report = handlers.rollouts.config_report
         self.rollout_status = handlers.rollouts.rollout_status
         self.rollout_start = handlers.rollouts.rollout_start

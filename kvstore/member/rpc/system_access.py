@@ -15,7 +15,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
 from kvstore.member.rpc.records.rollouts import StoredRollout, overlaps, rollout_in
-from kvstore.member.rpc.rollouts.stored_layers import StoredLayers
+from kvstore.member.rpc.stored_layers import StoredLayers
 from kvstore.shared.http.intake import OVERLOAD_SECONDS
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import SYSTEM, Identity

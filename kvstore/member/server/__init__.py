@@ -1,6 +1,6 @@
 """Client-facing listeners and connections: sockets, tasks, timers and limits.
 
-``server.py`` listens. Each connection is served by ``fast_path.py``, by aiohttp
+``server.py`` listens. Each connection is served by ``dispatcher.py``, by aiohttp
 (``aiohttp_protocol.py`` and ``aiohttp_app.py``) or by ``grpc/``.
 
 **Overload.** Thousands of clients could keep the event loop from its peers and ticks, and cause an

@@ -1,6 +1,6 @@
 """The aiohttp application, which serves WebSocket and the console.
 
-Its requests have already passed the access rules and limits (``fast_path.py``).
+Its requests have already passed the access rules and limits (``dispatcher.py``).
 """
 
 import logging

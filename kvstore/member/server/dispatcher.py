@@ -21,7 +21,7 @@ from kvstore.shared.http.peer import Peer
 from kvstore.util.cycles import copy_of
 
 
-class FastPath:
+class Dispatcher:
     """The server's ``Handler``.
 
     Args:
@@ -79,3 +79,7 @@ class FastPath:
         if error.status == 431:
             return closing_response(431, Code.INVALID_ARGUMENT, LONG_HEAD)
         return closing_response(400, Code.INVALID_ARGUMENT, str(error))
+
+
+FastPath = Dispatcher
+"""Its name before version 0.13.0."""

@@ -2,7 +2,7 @@
 
 The shared server (``kvstore/shared/http/server.py``) reads the first bytes of each connection.
 HTTP/2 connections go to ``grpc/server.py``, which serves gRPC calls itself. All other requests, of
-either version, go to ``fast_path.py``.
+either version, go to ``dispatcher.py``.
 """
 
 import asyncio
@@ -27,8 +27,8 @@ from kvstore.member.server.client_metrics import Clients, clients
 from kvstore.member.server.connection_limit import ClientConnectionLimit, MonitoringConnectionLimit
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.counters import Counters
+from kvstore.member.server.dispatcher import Dispatcher
 from kvstore.member.server.errors import closing_response
-from kvstore.member.server.fast_path import FastPath
 from kvstore.member.server.grpc.server import GrpcServer
 from kvstore.member.server.heads import Planner, RequestHeads
 from kvstore.member.server.inflight import idle_timeout
@@ -181,31 +181,31 @@ class ClientServer:
         self._has_tls_clients = any(map(is_https, (*urls, *http_urls)))
         if urls or http_urls:
             await self._shared.aiohttp.start(self._application.web)
-            http = self._fast_path(self._routes.clients, checks_access=True)
+            http = self._dispatcher(self._routes.clients, checks_access=True)
             intake = self._intake
             if http_urls:
-                no_http = self._fast_path(self._routes.grpc_only, checks_access=False)
+                no_http = self._dispatcher(self._routes.grpc_only, checks_access=False)
                 await self._listen(urls, no_http, "clients (gRPC only)", intake, serves_grpc=True)
                 await self._listen(http_urls, http, "clients (HTTP only)", intake)
             else:
                 await self._listen(urls, http, "clients", intake, serves_grpc=True)
         if metrics_urls:
-            http = self._fast_path(self._routes.monitoring, checks_access=False)
+            http = self._dispatcher(self._routes.monitoring, checks_access=False)
             # Probes and scrapes do not wait behind clients.
             await self._listen(metrics_urls, http, "metrics and health", None)
 
-    def _fast_path(self, plan: Planner, *, checks_access: bool) -> FastPath:
+    def _dispatcher(self, plan: Planner, *, checks_access: bool) -> Dispatcher:
         shared = self._shared
         needs_trace = shared.service.needs_details
         heads = RequestHeads(
             plan, shared.callers, shared.access, self.counters, needs_trace=needs_trace
         )
-        return FastPath(shared, heads, checks_access=checks_access)
+        return Dispatcher(shared, heads, checks_access=checks_access)
 
     async def _listen(
         self,
         urls: Sequence[str],
-        http: FastPath,
+        http: Dispatcher,
         what: str,
         intake: Intake | None,
         *,

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 
 PROGRAM = """
 import os, signal
-from kvstore.cli.gateway.supervisor import Supervisor
+from kvstore.gateway.supervisor import Supervisor
 def work(number):
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     os.write(1, b"%d\\n" % os.getpid())
@@ -60,7 +60,7 @@ def test_workers_exit_with_parent(
 def test_workers_inherit_a_frozen_heap() -> None:
     source = """
 import gc, os, signal
-from kvstore.cli.gateway.supervisor import Supervisor
+from kvstore.gateway.supervisor import Supervisor
 def work(number):
     print(any(each is Supervisor for each in gc.get_objects()), flush=True)
     os.kill(os.getppid(), signal.SIGTERM)

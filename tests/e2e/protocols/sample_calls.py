@@ -1,4 +1,4 @@
-"""Sample calls for the fast path over sockets."""
+"""Sample calls for the dispatcher over sockets."""
 
 from __future__ import annotations
 

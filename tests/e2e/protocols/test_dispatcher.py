@@ -1,4 +1,4 @@
-"""Tests of the fast path over sockets: what it serves, pipelining and backpressure."""
+"""Tests of the dispatcher over sockets: what it serves, pipelining and backpressure."""
 
 import asyncio
 import json
@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from kvstore.member.server.cors import AccessRules
 from kvstore.shared.http.server_connection import AHEAD_BYTES_MAX
 from kvstore.types import KeyValue
-from tests.e2e.protocols.fast_path import PUT, STREAM, UNARY
+from tests.e2e.protocols.sample_calls import PUT, STREAM, UNARY
 from tests.e2e.sockets import KIB, post, request, serving
 from tests.support.waiting import until
 

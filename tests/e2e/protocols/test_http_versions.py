@@ -8,7 +8,7 @@ import pytest
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.json_streams import UNREAD_BYTES_MAX
 from kvstore.shared.http.h2.frames import ErrorCode
-from tests.e2e.protocols.fast_path import PUT, STREAM, UNARY
+from tests.e2e.protocols.sample_calls import PUT, STREAM, UNARY
 from tests.e2e.sockets import CONNECTIONS, KIB, post, request, serving
 from tests.support.waiting import until
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.cli.init import installation
-from kvstore.cli.init.addresses import parse_members
+from kvstore.provisioning.addresses import parse_members
 
 
 def test_copy_command_handles_ipv6_and_unusual_folders() -> None:

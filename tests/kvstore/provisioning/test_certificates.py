@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from kvstore.cli.init import commands, files
+from kvstore.cli.init import commands
 from kvstore.health.certificate_checks import (
     SERIALS_REPORTED_MAX,
     check_revocation_lists,
@@ -22,6 +22,7 @@ from kvstore.health.models import Certificate, ClientView, ClusterHealth, Member
 from kvstore.health.setup_warnings import setup_warnings
 from kvstore.member.config.tls_ports import Ports, client_port, peer_port
 from kvstore.member.metrics.certificates import of_clients, of_ports
+from kvstore.provisioning import files
 from kvstore.shared.http.tls.contexts import dial_context, server_context
 from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.shared.http.tls.self_check import check_handshake

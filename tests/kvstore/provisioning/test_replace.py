@@ -9,9 +9,10 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from kvstore.cli.init import commands, member_folders
+from kvstore.cli.init import commands
 from kvstore.client.config import from_file
 from kvstore.errors import ErrorKind
+from kvstore.provisioning import member_folders
 from kvstore.shared.http.tls.expiry import revocation_lists_in
 from kvstore.tools.authority import certificates_in
 from kvstore.types import Member

@@ -36,10 +36,10 @@ from kvstore.member.api.rest.serialize import as_of
 from kvstore.member.api.rest.unchanged import revision_after_policies, unchanged
 from kvstore.member.api.rest.watch import EVENTS_HEAD, Streaming, end_event, event
 from kvstore.member.rpc.context import CallContext, RefreshContext
+from kvstore.member.rpc.document_reads.documents import Document
+from kvstore.member.rpc.document_reads.views import SNAPSHOTS_MAX, SharedResult
 from kvstore.member.rpc.policy.spanning_rules import policies_of
 from kvstore.member.rpc.readers.table import Selection
-from kvstore.member.rpc.rollouts.documents import Document
-from kvstore.member.rpc.rollouts.views import SNAPSHOTS_MAX, SharedResult
 from kvstore.member.rpc.service import Service
 from kvstore.util.cycles import copy_of
 
@@ -172,7 +172,7 @@ class RestDocuments:
 
     def _revision_of(self, reporter: t.Reporter, format_name: str, tags: list[str] | None) -> int:
         """Return the revision of this member's latest document if the client has it, or else 0."""
-        local = self._service.handlers.rollouts.local_view(reporter.prefixes)
+        local = self._service.handlers.document_reads.views.local_view(reporter.prefixes)
         if local is None:
             return 0
         layers = tuple(reporter.prefixes)

@@ -9,12 +9,12 @@ import msgspec
 
 from kvstore.member.api.error_map import HTTP_STATUS, reason
 from kvstore.member.api.openapi_operational import OPEN
+from kvstore.member.api.rest.document_reads import ConfigView
 from kvstore.member.api.rest.errors import RestError
 from kvstore.member.api.rest.explain import ConfigExplanation
 from kvstore.member.api.rest.fields import Base64
 from kvstore.member.api.rest.keys import KeyQuery, Listing
 from kvstore.member.api.rest.modes import Mode, select_mode
-from kvstore.member.api.rest.rollouts import ConfigView
 from kvstore.member.api.rest.route import JSON, REVISION, TAGGED, Returns, Route
 from kvstore.member.api.rest.router import GROUPS
 from kvstore.member.api.rest.type_warnings import WARNING

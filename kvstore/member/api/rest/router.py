@@ -10,6 +10,7 @@ from kvstore.member.api.response import HttpStatusError, PreparedCall
 from kvstore.member.api.rest.basic_auth import TokenCache, is_basic
 from kvstore.member.api.rest.cluster import RestCluster
 from kvstore.member.api.rest.credentials import RestCredentials
+from kvstore.member.api.rest.document_reads import RestDocumentReads
 from kvstore.member.api.rest.document_writes import RestDocumentWrites
 from kvstore.member.api.rest.gateway import RestGateway
 from kvstore.member.api.rest.key_routes import RestKeys
@@ -45,6 +46,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestServices,
     RestServiceStates,
     RestPolicies,
+    RestDocumentReads,
     RestRollouts,
     RestDocumentWrites,
     RestReaders,

@@ -8,7 +8,7 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.request import Range
 from kvstore.member.api.rest.service_selection import Filter
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.rollouts.views import SharedResult
+from kvstore.member.rpc.document_reads.views import SharedResult
 from kvstore.member.rpc.service import Service
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.mvcc.key_index import size_of

@@ -21,8 +21,8 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.records.health import MARGIN_SECONDS, is_current, result_key, result_ttl
 from kvstore.member.rpc.records.rollouts import mod_revision
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import put
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.apply.failures import encode_failure
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end

@@ -14,10 +14,10 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.discovery.summaries import ServiceSummaries, Summarizer
+from kvstore.member.rpc.document_reads.views import SharedResult
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.records.departures import Departures
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.views import SharedResult
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.mvcc.key_index import size_of
 from kvstore.store.mvcc.keyrange import prefix_end

@@ -10,9 +10,9 @@ from kvstore.member.node.peer_notes import PeerNotes
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.apply import StateMachine
 from kvstore.store.apply.failures import Failure
 from kvstore.store.auth.authorize import read_coverage

@@ -12,9 +12,9 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
 from kvstore.member.node.sliced_task import deliver
 from kvstore.member.rpc.context import CallContext, RefreshContext, Reply, nothing
-from kvstore.member.rpc.rollouts.snapshot import ActiveRollout, Values
-from kvstore.member.rpc.rollouts.views import ConfigViews, SharedResult, SharedView, checked
-from kvstore.member.rpc.rollouts.workers import id_of
+from kvstore.member.rpc.document_reads.snapshot import ActiveRollout, Values
+from kvstore.member.rpc.document_reads.views import ConfigViews, SharedResult, SharedView, checked
+from kvstore.member.rpc.records.rollouts import id_of
 
 log = logging.getLogger("kvstore.service")
 

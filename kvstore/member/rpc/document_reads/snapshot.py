@@ -11,8 +11,8 @@ from kvstore.documents.keys import is_lock_key
 from kvstore.documents.type_markers import view_markers
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.records.rollouts import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.stored_layers import LayerView, StoredLayer
+from kvstore.member.rpc.stored_layers import LayerView, StoredLayer
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.policy.checker import checks_values
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub

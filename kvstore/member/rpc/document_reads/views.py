@@ -9,16 +9,16 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.sliced_task import deliver
 from kvstore.member.rpc.context import Reply
-from kvstore.member.rpc.policy.spanning_rules import policies_of
-from kvstore.member.rpc.records.rollouts import StoredRollout
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.snapshot import (
+from kvstore.member.rpc.document_reads.snapshot import (
     ActiveRollout,
     FindViolations,
     Snapshot,
     Tripwire,
     Values,
 )
+from kvstore.member.rpc.policy.spanning_rules import policies_of
+from kvstore.member.rpc.records.rollouts import StoredRollout
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.member.rpc.watch import WatchHandlers
 from kvstore.store.watch.hub import WatchHub

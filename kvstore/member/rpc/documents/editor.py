@@ -35,6 +35,7 @@ from kvstore.member.rpc.document_errors import (
     InvalidBodyError,
     StaleDocumentError,
 )
+from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.documents.prefix import PrefixReader
 from kvstore.member.rpc.documents.write_plan import (
@@ -46,9 +47,8 @@ from kvstore.member.rpc.documents.write_plan import (
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import ROLLOUTS
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.checker import checks_values
 from kvstore.shared.policy.missing import removal_advice

@@ -13,13 +13,13 @@ from kvstore.documents.output import FORMATS
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.document_reads.documents import Document, Documents
+from kvstore.member.rpc.document_reads.snapshot import FindViolations, Snapshot
+from kvstore.member.rpc.document_reads.views import checked
 from kvstore.member.rpc.documents.origins import PropertyDescriber
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import ROLLOUTS
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Document, Documents
-from kvstore.member.rpc.rollouts.snapshot import FindViolations, Snapshot
-from kvstore.member.rpc.rollouts.views import checked
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import key_text
 from kvstore.shared.policy.time_limit import TimeLimit

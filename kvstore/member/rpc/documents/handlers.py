@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, TypeVar
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.calls import DocumentCalls
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.workers import Workers
 

@@ -15,6 +15,13 @@ from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, PlannedContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
+from kvstore.member.rpc.document_reads.documents import Document, Documents
+from kvstore.member.rpc.document_reads.snapshot import (
+    ActiveRollout,
+    Changes,
+    Snapshot,
+    Values,
+)
 from kvstore.member.rpc.policy.spanning_rules import policies_of, range_of
 from kvstore.member.rpc.readers.overrides import (
     OverrideCheck,
@@ -22,15 +29,8 @@ from kvstore.member.rpc.readers.overrides import (
     describe_unmasked,
 )
 from kvstore.member.rpc.readers.table import Selection
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Document, Documents
-from kvstore.member.rpc.rollouts.snapshot import (
-    ActiveRollout,
-    Changes,
-    Snapshot,
-    Values,
-)
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.policy.checker import ViolationError, key_text
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.authorize import Identity, read_coverage

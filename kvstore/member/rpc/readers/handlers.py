@@ -6,12 +6,12 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
-from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.util.time_slicing import Budget, Sliced

@@ -7,8 +7,8 @@ from typing import Final
 from kvstore import types as t
 from kvstore.documents.output import FORMATS
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
 

@@ -10,7 +10,7 @@ from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.merging import Setting
 from kvstore.documents.properties import Path
 from kvstore.member.rpc.document_errors import DocumentConflictError
-from kvstore.member.rpc.rollouts.documents import Documents
+from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.shared.policy.checker import key_text
 from kvstore.shared.policy.time_limit import TimeLimit

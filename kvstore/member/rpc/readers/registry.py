@@ -39,7 +39,7 @@ from kvstore.member.rpc.readers.table import (
     readers_under,
     size_of,
 )
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.util.time_slicing import Budget, Sliced
 
 PEER_SECONDS_MAX: Final = 1.0

@@ -115,6 +115,13 @@ def instance_id(key: bytes, session: str) -> str:
     return _hash(b"%b/%b" % (key, session.encode()))
 
 
+def id_of(user: str, reporter: t.Reporter) -> str:
+    """Return the ID of the instance that a process belongs to."""
+    if reporter.main_session:
+        reporter = t.Reporter(reporter.prefixes, reporter.main_name, reporter.main_session)
+    return instance_id(report_key(user, reporter), reporter.session)
+
+
 def _hash(data: bytes) -> str:
     return hashlib.blake2b(data, digest_size=8).hexdigest()
 

@@ -1,14 +1,14 @@
-"""The Rollouts service: configuration views, instance reports and staged rollouts.
+"""The Rollouts service: instance reports and staged rollouts.
 
 **The problem.** During a rollout, some instances must get values that are not stored yet. That
 state must survive a leader change, and an instance must not need permission to write it.
 
 **The method.** Rollouts, instance reports and restart turns are ordinary keys under ``__kvstore/``,
 so leases, transactions and backups apply to them. A member authorizes each call against the real
-keys, and then writes these records for the caller (``access.py``). An instance polls for its
-*view*, the values that it should run with (``views.py``), and reports whether it applied them
-(``reports.py``). Instances with the same prefixes share one snapshot and one watch. A *driver*, in
-a command or in the leader, reads the reports and advances the rollout (``control.py``).
+keys, and then writes these records for the caller (``rpc/system_access.py``). An instance polls for
+its *view*, the values that it should run with (``rpc/document_reads/``), and reports whether it
+applied them (``reports.py``). A *driver*, in a command or in the leader, reads the reports and
+advances the rollout (``control.py``).
 
 **An example.** A rollout changes ``shop/pool`` from 10 to 20:
 
@@ -17,8 +17,4 @@ a command or in the leader, reads the reports and advances the rollout (``contro
 3. shop-1 reports that it runs the rollout's values, and the driver continues with the next step.
 4. One transaction writes ``shop/pool``, ends the rollout, adds its history entry, and deletes the
    oldest entry. After a rollback instead, shop-1's view returns to 10.
-
-Merged documents (``documents.py``) with the same schemas share the parsing and merging of their
-leading layers. One cache keeps each layer's parsed data while it has readers. The cache compares
-its inputs, so writes need not invalidate it, and each caller is still authorized.
 """

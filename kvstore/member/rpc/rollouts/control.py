@@ -31,12 +31,12 @@ from kvstore.member.rpc.records.rollouts import (
 )
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollouts import history, requirements, transactions
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.routed import RoutedServices
 from kvstore.member.rpc.rollouts.status import States, StatusReader
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
 from kvstore.rollouts import messages
 from kvstore.shared.policy.checker import ViolationError

@@ -3,66 +3,33 @@
 from collections.abc import Callable
 
 from kvstore import types as t
-from kvstore.errors import KvError
-from kvstore.member.node.sliced_task import DeliveryQueue
-from kvstore.member.rpc.context import CallContext, Reply, nothing
-from kvstore.member.rpc.kv import KvHandlers
-from kvstore.member.rpc.policy.handlers import PolicyHandlers
-from kvstore.member.rpc.records.rollouts import StoredRollout
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.document_reads.views import ConfigViews
 from kvstore.member.rpc.rollouts.control import RolloutControl
-from kvstore.member.rpc.rollouts.poll import ViewPoll
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.rollouts.services import RolloutServices
-from kvstore.member.rpc.rollouts.status import States
-from kvstore.member.rpc.rollouts.views import ConfigViews
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.member.rpc.watch import WatchHandlers
-from kvstore.store.watch.hub import WatchHub
 
 
 class RolloutHandlers:
-    """Handlers for views, reports and rollouts. Until they are called, they cost nothing."""
+    """Handlers for reports and rollouts. Until they are called, they cost nothing."""
 
     def __init__(
         self,
         access: SystemAccess,
-        hub: WatchHub,
+        views: ConfigViews,
         index: ReportIndex,
-        watch: WatchHandlers,
-        kv: KvHandlers,
-        policies: PolicyHandlers,
-        states: States,
-        deliveries: DeliveryQueue,
+        control: RolloutControl,
+        tasks: Tasks,
     ) -> None:
         self.access = access
-        self._tasks = Tasks(deliveries)
-        self._views = ConfigViews(
-            access, hub, watch, self._tasks, policies.view_violations, self._on_conflict
-        )
-        self.local_view = self._views.local_view
-        self.is_delivering = self._views.is_delivering
-        self._reports = Reports(access, self._views)
+        self.control = control
+        self._tasks = tasks
+        self._reports = Reports(access, views)
         self._index = index
         self._services = RolloutServices(access)
-        self.control = RolloutControl(access, kv, policies, self._index, states)
-
-    def config_view(
-        self, request: t.ConfigViewRequest, caller: CallContext, reply: Reply[t.ConfigViewResponse]
-    ) -> Callable[[], None]:
-        """Read an instance's values, or wait for newer ones.
-
-        Returns:
-            A callback to call if the client disconnects first, which cancels the wait.
-        """
-        try:
-            poll = ViewPoll(self._views, request, caller, reply)
-        except KvError as error:
-            reply(error)
-            return nothing
-        poll.start()
-        return poll.cancel
 
     def config_report(
         self,
@@ -110,11 +77,5 @@ class RolloutHandlers:
         self._tasks.start(self.control.update(request, caller), reply)
 
     async def stop(self) -> None:
-        """End all calls and watches at shutdown."""
-        self._views.close()
+        """End the watch on reports at shutdown."""
         self._index.close()
-        await self._tasks.stop()
-
-    def _on_conflict(self, stored: StoredRollout) -> None:
-        # If this fails, views still omit the candidates, and the next call tries again.
-        self._tasks.start(self.control.end_conflicted(stored), lambda _: None)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import HISTORY, StoredRollout, encode
 from kvstore.member.rpc.rollouts import transactions
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.apply import StateMachine
 from kvstore.util.private_keys import any_private_key
 

@@ -16,8 +16,8 @@ from typing import Final
 from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.records.rollouts import ROLLOUTS, encode, ranges_of
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import delete, put
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 
 TURNS: Final = t.SYSTEM_PREFIX + b"turns/"

@@ -7,7 +7,7 @@ from kvstore.errors import KvError
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.records.health import current_lease
 from kvstore.member.rpc.records.rollouts import mod_revision
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import authorize_get
 from kvstore.store.auth.identity import SYSTEM, Identity
 

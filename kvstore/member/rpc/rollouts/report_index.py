@@ -7,8 +7,8 @@ from sortedcontainers import SortedDict
 
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.workers import EXITS
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
 from kvstore.store.watch.stream import WatchStream

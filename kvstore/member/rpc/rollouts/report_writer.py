@@ -15,8 +15,8 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc.context import Reply
 from kvstore.member.rpc.records.rollouts import mod_revision
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import put, unchanged
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.apply import StateLimits
 from kvstore.store.commands import Kind

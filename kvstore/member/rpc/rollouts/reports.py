@@ -11,16 +11,16 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.formatting import history_advice
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.document_reads.views import ConfigViews, SharedResult, checked
 from kvstore.member.rpc.records.rollouts import encode, report_in, report_key, reports_of
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.known_reports import KnownReport, KnownReports
 from kvstore.member.rpc.rollouts.renewal import JointRenewal
 from kvstore.member.rpc.rollouts.report_writer import ReportWriter
 from kvstore.member.rpc.rollouts.sender import Sender
 from kvstore.member.rpc.rollouts.transactions import delete, put
 from kvstore.member.rpc.rollouts.turns import TurnKeeper, pools_of
-from kvstore.member.rpc.rollouts.views import ConfigViews, SharedResult, checked
 from kvstore.member.rpc.rollouts.workers import EXITS, new_report
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import Kind

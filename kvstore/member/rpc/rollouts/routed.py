@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from kvstore import types as t
 from kvstore.errors import ConfigError
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 
 ROUTES: Final = b"gateway/routes/"

@@ -1,6 +1,6 @@
 """Whether the sender of a report still waits for its response."""
 
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.http.intake import DEPARTED_SECONDS
 
 

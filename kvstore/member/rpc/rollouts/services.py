@@ -6,7 +6,7 @@ from typing import NamedTuple
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.records.rollouts import RESULTS, ROLLOUTS, rollout_in
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.mvcc.keyrange import prefix_end
 

@@ -20,12 +20,12 @@ from kvstore.member.rpc.records.rollouts import (
     rollout_in,
 )
 from kvstore.member.rpc.rollouts import history
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_end

@@ -23,9 +23,9 @@ from typing import Final, TypeAlias
 
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import RESULTS
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS, KilledTurns, key_part
 from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.service_health import DRAINING, registered_status

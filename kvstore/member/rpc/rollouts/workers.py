@@ -7,19 +7,12 @@ from typing import Final
 import msgspec
 
 from kvstore import types as t
-from kvstore.member.rpc.records.rollouts import instance_id, report_key
+from kvstore.member.rpc.records.rollouts import id_of, instance_id
 
 EXITS: Final = t.SYSTEM_PREFIX + b"exits/"
 """The last report of each process that removed it, until that report's lease expires."""
 FORMAT_LENGTH_MAX: Final = 16
 _revision: Final = attrgetter("revision")
-
-
-def id_of(user: str, reporter: t.Reporter) -> str:
-    """Return the ID of the instance that a process belongs to."""
-    if reporter.main_session:
-        reporter = t.Reporter(reporter.prefixes, reporter.main_name, reporter.main_session)
-    return instance_id(report_key(user, reporter), reporter.session)
 
 
 def new_report(user: str, reporter: t.Reporter, key: bytes) -> t.InstanceReport:

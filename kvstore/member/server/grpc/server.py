@@ -12,7 +12,7 @@ from kvstore.member.api.grpc.interfaces import CallsByPath, Unary
 from kvstore.member.api.limits import ApiLimits
 from kvstore.member.rpc.context import Sending, unaccounted
 from kvstore.member.server.counters import Counters
-from kvstore.member.server.fast_path import FastPath
+from kvstore.member.server.dispatcher import Dispatcher
 from kvstore.member.server.grpc.call_stream import STREAMS_FLAG, RejectedCall
 from kvstore.member.server.grpc.connections import GrpcConnections
 from kvstore.member.server.grpc.metadata import CallHead, HeaderParser
@@ -76,7 +76,9 @@ class GrpcServer:
         self._emptied = asyncio.Event()
         self.connections = GrpcConnections(limits, counters, loop, budget, sending, intake)
 
-    def __call__(self, http: FastPath | None = None, *, serves_grpc: bool = True) -> "GrpcProtocol":
+    def __call__(
+        self, http: Dispatcher | None = None, *, serves_grpc: bool = True
+    ) -> "GrpcProtocol":
         """Create the protocol for a new connection.
 
         Args:
@@ -135,7 +137,7 @@ class GrpcProtocol(Http2Protocol):
         shared: GrpcConnections,
         heads: HeaderParser,
         on_lost: Callable[[], None],
-        http: FastPath | None,
+        http: Dispatcher | None,
         *,
         serves_grpc: bool,
     ) -> None:

@@ -21,8 +21,8 @@ from kvstore.client.recipes.probe import ProbeResult
 from kvstore.client.transport import tracker
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rest.services import RestServices
-from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.reports import Reports
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.types.service_drain import draining, mark_draining
 from tests.kvstore.client.virtual import VirtualConnection, serve_all, store
 from tests.kvstore.member.rpc.rollouts.support import upgraded

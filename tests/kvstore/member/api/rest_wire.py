@@ -71,7 +71,7 @@ async def exchange(server, caller, version, raw):
     """Send a request as ``caller``, and return the response."""
     server._shared.callers.identify = lambda *_: caller
     server.connection_limit.take()
-    http = server._fast_path(server._routes.clients, checks_access=True)
+    http = server._dispatcher(server._routes.clients, checks_access=True)
     protocol = Server(http, lambda: None, http2=partial(server._grpc, http), heads=http.heads)()
     transport = _Transport(protocol, caller.address)
     protocol.connection_made(transport)

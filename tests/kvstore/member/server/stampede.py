@@ -15,7 +15,7 @@ from kvstore.member.api.grpc.encode import encode
 from kvstore.member.api.grpc.handlers import Handlers
 from kvstore.member.api.limits import ApiLimits
 from kvstore.member.server import server
-from kvstore.member.server.fast_path import FastPath
+from kvstore.member.server.dispatcher import Dispatcher
 from kvstore.member.server.grpc.responses import PREFIX, PREFIX_BYTES
 from kvstore.member.server.grpc.server import GrpcProtocol
 from kvstore.member.server.slow_requests import SlowRequests
@@ -63,7 +63,7 @@ async def charged(cluster: Cluster) -> AsyncIterator[Costs]:
         charging(GrpcProtocol, "connection_made", "open"),
         charging(Connection, "receive", "read"),
         charging(Connection, "lose", "close"),
-        charging(FastPath, "on_request", "http_read"),
+        charging(Dispatcher, "on_request", "http_read"),
     ):
         async with served(cluster):
             try:

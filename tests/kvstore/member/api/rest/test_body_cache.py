@@ -25,7 +25,7 @@ from kvstore.member.api.rest.body_cache import (
 )
 from kvstore.member.api.rest.serialize import slices
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.rollouts import snapshot, views
+from kvstore.member.rpc.document_reads import snapshot, views
 from kvstore.store.mvcc.keyrange import prefix_end
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.node.support import (

@@ -9,7 +9,7 @@ import pytest
 from kvstore import types as t
 from kvstore.member.api.json.encode import SLICE_BYTES
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.rollouts import documents
+from kvstore.member.rpc.document_reads import documents
 from kvstore.shared.policy.document import build_document
 from kvstore.types.readers import FAILING_SECONDS
 from tests.kvstore.member.api.rest.document_layers import LAYERS, PORT, SHOP, put, set_schema

@@ -18,10 +18,10 @@ from kvstore import types as t
 from kvstore.documents import layers
 from kvstore.errors import KvError
 from kvstore.member.api.rest import service_steps
-from kvstore.member.rpc.rollouts import documents
-from kvstore.member.rpc.rollouts.snapshot import Snapshot
-from kvstore.member.rpc.rollouts.stored_layers import StoredLayer, StoredLayers
-from kvstore.member.rpc.rollouts.views import ConfigViews, SharedView
+from kvstore.member.rpc.document_reads import documents
+from kvstore.member.rpc.document_reads.snapshot import Snapshot
+from kvstore.member.rpc.document_reads.views import ConfigViews, SharedView
+from kvstore.member.rpc.stored_layers import StoredLayer, StoredLayers
 from kvstore.shared.policy import checker, layer_cache
 from kvstore.shared.policy.validator import PolicyValidator
 from kvstore.shared.runtime.memory_limit import MemoryLimit

@@ -11,9 +11,9 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind
 from kvstore.member.node.sliced_task import DELIVERIES_MAX, QUEUED_DELIVERIES_MAX
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
-from kvstore.member.rpc.rollouts.poll import WAIT_MS_MAX
-from kvstore.member.rpc.rollouts.snapshot import Snapshot
-from kvstore.member.rpc.rollouts.views import SharedView
+from kvstore.member.rpc.document_reads.poll import WAIT_MS_MAX
+from kvstore.member.rpc.document_reads.snapshot import Snapshot
+from kvstore.member.rpc.document_reads.views import SharedView
 from kvstore.member.rpc.waiter import Tasks
 from tests.kvstore.member.rpc.rollouts.support import SHOP, upgraded, values_of, view
 from tests.support.cluster import Cluster

@@ -16,7 +16,7 @@ from kvstore.member.rpc.documents.prefix import PrefixReader
 from kvstore.member.rpc.readers.check import ReaderCheck
 from kvstore.member.rpc.renewal_batches import UNBATCHED_BURST, RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
-from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.watch.hub import WatchHub
 from tests.kvstore.member.api import rest_client
 from tests.kvstore.member.node.support import stall

@@ -11,8 +11,9 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
+from kvstore.member.rpc.document_reads import views
 from kvstore.member.rpc.records import rollouts as records
-from kvstore.member.rpc.rollouts import reports, views
+from kvstore.member.rpc.rollouts import reports
 from kvstore.member.rpc.rollouts.visibility import HIDDEN
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in

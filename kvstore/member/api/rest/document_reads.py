@@ -1,0 +1,243 @@
+"""``GET /v1/config``: layers or a merged document, as a response, a long poll or a stream.
+
+``documents.py`` serves the requests that have a ``format``. ``rpc/document_reads/`` describes the
+path of a poll, and its caches.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import UNSET
+
+from kvstore import types as t
+from kvstore.member.api.await_reply import response_to
+from kvstore.member.api.response import HttpResponse
+from kvstore.member.api.rest.body_cache import RECORDS_MAX, BodyCache
+from kvstore.member.api.rest.documents import (
+    FORMAT,
+    INVALID_STATUS,
+    RestDocuments,
+    document_reporter,
+)
+from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
+from kvstore.member.api.rest.explain import explanation_body
+from kvstore.member.api.rest.modes import Mode
+from kvstore.member.api.rest.query import Flag, Number, Syntax, Wait
+from kvstore.member.api.rest.reporters import Name, ReporterQuery
+from kvstore.member.api.rest.request import RestRequest
+from kvstore.member.api.rest.route import (
+    TAGGED,
+    Handlers,
+    Response,
+    Returns,
+    route,
+)
+from kvstore.member.api.rest.serialize import (
+    as_of,
+    joined,
+    json_as_of,
+    named_bytes,
+    opening,
+)
+from kvstore.member.api.rest.unchanged import revision_after_policies, unchanged
+from kvstore.member.api.rest.watch import EVENTS, RestWatches
+from kvstore.member.rpc.context import CallContext, RefreshContext
+from kvstore.member.rpc.service import Service
+from kvstore.types import calls
+from kvstore.types.readers import IDLE_REFRESH
+
+_REFRESH: Final = "X-Kvstore-Refresh"
+_DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
+_READER: Final = "prefix instance session"
+_PAST: Final = "/v1/state/PREFIX?revision=N reads past values"
+_OTHER_PREFIXES: Final = Syntax(
+    lambda values, _: values,
+    {"type": "array", "items": {"type": "string"}, "examples": [["prod/shop/"]]},
+    repeats=t.INSTANCE_PREFIXES_MAX,
+)
+
+
+class _ConfigQuery(ReporterQuery, frozen=True):
+    instance: Annotated[Name, "the instance's name, so that a canary gets the candidates"] = ""
+    revision: Annotated[Number, "with 'wait', the revision of the previous response"] = 0
+    digest: Annotated[Name, "the previous response's digest; equal values are not sent again"] = ""
+    wait: Wait = 0
+    format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
+    watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
+    stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
+    required: Annotated[Flag, "with 'format', a prefix without keys is an error"] = False
+    explain: Annotated[Flag, "list each property with its key, author and overrides"] = False
+    against: Annotated[
+        Sequence[bytes], _OTHER_PREFIXES, "with 'explain', a layer of the document to compare with"
+    ] = ()
+    reveal: Annotated[Flag, "with 'explain', do not mask secrets"] = False
+
+    head_ignores = ("watch",)
+    modes = (
+        Mode("explain", "prefix format against reveal", "list each property with its origin"),
+        Mode("stored format", "prefix", "read one prefix's text for editing"),
+        Mode("watch format", f"{_READER} required", "stream each document", streams=True),
+        Mode("wait format", f"{_READER} required revision", "wait for the next document"),
+        Mode(
+            "format",
+            f"{_READER} required",
+            f"read the current document; {_PAST}",
+            ignores="revision",
+        ),
+        Mode("digest", f"{_READER} revision wait", "read the layers if they have changed"),
+        Mode("wait", f"{_READER} revision", "wait for the layers to change"),
+        Mode("", _READER, f"read the current layers; {_PAST}", ignores="revision"),
+    )
+
+
+class _Item(msgspec.Struct):
+    key: bytes
+    value: bytes
+    secret: bool
+    hint: str | msgspec.UnsetType = UNSET
+
+
+class _Layer(msgspec.Struct):
+    prefix: bytes
+    items: list[_Item]
+
+
+class ConfigView(msgspec.Struct):
+    """An instance's values at one revision."""
+
+    revision: int
+    digest: str
+    rollout: str
+    unchanged: bool
+    violations: list[RestViolation]
+    layers: list[_Layer]
+
+
+_json: Final = msgspec.json.Encoder().encode
+
+
+class RestDocumentReads(Handlers):
+    """The REST handler that reads a configuration."""
+
+    def __init__(self, service: Service, watches: RestWatches) -> None:
+        super().__init__(service, watches)
+        self._views = BodyCache(_measure_layers)
+        self._documents = RestDocuments(service)
+
+    @route(
+        calls.CONFIG_VIEW,
+        Returns(
+            # Some generators would decode every member of a union as its first.
+            dict[str, Any],
+            _DOCUMENT_HEADERS,
+            description="The document ('format'), a ConfigExplanation ('explain') or a ConfigView.",
+            media=("application/yaml", "text/plain", EVENTS),
+        ),
+        Returns(None, _DOCUMENT_HEADERS, 304, "The tag matches, or nothing changed in time."),
+        Returns(RestError, _DOCUMENT_HEADERS, INVALID_STATUS, "The values form no valid document."),
+        headers=("If-None-Match", _REFRESH),
+    )
+    async def get_config(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        """Read an instance's values at one revision, or wait for newer ones."""
+        if _REFRESH in request.headers:
+            is_idle = request.header(_REFRESH) == IDLE_REFRESH
+            caller = RefreshContext(**msgspec.structs.asdict(caller), is_idle=is_idle)
+        if query.explain:
+            return await self._explain(query, caller)
+        if query.stored:
+            return await self._documents.stored(query.prefix, query.format, caller)
+        get = self._get_document if query.format else self._get_view
+        if query.wait:
+            return await self._watches.run_poll(partial(get, request, query, caller))
+        return await get(request, query, caller)
+
+    async def _get_view(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        reporter = t.Reporter(list(query.prefix), query.instance, query.session)
+        read = t.ConfigViewRequest(
+            reporter, query.revision, query.digest, _wait_ms(request, query), hints=True
+        )
+        view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
+        self._documents.remember(caller, (tuple(query.prefix), "", False), view.revision)
+        is_known = view.revision == read.revision and (view.unchanged or not read.digest)
+        if read.wait_ms and is_known:
+            # A digest covers the violations, which depend on policies.
+            later = (
+                None if read.digest else revision_after_policies(self._service, query.prefix, view)
+            )
+            if later is None:
+                return unchanged(view.revision)
+            view.revision = later
+        start = _view_opening(view)
+        if view.unchanged:
+            return HttpResponse(start + b"]}\n", None, 200, JSON_HEAD + as_of(view.revision))
+        name = (view.rollout.encode(), *query.prefix)
+        return self._views.response(name, view.revision, start, view.layers, _encode_layers)
+
+    async def _explain(self, query: _ConfigQuery, caller: CallContext) -> Response:
+        read = t.ConfigExplainRequest(
+            list(query.prefix), list(query.against), query.format, query.reveal
+        )
+        result = await response_to(self._service.config_explain, read, caller)
+        return json_as_of(
+            result.revision, explanation_body(result, is_comparison=bool(read.against))
+        )
+
+    async def _get_document(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        reporter = document_reporter(list(query.prefix), query.instance, query.session)
+        if query.watch:
+            return self._documents.watch(reporter, query.format, caller, is_required=query.required)
+        read = t.ConfigViewRequest(reporter, query.revision, "", _wait_ms(request, query))
+        tags = request.header("If-None-Match")
+        return await self._documents.get(
+            read, query.format, tags, caller, is_required=query.required
+        )
+
+
+def _wait_ms(request: RestRequest, query: _ConfigQuery) -> int:
+    """Return the rest of a poll's wait. Its client's timeout also runs while it is unread."""
+    return max(math.ceil((query.wait - request.waited_seconds) * 1000), 1) if query.wait else 0
+
+
+def _measure_layers(layers: list[t.ConfigLayer]) -> tuple[int, int]:
+    items = (item for layer in layers for item in layer.items)
+    size = sum(len(item.key) + len(item.value) for item in islice(items, RECORDS_MAX + 1))
+    return sum(len(layer.items) for layer in layers), size
+
+
+def _view_opening(view: t.ConfigViewResponse) -> bytes:
+    violations = [
+        RestViolation(
+            key=it.key.decode(errors="replace"),
+            location=it.location,
+            rule=it.rule,
+            message=it.message,
+        )
+        for it in view.violations
+    ]
+    head = ConfigView(view.revision, view.digest, view.rollout, view.unchanged, violations, [])
+    return opening(head)
+
+
+def _encode_layers(layers: list[t.ConfigLayer]) -> Iterator[bytes]:
+    """Encode the rest of a ``ConfigView``. The layers are written by hand, for speed."""
+    for position, layer in enumerate(layers):
+        yield b'%b{%b,"items":[' % (b"," if position else b"", named_bytes("prefix", layer.prefix))
+        yield from joined(map(_item, layer.items))
+        yield b"]}"
+    yield b"]}\n"
+
+
+def _item(item: t.ConfigItem) -> bytes:
+    key, value = named_bytes("key", item.key), named_bytes("value", item.value)
+    hint = b',"hint":%b' % _json(item.hint) if item.hint else b""
+    return b'{%b,%b,"secret":%b%b}' % (key, value, _json(item.secret), hint)

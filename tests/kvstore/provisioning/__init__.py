@@ -1,0 +1,1 @@
+"""Tests for ``kvstore.provisioning``, through ``kvstore init``."""
