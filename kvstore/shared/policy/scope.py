@@ -1,4 +1,14 @@
-"""The keys that a policy's schema describes: all but locks, folders and nested policies."""
+"""The keys that a policy's schema describes: all but locks, folders and nested policies.
+
+A key belongs to the policy with the longest matching prefix. With policies on ``shop/`` and
+``shop/db/``, the scope of ``shop/`` has::
+
+    shop/port       in ``own``, with its value
+    shop/db/host    in ``nested`` as ``shop/db/``, so ``db`` is present but is not checked
+    shop/cache/     nothing, if it is a folder: it has neither a value nor a hint
+
+Callers omit locks, because only they know the keys' leases.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -14,14 +24,20 @@ def is_folder(key: bytes, value: bytes, hint: str) -> bool:
 
 
 class PrefixValues:
-    """The input for checking a policy's rules that span keys.
+    """The input for checking a policy's rules that span keys: one layer of its scope.
+
+    Add each key at most once, and none after the check has begun. ``Checker`` pairs its parsed
+    values with ``own`` by position, and remembers a success by these dictionaries, without a copy.
 
     Attributes:
-        own: The values that the policy governs.
-        hints: The hints of those that have one.
-        nested: The keys and prefixes under longer policies, which only count as present.
+        own: The values that the policy governs. Each key is under its prefix, and none is a folder.
+        hints: The nonempty hints. Each of its keys is in ``own``.
+        nested: An ordered set of what longer policies govern, which only counts as present: such a
+            policy's prefix if it ends with a slash, or else each of its keys. None is in ``own``,
+            and their values are not kept, so a violation cannot quote them.
         is_inherited: Whether the values come from another layer, which the policy does not govern.
-        size_bytes: An estimate of their memory.
+            The caller has then renamed each key to the one that it is merged with.
+        size_bytes: An estimate of the memory of all keys that were not ignored. It only grows.
     """
 
     def __init__(self, policy: Policy, *, is_inherited: bool = False) -> None:
@@ -50,7 +66,7 @@ class PrefixValues:
 
 
 class ParsedLayer(NamedTuple):
-    """A ``PrefixValues`` with the parsed value of each of its own keys."""
+    """A ``PrefixValues`` with the parsed value of each of its own keys, and its invariants."""
 
     values: Mapping[bytes, Any]
     nested: Sequence[bytes]

@@ -50,23 +50,64 @@ _Registrations: TypeAlias = frozenset[tuple[bytes, int]]
 
 
 class Statuses:
-    """Computes verdicts, and caches each of their sources until it changes."""
+    """Computes verdicts, and caches each of their sources until it changes.
+
+    Nothing notifies it of a write. Each call compares the store with what the caches were computed
+    from, and no method awaits, so a caller never sees a partial update. Records from before a
+    restore count in no verdict.
+
+    The gateways' part describes one revision, which moves back if a caller asks for an earlier one.
+    ``_follow_gateways`` maintains it:
+
+    Attributes:
+        _revision: The revision that the following fields describe.
+        _records: The gateways' records, up to ``PROCESSES_MAX``. The fields from ``_parsed`` to
+            ``_keepers_applied`` are recomputed together, and only when these differ.
+        _parsed: Each record's results by key and revision, or None if it has none.
+        _gateways: The combined results, without instances' own checks or kept instances.
+        _ejected: The keys that gateways avoid after failed requests.
+        _keepers: The gateway processes that keep instances for other readers.
+        _keepers_applied: The revision that all keepers have applied. It is -1 while one keeps an
+            instance, and above every revision if there is no keeper.
+        _may_keep: Whether ``_keepers_applied`` is before the latest expiry of an instance. If not,
+            no instance is kept.
+        _is_lost: Whether no gateway has a record, one's record has expired, and ``_lost`` does not
+            yet show that this expiry left nothing failing.
+
+    The instances' part follows the latest revision. ``_follow_reports`` maintains it:
+
+    Attributes:
+        _stamped_at: The store's revision when ``_stamp`` was last read.
+        _stamp: The ``change_stamp`` of the results. It starts with 0 if none was ever written.
+        _unchanged_since: The revision at which this stamp was first seen. The results are the same
+            from then until ``_stamped_at``, so reads of earlier revisions bypass ``_reports``.
+        _reports: The passing and the failing registrations by range. It is emptied when the stamp
+            changes, or when it reaches a limit.
+        _reports_count: The number of records that ``_reports`` was built from.
+
+    The results are computed on demand:
+
+    Attributes:
+        _by_range: The verdicts at ``_revision``, emptied by each ``_follow_gateways``. Nothing is
+            added while ``_may_keep`` or ``_is_lost``, because verdicts then depend on the time too.
+        _memo: The last verdicts of that kind, after their inputs: the revision, the range, the
+            applied index and the current second.
+        _lost: The revision at which a gateway's record last expired, and what was failing then.
+            The set is emptied after ``OUTAGE_SECONDS_MAX``, which ends ``_is_lost``.
+    """
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._revision = 0
         self._by_range: dict[tuple[bytes, bytes], Verdicts] = {}
-        """The verdicts at that revision."""
         self._records: list[t.KeyValue] = []
         self._parsed: dict[tuple[bytes, int], CheckResults | None] = {}
         self._gateways = Verdicts()
         self._ejected: frozenset[bytes] = frozenset()
         self._keepers: list[CheckResults] = []
-        """The gateway processes that keep instances for other readers."""
         self._keepers_applied = 0
         self._may_keep = self._is_lost = False
         self._lost: tuple[int, frozenset[bytes]] = 0, frozenset()
-        """The revision at which a gateway's record last expired, and what was failing then."""
         self._stamp = 0, 0
         self._stamped_at = self._unchanged_since = self._reports_count = 0
         self._reports: dict[tuple[bytes, bytes], tuple[_Registrations, _Registrations]] = {}
