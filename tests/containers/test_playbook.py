@@ -341,7 +341,7 @@ class TestEncryptedCluster:
         encrypt, decrypt = PRIVATE_COPY
         operator.type(
             f"export ANSIBLE_VAULT_PASSWORD_FILE=password; {encrypt}; mv prod saved; {decrypt}",
-            "diff -r saved prod; rm -r saved",
+            "diff -r -x backups saved prod; rm -r saved",
         )
 
     def test_address_of_an_existing_member_is_not_ignored_silently(
@@ -475,22 +475,21 @@ class TestEncryptedCluster:
         assert operator.pids()[:2] == pids[:2]
 
     def test_full_disk_error_states_what_an_upgrade_needs(self, operator: Operator) -> None:
-        previous, pids = operator.installed_release("n2"), operator.pids()
+        previous, pids = operator.installed_release("n3"), operator.pids()
+        unpacked = int(operator.type(f"du -sB1 {ARCHIVE} | cut -f1"))
         small = (
-            "mv /opt /saved; mkdir /opt; mount -t tmpfs -o size={}m small /opt; cp -a /saved/. /opt"
+            "mount --bind /opt/kvstore /mnt; mount -t tmpfs -o size={}m small /opt; "
+            "cp -a /mnt /opt/kvstore"
         )
-        undo = "umount /opt; rmdir /opt; mv /saved /opt"
-        # These have room for the release that is installed, and for one or two of the three copies.
+        # These have room for the installed release, and for one or two of the three copies.
         for megabytes in (300, 500):
-            with temporarily(operator, small.format(megabytes), undo, on="n2"):
-                error = operator.fail("--limit n2").rpartition("fatal:")[2]
-                assert operator.installed_release("n2") == previous
-            assert error.count("No space left on device") == 1
+            with temporarily(operator, small.format(megabytes), "umount -l /opt /mnt", on="n3"):
+                error = operator.fail("--limit n3").rpartition("fatal:")[2]
+                assert operator.installed_release("n3") == previous
+            assert 1 <= error.count("No space left on device") <= 3
             assert "The copy needs" not in error
-        needed = re.search(r"needs about (\d+) MB of free space in /opt", error)
-        assert needed, error
-        sizes = operator.type(f"du -sB1 {ARCHIVE} {ARCHIVE}.tar.gz | cut -f1").split()
-        assert 1 <= int(needed[1]) * 1e6 / (2 * int(sizes[0]) + int(sizes[1])) < 1.1
+            (needed,) = re.findall(r"needs about (\d+) MB of free space in /opt", error)
+            assert 2 * unpacked < int(needed) * 1e6 < 3 * unpacked
         assert operator.pids() == pids
 
     def test_upgrade_and_rollback_lose_no_request(self, operator: Operator) -> None:

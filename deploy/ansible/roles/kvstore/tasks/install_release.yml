@@ -38,7 +38,7 @@
     - name: Unpack and install the release
       ansible.builtin.shell:
         cmd: |
-          errors=$(tar -xf archive.tar.gz --strip-components=1 --no-same-owner 2>&1) || { sed 1q >&2 <<EOF; exit 1; }
+          errors=$(tar -xf archive.tar.gz --strip-components=1 --no-same-owner 2>&1) || { sed 3q >&2 <<EOF; exit 1; }
           $errors
           EOF
           ./install.sh
@@ -47,7 +47,7 @@
       changed_when: true
   rescue:
     # The installer's own figure is only the last of the three copies. With any_errors_fatal, machines without a failure get here too.
-    - name: Stop without the release
+    - name: Require the release
       ansible.builtin.fail:
         msg: >-
           {% if ansible_failed_result is undefined %}
