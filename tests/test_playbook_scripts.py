@@ -37,7 +37,7 @@ sys.stdin.read()
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("original") / "prod"
-    init = [sys.executable, "-m", "kvstore", "init", folder, "--encrypt"]
+    init = [sys.executable, "-m", "kvstore", "init", str(folder), "--encrypt"]
     subprocess.run([*init, "n1=10.0.0.1", "n2=[fd00::2]:2479"], check=True, capture_output=True)
     client = folder / "clients/gateway"
     client.mkdir(parents=True)
