@@ -34,6 +34,7 @@ from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import (
+    HealthReportRequest,
     LookupRequest,
     PutRequest,
     RangeRequest,
@@ -61,6 +62,8 @@ REQUEST_SECONDS_MIN: Final = 0.1
 """The minimum timeout of a request, even after the deadline."""
 PAUSE_SECONDS: Final = 0.2
 ATTEMPTS_MAX: Final = 10
+FAILURE_SECONDS: Final = 2.0
+"""How long the report of a crash may delay the program's exit."""
 REPORT_WAIT: Final = 0.5
 OVERLOADED_REPORT_WAIT: Final = 0.7
 """The fraction of the TTL after which a registration stops waiting for a report to renew it."""
@@ -300,10 +303,28 @@ class BaseRegistration(BaseEphemeralKey):
         if renewable is not None:
             self._heartbeat.registrations.remove(renewable)
         try:
+            # ``SystemExit``, ``KeyboardInterrupt`` and a cancellation are planned stops.
+            if isinstance(error, Exception):
+                await self._report_failure(error)
+        finally:
+            await self._deregister(error, renewable)
+
+    async def _deregister(self, error: BaseException | None, renewable: Renewable | None) -> None:
+        try:
             await super()._end(error)
         finally:
             if renewable is not None:
                 renewable.on_dropped()
+
+    async def _report_failure(self, error: Exception) -> None:
+        """Tell a crash from a planned stop. Omit the message, which may be secret."""
+        if not self._lease_seen or self._forks != self._transport.forks:
+            return
+        reason = f"its program raised {type(error).__name__}"
+        report = HealthReportRequest(self.key.encode(), self.id, failing=True, failure=reason)
+        # An error here must not replace the program's own. etcd does not know the call.
+        with contextlib.suppress(KvError):
+            await self._transport.invoke(calls.HEALTH_REPORT, report, seconds=FAILURE_SECONDS)
 
     def _held_lease(self) -> int:
         return 0 if self.lost else self.id
@@ -521,7 +542,8 @@ class Registration(BaseRegistration, BlockingScope):
 
     It is registered again if its lease expires or its key is deleted. With ``health``, it checks
     the instance in the background, and publishes the result. Entering the block ends a manual
-    drain, unless another process still renews the same address. Create one with ``Store.register``.
+    drain, unless another process still renews the same address. An exception that ends the block is
+    reported as a crash, unless ``leave`` came first. Create one with ``Store.register``.
     """
 
     def leave(self, timeout: float = LEAVE_SECONDS, *, min_drain: float = 0.0) -> list[str]:

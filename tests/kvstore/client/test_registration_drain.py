@@ -14,7 +14,7 @@ from kvstore.client.recipes import drain
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
 from kvstore.client.recipes.gateway_status import GATEWAYS
 from kvstore.errors import Code, KvError
-from kvstore.types import PutRequest, calls
+from kvstore.types import PutRequest, ServiceHealthRequest, calls
 from kvstore.types.service_drain import draining, mark_draining
 from tests.support.async_adapter import AsyncAdapter
 
@@ -102,3 +102,30 @@ async def test_deregistration_is_retried_for_a_bounded_time(monkeypatch, caplog)
     await transport.start.call_args.args[0](AsyncMock(return_value=True))
     assert invoke.call_count == 3
     assert f"send DELETE /v1/{KEY}" in caplog.text
+
+
+@pytest.mark.parametrize("shell", ["threads", "asyncio"])
+@pytest.mark.parametrize(
+    ("error", "leaves", "is_crash"),
+    [
+        (RuntimeError("hunter2"), False, True),
+        (RuntimeError("hunter2"), True, False),
+        (SystemExit(143), False, False),
+        (KeyboardInterrupt(), False, False),
+    ],
+)
+async def test_only_an_exception_without_a_drain_is_a_crash(
+    kvstore_server, shell, error, leaves, is_crash
+):
+    db: Any = kvstore_server.aconnect()
+    if shell == "threads":
+        db = AsyncAdapter(kvstore_server.connect)
+    async with db, kvstore_server.aconnect() as other:
+        with pytest.raises(type(error)):  # noqa: PT012 - the block's exit is under test
+            async with db.register("web", "a:1") as instance:
+                if leaves:
+                    await instance.leave(0)
+                raise error
+        health = await other.transport.invoke(calls.SERVICE_HEALTH, ServiceHealthRequest())
+    reasons = [each.reason for each in health.services]
+    assert reasons == ["no instances, a:1 failed: its program raised RuntimeError"] * is_crash
