@@ -29,6 +29,7 @@ from kvstore.member.metrics import cycles as cycle_metrics
 from kvstore.member.metrics import logins as login_metrics
 from kvstore.member.metrics import of_node as metrics_of
 from kvstore.member.metrics import readers as reader_metrics
+from kvstore.member.metrics import services as service_metrics
 from kvstore.member.metrics import traces as trace_metrics
 from kvstore.member.node import initial_password, root_reset
 from kvstore.member.node.auto_replace import NodeOpener
@@ -393,6 +394,7 @@ def _client_server(
     metrics.add(cycle_metrics.METRICS, lambda: cycles)
     metrics.add(login_metrics.METRICS, lambda: service.authorizer)
     metrics.add(reader_metrics.METRICS, lambda: service.handlers.readers.table)
+    metrics.add(service_metrics.METRICS, lambda: service.handlers.dead_services)
     metrics.add(trace_metrics.METRICS, lambda: records.spans)
     return server
 

@@ -18,7 +18,6 @@ from kvstore.member.metrics import (
     peers,
     process,
     rollouts,
-    services,
     snapshots,
     storage,
     watches,
@@ -114,6 +113,5 @@ def of_node(node: Node) -> Metrics:
     )
     census = rollouts.Census(lambda: node.view.machine.store)
     metrics.add(rollouts.METRICS, lambda: census)
-    metrics.add(services.METRICS, lambda: services.Parts(node.view.machine, node.credential_time()))
     metrics.add(process.METRICS, process.sampler())
     return metrics

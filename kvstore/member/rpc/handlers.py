@@ -13,6 +13,7 @@ from kvstore.member.rpc.credentials.issuers import IssuerVerifier
 from kvstore.member.rpc.credentials.last_use import LastUse
 from kvstore.member.rpc.credentials.sessions import Sessions
 from kvstore.member.rpc.credentials.tokens import ServiceTokens
+from kvstore.member.rpc.discovery.dead_services import DeadServices
 from kvstore.member.rpc.discovery.drain_status import DrainHandlers
 from kvstore.member.rpc.discovery.lookup import LookupHandlers
 from kvstore.member.rpc.discovery.service_notes import ServiceNotes
@@ -80,6 +81,7 @@ class ServiceHandlers(NamedTuple):
     top: TopHandlers
     drain: DrainHandlers
     lookups: LookupHandlers
+    dead_services: DeadServices
 
 
 def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
@@ -179,6 +181,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         TopHandlers(backend, scheduler),
         DrainHandlers(backend),
         LookupHandlers(access, kv, tasks, statuses, node.notes),
+        DeadServices(access, node.view, statuses, tasks),
     )
 
 

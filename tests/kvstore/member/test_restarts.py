@@ -132,8 +132,7 @@ async def expiring_token(cluster: Cluster) -> Observer:
 
 async def down_services(host: Host) -> object:
     verdicts = (await host.call("service_health", t.ServiceHealthRequest())).services
-    parts = services.Parts(host.machine, host.node.wall_clock())
-    (family,) = families(services.METRICS, parts)
+    (family,) = families(services.METRICS, host.service.handlers.dead_services)
     return [each.reason for each in verdicts], [count for _, count in family.samples]
 
 

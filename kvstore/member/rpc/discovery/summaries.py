@@ -13,7 +13,6 @@ from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.store.apply import StateMachine
 from kvstore.store.apply.failures import Failure
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
@@ -30,7 +29,6 @@ from kvstore.types.service_health import (
     NEEDS_ATTENTION,
     READY,
     UNCHECKED,
-    service_prefix,
 )
 from kvstore.util.quoting import escape_text
 from kvstore.util.time_slicing import Budget, Sliced
@@ -136,17 +134,6 @@ class Summarizer:
             self._access, self._statuses, readable, prefix, routing, wants_layers=wants_layers
         )
         return await self._access.sliced(tally.run)
-
-
-def count_dead(machine: StateMachine, unix_seconds: float) -> int:
-    """Count the services that a recent failure or expiry has left without instances.
-
-    These are ``down``, and their reason names the cause. No registration is read.
-    """
-    since_ms = 1000 * (unix_seconds - EXPIRED_SECONDS)
-    notes = (*machine.failures.services.values(), *machine.failures.expired.values())
-    prefixes = {service_prefix(each.key) for each in notes if each.time >= since_ms}
-    return sum(not machine.store.count_keys(each, prefix_end(each)) for each in prefixes)
 
 
 class _Tally:

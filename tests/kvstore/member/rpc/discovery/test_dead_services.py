@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.member.node.peer_notes import PULL_SECONDS
-from kvstore.member.rpc.discovery import summaries
+from kvstore.member.rpc.discovery.dead_services import COUNT_SECONDS, count_emptied
 from kvstore.member.rpc.discovery.service_notes import ServiceNotes
 from kvstore.store.apply import expiries, failures
 from tests.support.cluster import Cluster
@@ -22,7 +22,7 @@ TTL = 2
 
 
 def dead(host: Host) -> int:
-    return summaries.count_dead(host.machine, host.node.wall_clock())
+    return host.service.handlers.dead_services.count()
 
 
 async def register(host: Host, key: bytes, ttl: int = 600) -> int:
@@ -55,6 +55,43 @@ async def other_service_leaves(host: Host) -> None:
 async def only_one_of_two_is_deregistered(host: Host) -> None:
     await asyncio.gather(expire(host, A), expire(host, B))
     await host.delete(A)
+
+
+async def report_check(host: Host, key: bytes, *, is_failing: bool) -> int:
+    lease = (await host.grant(600)).ID
+    await host.put(key, b'{"address":"host:80","health":"/up"}', lease=lease)
+    await host.call("health_report", t.HealthReportRequest(key, lease, is_failing))
+    await asyncio.sleep(COUNT_SECONDS + 1)
+    return int(lease)
+
+
+async def crash_beside_a_sidecar(host: Host) -> None:
+    await report_check(host, A, is_failing=True)
+
+
+async def failing_program_is_given_up(host: Host) -> None:
+    lease = await report_check(host, A, is_failing=True)
+    await host.call("health_report", t.HealthReportRequest(A, lease, failure="crash"))
+    await revoke(host, lease)
+
+
+async def one_of_two_fails_its_check(host: Host) -> None:
+    await report_check(host, A, is_failing=True)
+    await report_check(host, B, is_failing=False)
+
+
+async def failing_instance_recovers(host: Host) -> None:
+    lease = await report_check(host, A, is_failing=True)
+    await host.call("health_report", t.HealthReportRequest(A, lease))
+    await asyncio.sleep(COUNT_SECONDS + 1)
+
+
+async def drained_instance_fails_its_check(host: Host) -> None:
+    lease = await report_check(host, A, is_failing=True)
+    await host.put(A, DRAINING, lease=lease)
+    await asyncio.sleep(COUNT_SECONDS + 1)
+    assert dead(host) == 0
+    await revoke(host, lease)
 
 
 async def planned_stop(host: Host) -> None:
@@ -102,8 +139,18 @@ async def retired_by_prefix(host: Host) -> None:
     await host.delete(b"services/web/", b"services/web0")
 
 
-ACCIDENTS = (expire, crash, other_service_leaves, only_one_of_two_is_deregistered)
+ACCIDENTS = (
+    expire,
+    crash,
+    other_service_leaves,
+    only_one_of_two_is_deregistered,
+    crash_beside_a_sidecar,
+    failing_program_is_given_up,
+)
 HARMLESS = (
+    one_of_two_fails_its_check,
+    failing_instance_recovers,
+    drained_instance_fails_its_check,
     planned_stop,
     planned_stop_after_an_earlier_expiry,
     drained_instance_expires,
@@ -124,7 +171,7 @@ def test_only_accidents_count_and_they_are_listed_as_down(
         verdicts = (await host.call("service_health", t.ServiceHealthRequest())).services
         assert dead(host) == (history in ACCIDENTS)
         assert dead(host) == sum(each.health == "down" for each in verdicts)
-        assert summaries.count_dead(host.machine, host.node.wall_clock() + 3601) == 0
+        assert count_emptied(host.machine, host.node.wall_clock() + 3601) == 0
 
     run_scenario(work, 1, size=1)
 
