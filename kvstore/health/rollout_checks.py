@@ -14,6 +14,7 @@ from kvstore.types import (
     RolloutStatusResponse,
 )
 from kvstore.types.unreadable_files import unreadable_warnings
+from kvstore.util.quoting import some_of
 
 NAMED_MAX: Final = 5
 """The number of instances that a problem names."""
@@ -82,15 +83,17 @@ def _unreadable_files(instances: list[InstanceReport]) -> Iterator[Problem]:
 
     It is only a note, because a program may read its files as root before it changes its user.
     """
-    accesses = (each.file_access for each in instances)
-    if access := next((each for each in accesses if each and each.unreadable), None):
+    affected = [each for each in instances if each.file_access and each.file_access.unreadable]
+    if affected and (access := affected[0].file_access):
+        names = some_of([each.display_name for each in affected])
         yield Problem(
             id="instances-unreadable-files",
             severity="info",
             title="Some programs have no permission to read their configuration files",
             advice="kvstore cannot know when a program reads a file. No fix is needed for a file "
             "that it reads as root before it changes its user, as HAProxy does. "
-            f"'kvstore rollout status' lists all. On {unreadable_warnings(instances)[0]}",
+            f"This affects {names}; 'kvstore rollout status' lists all files and fixes. "
+            f"On {unreadable_warnings(instances)[0]}",
             command=access.fix(access.unreadable),
             runbook="docs/reference/programs.md#files-that-the-program-cannot-read",
         )
