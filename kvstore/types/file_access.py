@@ -112,7 +112,9 @@ class FileAccess(Record, forbid_unknown_fields=False):
             f"only its owner can read a secret file, but the program's workers run as user "
             f"{self.user}, and {self._verb(missing)} be unable to read {self._named(paths)}; that "
             "is harmless if only root reads the file, as is usual for a TLS key; if the workers "
-            f"read it, as is usual for a password file, then {self._advice(paths, missing)}"
+            f"read it, as is usual for a password file, then it needs group {self.group} and mode "
+            f"{_SECRET_MODE:o}; unless 'ls -l' on its machine shows both, run: "
+            f"{self.fix(paths, missing)}"
         )
 
     def fix(self, paths: Sequence[UnreadablePath], missing: Sequence[str] = ()) -> str:
@@ -144,18 +146,16 @@ class FileAccess(Record, forbid_unknown_fields=False):
     def _describe(
         self, problem: str, paths: Sequence[UnreadablePath], missing: Sequence[str] = ()
     ) -> str:
+        condition = "unless you already have, " if missing else ""
         return (
             f"the program runs as user {self.user}, and {problem} {self._named(paths)}, so its "
-            f"next reload or start can fail; {self._advice(paths, missing)}"
+            f"next reload or start can fail; {condition}on its machine, run: "
+            f"{self.fix(paths, missing)}"
         )
 
     def _named(self, paths: Sequence[UnreadablePath]) -> str:
         more = " and possibly more files" if len(paths) == ACCESS_PATHS_MAX else ""
         return some_of(self._absolute(each.path for each in paths)) + more
-
-    def _advice(self, paths: Sequence[UnreadablePath], missing: Sequence[str]) -> str:
-        condition = "unless you already have, " if missing else ""
-        return f"{condition}on its machine, run: {self.fix(paths, missing)}"
 
     def _absolute(self, names: Iterable[str]) -> list[str]:
         folder = join("/", self.folder)  # A relative path could be an option of ``chmod``.

@@ -11,6 +11,16 @@ from kvstore.util.quoting import some_of
 WARNINGS_MAX: Final = 5
 """How many different problems are described."""
 
+HIDDEN_WORKERS_WARNING: Final = (
+    "only its owner can read a secret file, but a program gets a new one from this write, and its "
+    "workers run as another user; that is harmless if only root reads the file, as is usual for a "
+    "TLS key; if the workers read it, as is usual for a password file, then on each of the "
+    "program's machines, run: chgrp WORKERS_GROUP FILE && chmod 640 FILE (the details are hidden, "
+    "because you may not read all of its prefixes; see "
+    "docs/reference/programs.md#files-that-workers-cannot-read)"
+)
+"""Replaces ``worker_warnings`` for instances that a writer may not see. It quotes no report."""
+
 _Describe: TypeAlias = Callable[[FileAccess, list[bytes]], str]
 """Returns the problem of an instance with this access and these prefixes, or an empty string."""
 

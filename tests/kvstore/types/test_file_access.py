@@ -39,6 +39,11 @@ def test_workers_are_warned_about_a_new_file_that_was_delivered_before_the_quest
     assert "may be unable to read /etc/a" in workers.worker_warning(["a"], new_keys=["a"])
 
 
+def test_workers_warning_names_the_group_that_a_prepared_file_needs() -> None:
+    warning = FileAccess("nobody", "nogroup", "/etc").worker_warning(["a"], new_keys=["a"])
+    assert "it needs group nogroup and mode 640; unless 'ls -l'" in warning
+
+
 def test_another_secret_in_a_private_merged_file_changes_nothing_for_workers() -> None:
     workers = FileAccess("www", "www", "/etc", "a", unreadable=[UnreadablePath("a", 0o640)])
     assert workers.worker_warning(["a"], new_keys=["a"]) == ""

@@ -8,9 +8,9 @@ from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
-from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.auth.authorize import SYSTEM, Identity, read_coverage
 from kvstore.types.file_access import FOLDER_FILES_MAX
-from kvstore.types.unreadable_files import secret_warnings, worker_warnings
+from kvstore.types.unreadable_files import HIDDEN_WORKERS_WARNING, secret_warnings, worker_warnings
 
 
 async def secret_policy_warnings(
@@ -19,7 +19,7 @@ async def secret_policy_warnings(
     """Return the warnings for the existing keys that a policy makes secret."""
     if policy is None or not policy.secret:
         return []
-    instances = await _instances(backend, identity)
+    instances, _ = await _instances(backend, identity)  # Only root may set a policy.
     layers = {layer for each in instances for layer in each.prefixes}
     keys: dict[bytes, None] = {}
     for layer in sorted(layers):
@@ -40,31 +40,53 @@ async def secret_write_warnings(
     if not keys:
         return []
     new_keys = [key for key in keys if store.get(key) is None]
-    instances = await _instances(backend, identity)
-    warnings = secret_warnings(instances, keys, new_keys)
-    values = {put.key: put.value for put in puts}
-    created = [key for key in keys if _is_created(store.get(key), values[key])]
-    return warnings + worker_warnings(instances, created, created)
-
-
-def _is_created(record: t.KeyValue | None, value: bytes) -> bool:
-    """Return whether a write creates its key, or just has: ``put`` asks after it has written."""
-    return record is None or (record.version == 1 and record.value == value)
-
-
-async def _instances(backend: Backend, identity: Identity) -> list[t.InstanceReport]:
-    """List the instances whose programs have another user, as far as the caller may see that."""
+    visible, hidden = await _instances(backend, identity)
     readable = read_coverage(backend.machine.auth, identity)
-    instances = []
+    # Comparing a value that the caller may not read would let it test guesses of that secret.
+    values = {put.key: put.value for put in puts if readable.covers_key(put.key)}
+    created = [key for key in keys if _is_created(store.get(key), values.get(key))]
+    warnings = secret_warnings(visible, keys, new_keys) + worker_warnings(visible, created, created)
+    # No status repeats the workers' warning, so the writer must get it even without its details.
+    writable = [key for key in created if _may_write(backend, identity, key)]
+    if worker_warnings(hidden, writable, writable):
+        warnings.append(HIDDEN_WORKERS_WARNING)
+    return warnings
+
+
+def _is_created(record: t.KeyValue | None, value: bytes | None) -> bool:
+    """Return whether a write creates its key, or just has: ``put`` asks after it has written.
+
+    Without a value, only the key's version decides.
+    """
+    return record is None or (record.version == 1 and value in (None, record.value))
+
+
+def _may_write(backend: Backend, identity: Identity, key: bytes) -> bool:
+    auth = backend.machine.auth
+    if not auth.enabled or identity is SYSTEM or auth.is_root(identity.user):
+        return True
+    return auth.access(identity.user).write.covers_key(key)
+
+
+async def _instances(
+    backend: Backend, identity: Identity
+) -> tuple[list[t.InstanceReport], list[t.InstanceReport]]:
+    """List the instances whose programs have another user.
+
+    Returns:
+        Those whose layers the caller may all read, and the others.
+    """
+    readable = read_coverage(backend.machine.auth, identity)
+    visible, hidden = [], []
     async for records in chunks(backend, REPORTS):
-        reports = (report_in(record) for record in records if record.lease)
-        instances += [
-            report
-            for report in reports
-            if report is not None and (report.file_access or report.worker_access)
-            if all(readable.covers(*range_of(layer)) for layer in report.prefixes)
-        ]
-    return instances
+        for report in (report_in(record) for record in records if record.lease):
+            if report is None or not (report.file_access or report.worker_access):
+                continue
+            if all(readable.covers(*range_of(layer)) for layer in report.prefixes):
+                visible.append(report)
+            else:
+                hidden.append(report)
+    return visible, hidden
 
 
 async def _governed_keys(backend: Backend, policy: t.Policy, prefix: bytes) -> list[bytes]:

@@ -99,6 +99,17 @@ def test_doctor_only_notes_a_file_that_the_program_may_have_read_as_root(db: Sto
     assert "cannot know when a program reads a file" in problem.advice
 
 
+def test_doctor_names_the_programs_with_other_unreadable_files() -> None:
+    paths = [t.UnreadablePath("keys", 0o640)]
+    instances = [
+        t.InstanceReport(name=name, file_access=t.FileAccess(name, name, "/etc", "", unreadable))
+        for name, unreadable in [("haproxy", paths), ("bind", []), ("lighttpd", paths)]
+    ]
+    problems = check_rollouts(t.RolloutStatusResponse(instances=instances))
+    (problem,) = (each for each in problems if each.id == "instances-unreadable-files")
+    assert "This affects haproxy, lighttpd;" in problem.advice
+
+
 def workers(**fields: Any) -> list[t.FileAccess]:
     return [t.FileAccess("www", "bind", "/etc/bind", **fields)]
 
