@@ -1,4 +1,4 @@
-"""Every way of writing a document warns once about a deleted secret, and about lost digits."""
+"""Every way of writing a document warns once about a lost secret, and about lost digits."""
 
 import json
 import shlex
@@ -18,13 +18,18 @@ from tests.rules.callers import EDIT_DOCUMENTS
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 SECRET, DIGITS = "this deletes the secret", "if this is text, such as a version"
+EMPTIED = "this empties the secret"
 
 
 class Writer:
-    """Sets ``app/version``, and deletes ``app/pin``. Each method returns the warnings."""
+    """Sets ``app/version``, and deletes ``app/pin``. Each method returns the warnings.
+
+    If ``pin`` is set, it is written to ``app/pin`` instead, as YAML.
+    """
 
     def __init__(self, run, db, tmp_path):
         self.run, self.db, self.path = run, db, tmp_path
+        self.pin = None
         db.apply("app/", {"name": "shop", "version": 1.1})
         db.put("app/pin", "hunter2")
 
@@ -35,7 +40,8 @@ class Writer:
         return errors.splitlines()
 
     def text(self, version):
-        return f"name: shop\nversion: {version}\n"
+        pin = "" if self.pin is None else f"pin: {self.pin}\n"
+        return f"name: shop\nversion: {version}\n{pin}"
 
     def file(self, version, command):
         (self.path / "app.yaml").write_text(self.text(version))
@@ -44,6 +50,8 @@ class Writer:
     def folder(self, version):
         (self.path / "name").write_text("shop")
         (self.path / "version").write_text(version)
+        if self.pin is not None:
+            (self.path / "pin").write_text(json.loads(self.pin) + "\n")
         return self.command("apply", "-y", "--prune", "--prefix=app/", str(self.path))
 
     def editor(self, version, options=()):
@@ -59,7 +67,8 @@ class Writer:
         return self.db.apply("app/", self.text(version), format="yaml").warnings
 
     def patch(self, version):
-        return self.db.apply("app/", f'{{"version": {version}, "pin": null}}', patch=True).warnings
+        patch = f'{{"version": {version}, "pin": {self.pin or "null"}}}'
+        return self.db.apply("app/", patch, patch=True).warnings
 
 
 WAYS: dict[str, Callable[..., list[str]]] = {
@@ -104,6 +113,71 @@ def test_deleted_secret_and_lost_digits_get_one_warning_each(writer, db, way):
     assert "app/pin;" in secret
     assert "app/version:" in digits
     assert not having("hunter2", warnings)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_emptied_secret_gets_one_warning(writer, db, way):
+    set_policy(db, b"app/pin", secret=True)
+    writer.pin = '""'
+
+    warnings = WAYS[way](writer, "1.21")
+
+    assert len(having(f"{EMPTIED} app/pin;", warnings)) == 1
+    assert not having("hunter2", warnings)
+
+
+@pytest.mark.parametrize("placeholder", ['""', "", "null", "~", "[]", "{}"])
+def test_advised_command_restores_an_emptied_secret(writer, db, placeholder):
+    set_policy(db, b"app/pin", secret=True)
+    writer.pin = placeholder
+    (warning,) = having(EMPTIED, writer.upload("1.21"))
+    assert db.get("app/pin").text != "hunter2"
+
+    writer.command(*shlex.split(warning.rpartition(": kvstore ")[2]))
+
+    assert db.get("app/pin").text == "hunter2"
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("hunter2", "hunter3"),
+        ("hunter2", "0"),
+        ("hunter2", '"null"'),
+        ("hunter2", '"********"'),
+        ('""', '""'),
+        ('""', "null"),
+        ("null", '""'),
+    ],
+)
+def test_secret_that_is_not_emptied_gets_no_warning(writer, db, old, new):
+    set_policy(db, b"app/pin", secret=True)
+    writer.pin = old
+    writer.upload("1.21")
+    writer.pin = new
+    assert not having("the secret", writer.upload("1.22"))
+
+
+def test_placeholder_in_a_whole_file_keeps_the_secret_without_a_warning(writer, db):
+    set_policy(db, b"app/pin", secret=True)
+    writer.pin = '""'
+    assert writer.upload("1.21", whole=True) == []
+    assert db.get("app/pin").text == "hunter2"
+
+
+def test_emptied_and_deleted_secrets_share_a_warning(writer, db):
+    set_policy(db, b"app/pin", secret=True)
+    db.put("app/pin2", "hunter3")
+    writer.pin = '""'
+    (warning,) = writer.upload("1.21")
+    assert warning.startswith(f"{EMPTIED} app/pin and deletes the secret app/pin2;")
+
+
+@pytest.mark.parametrize("policy", [b"other/", b"app/", b""])
+def test_key_without_its_own_secret_policy_is_emptied_without_a_warning(writer, db, policy):
+    set_policy(db, policy, secret=True)
+    writer.pin = '""'
+    assert writer.upload("1.21") == []
 
 
 @pytest.mark.parametrize("policy", [b"other/", b"app/", b""])
@@ -165,7 +239,7 @@ def test_put_warns_only_about_new_digits_of_a_number(writer):
     assert writer.command("put", "app/version", "1.21") == []
     assert writer.command("put", "plain/version", "1.20") == []
     (warning,) = writer.command("put", "whole/", "version: 1.20")
-    assert warning.startswith("warning: version in whole/:")
+    assert warning.startswith("warning: whole/ (version):")
 
 
 def test_folder_without_types_is_checked_only_under_a_schema(writer, db, tmp_path):

@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 
 _INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
+_EMPTY_VALUES: Final = frozenset({("null", b"null"), ("json", b"[]"), ("json", b"{}")})
+"""The types and texts of the values that are empty although their text is not."""
 
 
 class ChangeSet(NamedTuple):
@@ -109,7 +111,7 @@ def plan_changes(
         changes, warnings = plan_markers(hints, listing, changes, policies, options)
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes, hints)
-    warnings += _secret_warnings(source.prefix, changes, policies)
+    warnings += _secret_warnings(source.prefix, changes, hints, policies)
     warnings += check_outcome(
         source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
     )
@@ -198,18 +200,21 @@ def _split_warnings(
 
 
 def _secret_warnings(
-    prefix: bytes, changes: Sequence[PlannedChange], policies: KeyPolicies
+    prefix: bytes, changes: Sequence[PlannedChange], hints: KeyHints, policies: KeyPolicies
 ) -> Iterator[str]:
-    """Warn about deleting secrets with their own policy, which rarely have a copy in any file.
+    """Warn about deleting or emptying secrets with their own policy, which are rarely in any file.
 
     If the whole prefix is secret, the source is the file of the secrets, and may drop one.
+    The warning shows that a secret was not empty, but only a caller who may read it gets a plan.
     """
     revisions = {}
+    losses: dict[str, list[str]] = {}
     for change in changes:
-        if change.value is None and change.before is not None and not change.is_marker:
+        if change.before is not None and (verb := _loss_of(change, hints)):
             policy = policies.match(change.key)
             if policy.secret and len(policy.prefix) > len(prefix):
                 revisions[change.key] = change.before.revision
+                losses.setdefault(verb, []).append(escape_bytes(change.key))
     if not revisions:
         return
     # Unlike the current revision, the secret's own stays valid while a policy keeps its history.
@@ -219,11 +224,26 @@ def _secret_warnings(
     if policies.rollout_policy(key):
         action += " as root"
         command += " --emergency -m 'restore the secret'"
-    names = noun_with_names("secret", list(map(escape_bytes, revisions)))
+    effects = [f"{verb} the {noun_with_names('secret', keys)}" for verb, keys in losses.items()]
     yield (
-        f"this deletes the {names}; keep secrets in a layer of their own. To undo the deletion, "
+        f"this {' and '.join(effects)}; keep secrets in a layer of their own. To undo this, "
         f"{action} from its history before that is compacted, as in: {command}"
     )
+
+
+def _loss_of(change: PlannedChange, hints: KeyHints) -> str | None:
+    """Return ``deletes`` or ``empties`` if a change does that to a stored value."""
+    if change.before is None or change.is_marker:
+        return None
+    if change.value is None:
+        return "deletes"
+    was_empty = _is_empty(change.before.value, hints.stored.get(change.key, NO_HINT))
+    is_empty = _is_empty(change.value, hints.wanted.get(change.key, NO_HINT))
+    return "empties" if is_empty and not was_empty and change.changes_value else None
+
+
+def _is_empty(value: bytes, hint: Hint) -> bool:
+    return not value or (hint.kind, value) in _EMPTY_VALUES
 
 
 def _folders_of(names: Iterable[bytes]) -> set[bytes]:
