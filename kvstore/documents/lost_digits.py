@@ -46,7 +46,7 @@ def digit_warnings(
         if loss not in old:
             name = escape_bytes(key)
             if inner and not is_secret(key):
-                name = f"{escape_text('.'.join(inner)[:_NAME_CHARACTERS_MAX])} in {name}"
+                name = f"{name} ({escape_text('.'.join(inner)[:_NAME_CHARACTERS_MAX])})"
             names[name] = None
     if not names:
         return []

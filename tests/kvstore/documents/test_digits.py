@@ -89,7 +89,7 @@ def test_kept_digits_are_valid_json(text, literal):
 
 
 @pytest.mark.parametrize(
-    ("whole", "names"), [(False, "p/a, p/b, p/c/d"), (True, "a in p/, b in p/, c.d in p/")]
+    ("whole", "names"), [(False, "p/a, p/b, p/c/d"), (True, "p/ (a), p/ (b), p/ (c.d)")]
 )
 def test_one_warning_names_the_numbers(whole, names):
     assert warned(Prefix(), f"a: 1.20\nb: [1.10, 2.10]\nc: {{d: {LONG}}}", whole=whole) == names
@@ -104,7 +104,7 @@ def test_text_and_exact_numbers_get_no_warning(value, whole):
     assert warned(Prefix(), f"a: {value}", whole=whole) == ""
 
 
-@pytest.mark.parametrize(("whole", "name"), [(False, "p/a"), (True, "a in p/")])
+@pytest.mark.parametrize(("whole", "name"), [(False, "p/a"), (True, "p/ (a)")])
 def test_stored_numbers_get_no_second_warning(whole, name):
     prefix = Prefix()
     prefix.write("a: 1.20\nb: [1.10]", "yaml", whole=whole)
@@ -118,7 +118,7 @@ def test_removing_quotes_warns():
     assert warned(prefix, "a: 1.20") == "p/a"
 
 
-@pytest.mark.parametrize(("whole", "name"), [(False, "p/a"), (True, "a in p/")])
+@pytest.mark.parametrize(("whole", "name"), [(False, "p/a"), (True, "p/ (a)")])
 def test_schema_of_a_number_allows_trailing_zeros_but_not_rounding(whole, name):
     assert warned(Prefix(), "a: 1.20\nb: [1.10]", NUMBERS, whole=whole) == ""
     assert warned(Prefix(), f"a: {LONG}", NUMBERS, whole=whole) == name
