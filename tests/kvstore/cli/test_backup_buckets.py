@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import fsspec.core
 import pytest
@@ -110,6 +112,18 @@ def test_error_names_the_missing_permission(run, bucket: Bucket, denied: str, pe
     code, _, err = run("backup", f"--to={URL}")
     assert (code, bucket.urls()) == (1, [])
     assert err.endswith(f"their policy allows s3:{permission}\n")
+
+
+@pytest.mark.parametrize("method", ["open", "cp_file"])
+@pytest.mark.parametrize("number", [errno.ENOSYS, errno.EIO])
+def test_only_a_missing_feature_points_to_the_requirements(
+    run, bucket: Bucket, method: str, number: int
+):
+    with mock.patch.object(bucket, method, side_effect=OSError(number, "the store's text")):
+        code, _, err = run("backup", f"--to={URL}")
+    assert code == 1
+    assert "cannot write: the store's text" in err
+    assert ("backups.md#s3-compatible-stores" in err) == (number == errno.ENOSYS)
 
 
 @pytest.mark.parametrize(

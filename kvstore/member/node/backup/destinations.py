@@ -5,6 +5,7 @@ A file is written under a temporary name and verified there before it is renamed
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import re
@@ -206,6 +207,12 @@ def _request(files: Any, path: str, action: str, s3_permission: str) -> Iterator
             reason = "no such file"
         if isinstance(error, PermissionError) and url.startswith("s3"):
             reason += f"; check the credentials, and that their policy allows {s3_permission}"
+        # s3fs translates S3's NotImplemented to ENOSYS.
+        if isinstance(error, OSError) and error.errno == errno.ENOSYS and url.startswith("s3"):
+            reason += (
+                "; the store lacks an S3 feature, see "
+                "docs/operations/backups.md#s3-compatible-stores"
+            )
         # No errno: the advice for local disks does not apply.
         raise OSError(None, f"cannot {action}: {reason}", url) from error
 
