@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 _INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
 _EMPTY_VALUES: Final = frozenset({("null", b"null"), ("json", b"[]"), ("json", b"{}")})
-"""The types and texts of the values that are empty although their text is not."""
+"""The type and stored form of null, an empty list and an empty object."""
 
 
 class ChangeSet(NamedTuple):
