@@ -31,6 +31,12 @@ COVER_NEIGHBORS = _callers(
     "users, bulk, past",
 )
 RENAME_KEYS = _callers("cp, mv", screens="bulk")
+CHANGE_ROUTES = _callers(
+    """
+    put, del, txn, edit, cp, mv, revert, history, apply, diff, rollout start, lease revoke,
+    gateway apply, gateway diff, gateway delete
+    """
+)
 HIDE_VALUES = _callers(screens="overview, services")
 
 WITHOUT_WARNINGS = _callers(routes="DELETE /v1/kv/{key}, POST /v1/txn")
@@ -39,12 +45,12 @@ WITHOUT_WARNINGS = _callers(routes="DELETE /v1/kv/{key}, POST /v1/txn")
 UNRELATED = _callers(
     """
     init cluster, init member, init renew, init reset-password, init revoke, init rotate-ca,
-    serve, cluster, get, watch, tree, search, history, export, diff, policy delete, policy get,
+    serve, cluster, get, watch, tree, search, export, policy delete, policy get,
     policy list, policy set, policy update, explain, readers, run, render, rollout abort,
     rollout approve, rollout list, rollout resume, rollout status, lease grant, lease keep-alive,
-    lease list, lease revoke, lease timetolive, lock, elect, service drain, service leave,
-    service register, service watch, gateway apply, gateway consumer add,
-    gateway consumer add-key, gateway delete, gateway diff, gateway explain, gateway get,
+    lease list, lease timetolive, lock, elect, service drain, service leave,
+    service register, service watch, gateway consumer add,
+    gateway consumer add-key, gateway explain, gateway get,
     gateway run, agent, auth disable, auth enable, auth status, user add, user delete, user get,
     user grant-role, user list, user passwd, user revoke-role, role add, role delete, role get,
     role list, role revoke-permission, token list, token revoke, token rotate, issuer delete,
@@ -75,13 +81,14 @@ UNRELATED = _callers(
     usage, leases
     """,
 )
-"""These summarize no service, edit no document, and grant, delete or rename no prefix."""
+"""These summarize no service, edit no document or route, and grant, delete or rename no prefix."""
 
 TABLES = (
     JUDGE_SERVICES,
     EDIT_DOCUMENTS,
     COVER_NEIGHBORS,
     RENAME_KEYS,
+    CHANGE_ROUTES,
     HIDE_VALUES,
     WITHOUT_WARNINGS,
     UNRELATED,

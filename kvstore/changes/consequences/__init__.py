@@ -14,18 +14,60 @@ from typing import Final, TypeAlias
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import Delete, KeyChanges, Put
-from kvstore.changes.consequences.keys import key_warnings, lease_warnings
+from kvstore.changes.consequences.keys import key_warnings, lease_warnings, leased_keys
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
 from kvstore.util.quoting import escape_text
 
-__all__ = ["Action", "Delete", "KeyChanges", "Put", "Reader", "summary_of", "warnings_for"]
+__all__ = [
+    "Action",
+    "Delete",
+    "KeyChanges",
+    "Put",
+    "Reader",
+    "notes_for",
+    "notices_for",
+    "summary_of",
+    "warnings_for",
+]
 
 Action: TypeAlias = KeyChanges | t.Record
 
 WARNINGS_MAX: Final = 100
 """The maximum number of warnings about one action."""
-_GATEWAY_ACCESS: Final = (b"gateway/routes/", b"gateway/issuers/")
+_ROUTES: Final = b"gateway/routes/"
+_GATEWAY_ACCESS: Final = (_ROUTES, b"gateway/issuers/")
+
+
+def notices_for(reader: Reader, action: Action) -> list[str]:
+    """Return the lines that a command prints about an action: its warnings, then its notes.
+
+    Raises:
+        KvError: No member is reachable, or the caller is not authenticated.
+    """
+    return [
+        *(f"warning: {each}" for each in warnings_for(reader, action)),
+        *(f"note: {each}" for each in notes_for(reader, action)),
+    ]
+
+
+def notes_for(reader: Reader, action: Action) -> list[str]:
+    """Describe what an action exposes that may be intended, as one printable line per note.
+
+    Pipelines stop at a warning, so these are not warnings.
+    """
+    notes: list[str] = []
+    # The warnings need the same reads, and say why one fails.
+    with suppress(KvError):
+        if isinstance(action, t.LeaseRevokeRequest):
+            action = KeyChanges.of((key, None) for key in leased_keys(reader, action.ID))
+        if isinstance(action, KeyChanges) and action.touches(_ROUTES):
+            from kvstore.changes.consequences.gateway import route_notes
+
+            notes = route_notes(reader, action)
+    if len(notes) > WARNINGS_MAX:
+        notes[WARNINGS_MAX:] = [f"only the first {WARNINGS_MAX} notes are shown"]
+    return list(map(escape_text, notes))
 
 
 def warnings_for(reader: Reader, action: Action, *, with_readers: bool = True) -> list[str]:
@@ -72,13 +114,14 @@ def summary_of(reader: Reader, action: Action) -> list[str]:
     if isinstance(action, KeyChanges) and any(map(action.touches, _GATEWAY_ACCESS)):
         from kvstore.changes.consequences.gateway import route_plan
 
+        summary = [f"would change access: {note}" for note in notes_for(reader, action)]
         # The warnings say why the routes cannot be read.
         with suppress(KvError):
             lines = list(route_plan(reader, action))
-            summary = [f"would change access: {line}" for line in lines[:WARNINGS_MAX]]
+            summary += [f"would change access: {line}" for line in lines[:WARNINGS_MAX]]
             if len(lines) > WARNINGS_MAX:
                 summary.append(f"would change access through {len(lines)} routes in all")
-            return summary
+        return summary
     from kvstore.changes.consequences.access_summary import access_summary
 
     return access_summary(reader, action)

@@ -60,6 +60,23 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         yield from checked(question, map(escape_text, warnings(reader, changes)), needs)
 
 
+def route_notes(reader: Reader, changes: KeyChanges) -> list[str]:
+    """Return the notes about ``by_name`` routes that newly open a protected path.
+
+    Raises:
+        KvError: The routes cannot be read.
+    """
+    if not changes.under(reader, ROUTES.encode()):
+        return []
+    try:
+        return _reach_report(reader, changes).notes()
+    except KvError as error:
+        if not ErrorKind.PERMISSION_DENIED.matches(error):
+            raise
+    before, after, changed = _own_routes(reader, changes)
+    return list(second_audience_notes(after, changed, before))
+
+
 def route_plan(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     """Yield the intended effect of each changed route and auth service.
 
@@ -67,14 +84,7 @@ def route_plan(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         KvError: The routes cannot be read.
     """
     if changes.under(reader, ROUTES.encode()):
-        try:
-            report = _reach_report(reader, changes)
-        except KvError as error:
-            if ErrorKind.PERMISSION_DENIED.matches(error):
-                before, after, changed = _own_routes(reader, changes)
-                yield from map(escape_text, second_audience_notes(after, changed, before))
-            raise
-        yield from map(escape_text, report.plan())
+        yield from map(escape_text, _reach_report(reader, changes).plan())
     if _writes_auth_service(reader, changes):
         yield from map(escape_text, auth_service_plan(*_tables(reader, changes)))
 

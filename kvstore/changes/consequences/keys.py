@@ -49,12 +49,17 @@ def lease_warnings(reader: Reader, lease_id: int) -> Iterator[str]:
     """Yield the warnings about deleting the keys of a lease."""
 
     def warnings() -> Iterator[str]:
-        request = t.LeaseTimeToLiveRequest(lease_id, keys=True)
-        keys = sorted(reader.read(request, t.LeaseTimeToLiveResponse).keys)
+        keys = leased_keys(reader, lease_id)
         yield from _subsystem_warnings(reader, KeyChanges.of((key, None) for key in keys))
         yield from _released([key for key in keys if _is_lock(key, lease_id)])
 
     return checked("which keys this deletes", warnings(), "the keys of the lease")
+
+
+def leased_keys(reader: Reader, lease_id: int) -> list[bytes]:
+    """Return the keys that revoking a lease deletes."""
+    request = t.LeaseTimeToLiveRequest(lease_id, keys=True)
+    return sorted(reader.read(request, t.LeaseTimeToLiveResponse).keys)
 
 
 def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from kvstore.changes.consequences import Action, KeyChanges, Reader, warnings_for
+from kvstore.changes.consequences import Action, KeyChanges, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
 from kvstore.cli.common.escaping import escape_text, write_lines
 from kvstore.errors import KvError
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 
 def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -> None:
-    """Compute and print an action's warnings. Those about ``rollouts`` cost one request."""
-    print_warnings(warnings_for(Reader.of(transport), action))
+    """Print an action's warnings and notes. The warnings about ``rollouts`` cost one request."""
+    write_lines(*notices_for(Reader.of(transport), action), stream=sys.stderr)
     if rollouts and isinstance(action, KeyChanges):
         warn_about_rollouts(transport, action)
 

@@ -10,12 +10,13 @@ from typing import Final
 
 import click
 
-from kvstore.changes.consequences import KeyChanges, Reader, warnings_for
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for
 from kvstore.changes.consequences.gateway import route_plan
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.permissions import check_writable
-from kvstore.cli.common.consequences import print_warnings, warn_about_rollouts
+from kvstore.cli.common.consequences import warn_about_rollouts
 from kvstore.cli.common.dry_run import check_message, dry_run_option
+from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
@@ -181,7 +182,7 @@ def delete(
 def _print_consequences(store: Store, documents: Mapping[str, bytes | None]) -> None:
     changes = KeyChanges.of((encoded(key), data) for key, data in documents.items())
     reader = Reader.of(store.transport)
-    print_warnings(warnings_for(reader, changes))
+    write_lines(*notices_for(reader, changes), stream=sys.stderr)
     warn_about_rollouts(store.transport, changes)
     question = "whether this makes a service public" if changes.puts else "who loses access"
     for note in checked(question, route_plan(reader, changes), ROUTES):

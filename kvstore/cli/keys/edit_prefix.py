@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import click
 
 from kvstore import types as t
+from kvstore.changes.consequences import KeyChanges, Reader, notes_for
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
@@ -151,10 +152,14 @@ class PrefixEditing:
             report(*consequences_of(self._store, plan.value_changes))
             self._roll_out(plan)
         else:
+            # The member's response has only the warnings.
+            changes = KeyChanges.of_plan(plan.value_changes)
+            notes = notes_for(Reader.of(self._client.transport), changes)
             response = self._client.call(calls.CONFIG_APPLY, request)
             # The member skips the types and positions that the user may not write.
             written = {change.key for change in response.changes}
             plan = plan._replace(changes=[each for each in plan.changes if each.key in written])
             show_plan(plan, keys_only=False)
             print_warnings(list(map(escape_text, response.warnings)))
+            report(*(f"note: {each}" for each in notes))
             write_lines(f"{plan.counts() or 'nothing changed'}, revision {response.revision}")

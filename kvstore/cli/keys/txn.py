@@ -18,12 +18,8 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, warnings_for
-from kvstore.cli.common.consequences import (
-    print_warnings,
-    warn_about_rollouts,
-    warn_about_types,
-)
+from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
+from kvstore.cli.common.consequences import warn_about_rollouts, warn_about_types
 from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
@@ -120,10 +116,11 @@ def _warn(client: Client, request: t.TxnRequest) -> None:
     """Print the warnings about the branch that would run now."""
     reader = Reader.of(client.transport)
     success, failure = (
-        warnings_for(reader, _changes(branch)) for branch in (request.success, request.failure)
+        notices_for(reader, _changes(branch)) for branch in (request.success, request.failure)
     )
     if success or failure:
-        print_warnings(success if client.txn(request.compare, []).succeeded else failure)
+        notices = success if client.txn(request.compare, []).succeeded else failure
+        write_lines(*notices, stream=sys.stderr)
 
 
 def _changes(branch: list[t.RequestOp]) -> KeyChanges:

@@ -67,13 +67,13 @@ class ReachReport:
         self.differences, self._is_complete = compare(self._before, self._after, changes)
 
     def plan(self) -> list[str]:
-        """Return a line for each second audience, and for each route with an intended effect."""
+        """Return one line for each route whose change has an intended effect on access."""
         effects: dict[str, dict[object, list[Difference]]] = {name: {} for name in self._changes}
         for difference in self.differences:
             if self._side_effect(difference) is None:
                 effects[difference.cause].setdefault(_kind(difference), []).append(difference)
         public = {it for route in self._before.routes.values() for it in self._published(route)}
-        lines = list(second_audience_notes(self._after, self._involved, self._before))
+        lines = []
         for name, route in self._changes.items():
             clauses = [_effect(_example(similar)) for similar in effects[name].values()]
             if len(clauses) > EFFECTS_MAX:
@@ -89,6 +89,10 @@ class ReachReport:
             if clauses:
                 lines.append(f"{self._subject(name)} {'; it '.join(clauses)}")
         return lines
+
+    def notes(self) -> list[str]:
+        """Return the new calls by name to protected paths that may be intended."""
+        return list(second_audience_notes(self._after, self._involved, self._before))
 
     def warnings(self, written: Collection[str] = ()) -> list[str]:
         """Return the side effects, and the ``written`` routes that stop applying."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from kvstore.changes.consequences import KeyChanges, Reader, warnings_for
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for
 from kvstore.changes.folders.file_warnings import (
     folder_warnings,
     missed_file_key,
@@ -139,8 +139,7 @@ def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
 
 def consequences_of(store: Store, changes: Sequence[PlannedChange]) -> list[str]:
     """Return the notices about what some changes break or expose."""
-    action = KeyChanges.of_plan(changes)
-    return [f"warning: {each}" for each in warnings_for(Reader.of(store.transport), action)]
+    return notices_for(Reader.of(store.transport), KeyChanges.of_plan(changes))
 
 
 class EmptySourceError(KvstoreError):

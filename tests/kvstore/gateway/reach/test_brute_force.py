@@ -48,7 +48,7 @@ def check(seed: int) -> None:
             assert old != new, seed
             reported.add(transition(old, new))
     warnings = report.warnings()
-    text = "\n".join([*report.plan(), *warnings])
+    text = "\n".join([*report.plan(), *report.notes(), *warnings])
     for old, new in set(zip(olds, news, strict=True)):
         if (old and old._replace(route="", path=b"")) != (new and new._replace(route="", path=b"")):
             assert transition(old, new) in reported, seed

@@ -117,7 +117,7 @@ def warnings(stored: Routes, changes: Changes) -> list[str]:
 
 
 def notes(stored: Routes, changes: Changes) -> list[str]:
-    return [line for line in report(stored, changes).plan() if "admits other callers" in line]
+    return report(stored, changes).notes()
 
 
 @pytest.mark.parametrize("name", HARMLESS)

@@ -53,6 +53,7 @@ def other_settings_repeat_nothing(table: RoutingTable, changes: Changes) -> None
     }
     assert warnings(after, edited) == []
     assert ReachReport(after, edited).plan() == []
+    assert ReachReport(after, edited).notes() == []
     for name, route in edited.items():
         assert warnings(after, {name: route}) == []
 
@@ -137,7 +138,7 @@ def calls_that_skip_a_path_rule_are_reported_in_any_order(
         stored, lines = table_of(), []
         for route in order:
             report = ReachReport(stored, {route.name: route})
-            lines += [*report.plan(), *report.warnings()]
+            lines += [*report.notes(), *report.warnings()]
             stored = stored.with_routes({route.name: route})
         starts = "route calls bypasses", "route calls admits other callers"
         assert not is_skipped or any(each.startswith(starts) for each in lines)
