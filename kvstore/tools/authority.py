@@ -96,7 +96,8 @@ class Authority:
         except (OSError, ValueError, TypeError) as error:
             raise ConfigError(
                 f"cannot load the CA in {path.parent}: {error}; "
-                "pass the directory that 'kvstore init' created"
+                f"pass the directory that 'kvstore init' created, and decrypt {key_path.name} if "
+                "you have encrypted it"
             ) from error
         raise ConfigError(f"{key_path} is not the EC key of {CA_FILE}")
 
