@@ -33,7 +33,7 @@ class Failure(NamedTuple):
 
     Attributes:
         key: The key of its instance, which may never have been registered.
-        reason: What was reported, or empty for an expiry.
+        reason: The reported reason, or empty for an expiry.
         time: The time of ``revision``, in Unix milliseconds.
     """
 

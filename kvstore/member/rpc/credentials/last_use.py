@@ -69,7 +69,7 @@ class LastUse:
         return True
 
     def _tick(self, now: float) -> None:
-        """Forget the deleted tokens, but not at once: a starting member does not know them all."""
+        """Forget the deleted tokens, but not while merging: a starting member may lag behind."""
         if now >= self._next_prune and not self._view.is_leaderless:
             self._next_prune = now + PRUNE_SECONDS
             known = self._view.machine.auth.services.by_digest
