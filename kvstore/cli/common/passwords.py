@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import codecs
 import sys
-from typing import BinaryIO
+from io import BufferedIOBase
+from typing import cast
 
 import click
 
@@ -27,15 +28,19 @@ def parse_login(user: str, password: str | None) -> tuple[str, str]:
     return name, _prompt(f"Password of {name}")
 
 
-def new_password(name: str, *, from_stdin: bool) -> str:
+def new_password(name: str, *, from_stdin: bool, single_line: bool = False) -> str:
     """Read a new password from the first line of standard input, or by prompting twice.
 
+    ``single_line`` rejects further lines that arrive with the first. It does not wait for more,
+    because the writer may keep the pipe open.
+
     Raises:
-        click.UsageError: The password is empty, or there is no terminal.
+        click.UsageError: The password is empty, further lines follow, or there is no terminal.
     """
-    if from_stdin:
-        is_typed = sys.stdin.buffer.isatty()
-        password = _prompt(f"Password of {name}") if is_typed else _first_line(sys.stdin.buffer)
+    if from_stdin and sys.stdin.buffer.isatty():
+        password = _prompt(f"Password of {name}")
+    elif from_stdin:
+        password = _first_line(cast("BufferedIOBase", sys.stdin.buffer), single_line=single_line)
     elif sys.stdin.isatty():
         password = _prompt(f"Password of {name}", again=f"Type password of {name} again")
     else:
@@ -45,13 +50,21 @@ def new_password(name: str, *, from_stdin: bool) -> str:
     return password
 
 
-def _first_line(source: BinaryIO) -> str:
+def _first_line(source: BufferedIOBase, *, single_line: bool) -> str:
     from kvstore.util.text_encoding import decode_text  # Imported lazily.
 
-    data = source.readline()
+    data = source.read1() if single_line else b""
+    if b"\n" not in data:
+        data += source.readline()
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         data += source.read()  # UTF-16 newlines take two bytes.
-    return decode_text(data, "standard input").partition("\n")[0].rstrip("\r")
+    line, _, rest = decode_text(data, "standard input").partition("\n")
+    if single_line and rest.strip():
+        raise click.UsageError(
+            "standard input has more than one line; check that the file or the piped command "
+            "provides only the password"
+        )
+    return line.rstrip("\r")
 
 
 def _prompt(prompt: str, *, again: str | None = None) -> str:

@@ -552,7 +552,7 @@ def reset_password(data_dir: Path, *, password_stdin: bool) -> None:
     path = request_path(str(data_dir))
     if not (path.parent / "wal").is_dir():
         raise ConfigError(f"{data_dir} contains no log; pass a member's --data-dir")
-    password = passwords.new_password(ROOT, from_stdin=password_stdin)
+    password = passwords.new_password(ROOT, from_stdin=password_stdin, single_line=True)
     check_password_length(password)
     files.replace(path, _hash(password).encode())
     print("Restart this member to apply the password, and update your client configurations.")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import random
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -18,6 +20,7 @@ from kvstore.member.config.sources import load
 from kvstore.member.node.backup.file import Backup, new_machine
 from kvstore.member.node.backup.restore import restore_state
 from kvstore.member.node.identity import LOCKED_ROOT
+from kvstore.member.node.root_reset import request_path
 from kvstore.shared.http.tls.contexts import dial_context, server_context
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.store.apply.new_cluster import enable_initial_auth
@@ -228,3 +231,35 @@ def test_client_keeps_its_token_file_at_new_addresses(run, fake, prod, tmp_path)
     }
     assert (folder / "token").read_text() == "secret\n"
     assert not (prod / "clients/web/token").stat().st_mode & 0o077
+
+
+@pytest.fixture
+def reset_password(run, tmp_path, monkeypatch):
+    """Return a function that runs ``init reset-password`` on a pipe that stays open."""
+    monkeypatch.setattr(commands, "BCRYPT_COST", 4)
+    (request_path(str(tmp_path)).parent / "wal").mkdir(parents=True)
+    reader, writer = os.pipe()
+    with open(reader, encoding="utf-8") as stdin, open(writer, "wb", buffering=0) as pipe:
+        monkeypatch.setattr(sys, "stdin", stdin)
+
+        def reset(data):
+            pipe.write(data)
+            if data.startswith("".encode("utf-16")) or b"\n" not in data:
+                pipe.close()  # Such input is read to its end.
+            return run("init", "reset-password", str(tmp_path), "--password-stdin")
+
+        yield reset
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_reset_password_rejects_other_output_in_the_pipe(reset_password, tmp_path, encoding):
+    code, _, err = reset_password("#0 building\n\n#1 DONE\nnew\n".encode(encoding))
+    assert code == 2
+    assert "more than one line" in err
+    assert not request_path(str(tmp_path)).exists()
+
+
+@pytest.mark.parametrize("data", [b"new", b"new\n", b"new\r\n\r\n", "new\r\n".encode("utf-16")])
+def test_reset_password_accepts_one_line(reset_password, tmp_path, data):
+    assert reset_password(data)[0] == 0
+    assert check_password("new", request_path(str(tmp_path)).read_text())
