@@ -115,7 +115,16 @@ x-demo: &demo
   profiles: [gateway]
   environment: {KVSTORE_ENDPOINTS: *endpoints}
   volumes: ["./examples/named_service.py:/named_service.py:ro"]
-  healthcheck: {disable: true} # the image's health check only works for nodes
+  # The image's health check only works for nodes, and `up --wait` fails on a disabled one.
+  healthcheck:
+    test:
+    - CMD
+    - python
+    - -c
+    - "import socket; socket.create_connection((socket.gethostname(), 9000), timeout=2)"
+    interval: 5s
+    timeout: 3s
+    start_period: 30s
   depends_on: {node1: {condition: service_healthy}}
 
 services:

@@ -87,6 +87,14 @@ def interrupt_each_way(project: Project, services: tuple[str, ...], up: str, rea
     project.wait(read, "hello")
 
 
+def paste(project: Project, heading: str) -> str:
+    """Feed a section to a shell that continues after failures, and return the output."""
+    commands = "\n".join(documented("compose.md", heading))
+    output = project.run(f"bash -s <<'EOF'\n{commands}\necho \"exit code $?\"\nEOF")
+    assert "exit code" in output, "the commands closed the shell or consumed its input"
+    return output
+
+
 def replace(project: Project, service: str, heading: str) -> None:
     """Delete a member's volume, and follow the section that replaces it."""
     remove, wait_for_member, start = documented("compose.md", heading)
@@ -208,7 +216,7 @@ def test_cluster_and_gateways_survive_interruptions_and_a_lost_volume(project: P
 def test_gateway_follows_two_services_that_swap_addresses(project: Project) -> None:
     project.run(
         "docker compose up --build --wait",
-        "docker compose --profile gateway up --build --detach --no-deps gateway1 shop prices",
+        "docker compose --profile gateway up --build --wait --no-deps gateway1 shop prices",
     )
     project.wait(f"{CURL} 127.0.0.1:8080/shop/", "prices 1")
 
@@ -262,14 +270,24 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
 @on_docker
 def test_secure_cluster_is_restored_on_a_new_machine(project: Project) -> None:
     start_secure_cluster(project)
-    project.run(
-        f"{ADMIN} put config/shop/greeting hello",
-        *documented("compose.md", "Configure a client"),
-        *documented("compose.md", "Back up"),
-        mentioned(PAGE, "down --volumes"),
+    project.run(f"{ADMIN} put config/shop/greeting hello")
+
+    # Without a backup, the restore must leave the members running.
+    containers = " ".join(map(project.container, MEMBERS))
+    states = (
+        f"docker inspect --format '{{{{.State.Status}}}} {{{{.State.StartedAt}}}}' {containers}"
     )
-    create_ca, *reset_password = documented("compose.md", "Restore on a new machine")
-    project.run(create_ca, *documented("compose.md", "Restore"), *reset_password)
+    before = project.run(states)
+    assert paste(project, "Restore").endswith("exit code 1\n")
+    assert project.run(states) == before
+
+    assert paste(project, "Configure a client").endswith("exit code 0\n")
+    assert paste(project, "Back up").endswith("exit code 0\n")
+    project.run(mentioned(PAGE, "down --volumes"), f"docker image rm {project.name}-admin")
+    create_ca, reset_password = documented("compose.md", "Restore on a new machine")
+    project.run(create_ca)
+    assert paste(project, "Restore").endswith("exit code 0\n")
+    project.run(reset_password)
     for port in (12379, 12380, 12381):
         project.wait(
             f'{CURL} --cacert ca.pem -H "Authorization: Bearer $(cat shop/token)" '
