@@ -31,11 +31,11 @@ def parse_login(user: str, password: str | None) -> tuple[str, str]:
 def new_password(name: str, *, from_stdin: bool, single_line: bool = False) -> str:
     """Read a new password from the first line of standard input, or by prompting twice.
 
-    ``single_line`` rejects further lines that arrive with the first. It does not wait for more,
+    ``single_line`` warns of further lines that arrive with the first. It does not wait for more,
     because the writer may keep the pipe open.
 
     Raises:
-        click.UsageError: The password is empty, further lines follow, or there is no terminal.
+        click.UsageError: The password is empty, or there is no terminal.
     """
     if from_stdin and sys.stdin.buffer.isatty():
         password = _prompt(f"Password of {name}")
@@ -60,9 +60,10 @@ def _first_line(source: BufferedIOBase, *, single_line: bool) -> str:
         data += source.read()  # UTF-16 newlines take two bytes.
     line, _, rest = decode_text(data, "standard input").partition("\n")
     if single_line and rest.strip():
-        raise click.UsageError(
-            "standard input has more than one line; check that the file or the piped command "
-            "provides only the password"
+        print(
+            "warning: standard input has more than one line, and the first is the password; if "
+            "that line is other output, run this command again before you restart the member",
+            file=sys.stderr,
         )
     return line.rstrip("\r")
 

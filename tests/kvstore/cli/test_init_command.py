@@ -252,14 +252,15 @@ def reset_password(run, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
-def test_reset_password_rejects_other_output_in_the_pipe(reset_password, tmp_path, encoding):
+def test_reset_password_warns_of_other_output_in_the_pipe(reset_password, tmp_path, encoding):
     code, _, err = reset_password("#0 building\n\n#1 DONE\nnew\n".encode(encoding))
-    assert code == 2
+    assert code == 0
     assert "more than one line" in err
-    assert not request_path(str(tmp_path)).exists()
+    assert check_password("#0 building", request_path(str(tmp_path)).read_text())
 
 
 @pytest.mark.parametrize("data", [b"new", b"new\n", b"new\r\n\r\n", "new\r\n".encode("utf-16")])
 def test_reset_password_accepts_one_line(reset_password, tmp_path, data):
-    assert reset_password(data)[0] == 0
+    code, _, err = reset_password(data)
+    assert (code, err) == (0, "")
     assert check_password("new", request_path(str(tmp_path)).read_text())
