@@ -3,11 +3,10 @@
 Every request comes from the product's asyncio client. Only the supervisor's loop and the supervised
 program are replaced, and ``tests/bench/test_run_fleet.py`` compares the calls with a real process.
 Each line of input gets one line of JSON with the counters. The line ``reset`` first clears the
-longest waits.
+longest lag.
 
-The instances share a core and a limit on handshakes, so the generator itself can cost one its
-registration. The counters show that: a *gap* is a whole TTL in which an instance sent no renewal,
-and it is *queued* if the instance's wait for that limit made it so long.
+As real instances do, each one dials without waiting for the others. A shared limit on handshakes
+would delay renewals past their TTL.
 """
 
 from __future__ import annotations
@@ -37,12 +36,10 @@ from kvstore.client.recipes.probe import ProbeResult
 from kvstore.client.recipes.turns import Turns
 from kvstore.client.transport.aio import AsyncConnection, AsyncEndpoint, AsyncTransport
 from kvstore.client.transport.dials import CONNECT_SECONDS
-from kvstore.client.transport.json_codec import path_of
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.errors import KvError
 from kvstore.tools.programs.registration import DRAIN_SECONDS
-from kvstore.types import calls
 
 UPTIME_SECONDS: Final = 5.0
 """The default of ``--min-uptime``."""
@@ -50,47 +47,18 @@ POLL_SECONDS: Final = 0.25
 STARTS_PER_SECOND: Final = 60
 STARTING_MAX: Final = 16
 """Few instances connect together, so that a slow machine only prolongs the start."""
-HANDSHAKES_MAX: Final = 16
-"""Real instances have their own cores. Here, more TLS handshakes would time each other out."""
 TLS_GROUP: Final = "prime256v1"
 """P-256. Some systems prefer P-384, whose handshakes cost four to six times as much."""
-RENEWAL_PATHS: Final = (path_of(calls.CONFIG_REPORT), path_of(calls.LEASE_KEEP_ALIVE))
 
 T = TypeVar("T")
 counters: Final = Counter[str]()
 
 
-class RenewalGaps:
-    """Counts the gaps between one instance's renewals, as they were sent."""
-
-    def __init__(self, ttl: int) -> None:
-        self._ttl = ttl
-        self._sent_at: float | None = None
-        self._queued_seconds = 0.0
-        """The wait for the limit on handshakes since then."""
-
-    def on_queued(self, seconds: float) -> None:
-        """Record a connection's wait for the limit on handshakes."""
-        self._queued_seconds += seconds
-        _record_longest("queue ms", seconds)
-
-    def on_sent(self, now: float) -> None:
-        """Record that a renewal was written to an open connection."""
-        if self._sent_at is not None and (gap := now - self._sent_at) >= self._ttl:
-            counters["gaps"] += 1
-            counters["queued gaps"] += gap - self._queued_seconds < self._ttl
-        self._sent_at, self._queued_seconds = now, 0.0
-
-
 class CountedConnection(AsyncConnection):
     """Counts requests and WebSocket frames."""
 
-    gaps: RenewalGaps
-
     async def send(self, path: str, body: bytes, headers: dict[str, str]) -> None:
         counters["messages"] += 1
-        if path in RENEWAL_PATHS:
-            self.gaps.on_sent(time.monotonic())
         await super().send(path, body, headers)
 
     def post(self, data: bytes) -> None:
@@ -110,29 +78,15 @@ class HostTransport(AsyncTransport):
     """Connects from a loopback address of its own, because members schedule clients by address."""
 
     def __init__(
-        self,
-        number: int,
-        urls: Sequence[str],
-        context: ssl.SSLContext | None,
-        token: str,
-        *,
-        handshakes: asyncio.Semaphore,
-        ttl: int,
+        self, number: int, urls: Sequence[str], context: ssl.SSLContext | None, token: str
     ) -> None:
         super().__init__(urls, 10.0, tls=context)
-        self._handshakes = handshakes
-        self._gaps = RenewalGaps(ttl)
         self.host = f"127.77.{number // 250}.{1 + number % 250}"
         login = credentials("", "", token, "")
         settings = ConnectionSettings(tuple(urls), context, context, login, is_random=True)
         self.follow(ClusterTracker(FixedSettings(settings)))
 
     async def reconnect(self, endpoint: AsyncEndpoint, seconds: float) -> AsyncConnection:
-        began = time.monotonic()
-        try:
-            await self._handshakes.acquire()
-        finally:
-            self._gaps.on_queued(time.monotonic() - began)
         try:
             async with asyncio.timeout(min(seconds, CONNECT_SECONDS)):
                 streams = await asyncio.open_connection(
@@ -141,12 +95,9 @@ class HostTransport(AsyncTransport):
         except TimeoutError:
             counters["connect timeouts"] += 1
             raise
-        finally:
-            self._handshakes.release()
         counters["connections"] += 1
         connection = CountedConnection(*streams, f"{endpoint.host}:{endpoint.port}")
         connection.ip = endpoint.ip = endpoint.host
-        connection.gaps = self._gaps
         return connection
 
 
@@ -214,11 +165,7 @@ async def _measure_lag() -> None:
     while True:
         due = time.monotonic() + POLL_SECONDS
         await asyncio.sleep(POLL_SECONDS)
-        _record_longest("lag ms", time.monotonic() - due)
-
-
-def _record_longest(name: str, seconds: float) -> None:
-    counters[name] = max(counters[name], int(1000 * seconds))
+        counters["lag ms"] = max(counters["lag ms"], int(1000 * (time.monotonic() - due)))
 
 
 def _print_counters() -> None:
@@ -226,7 +173,7 @@ def _print_counters() -> None:
     if not line:
         sys.exit()
     if line.strip() == "reset":
-        counters["lag ms"] = counters["queue ms"] = 0
+        counters["lag ms"] = 0
     print(json.dumps(counters), flush=True)
 
 
@@ -236,20 +183,12 @@ async def main(options: argparse.Namespace, tokens: Sequence[str]) -> None:
     if context is not None:
         context.set_ecdh_curve(TLS_GROUP)
     starting = asyncio.Semaphore(STARTING_MAX)
-    handshakes = asyncio.Semaphore(options.handshakes)
     asyncio.get_running_loop().add_reader(sys.stdin, _print_counters)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(_measure_lag())
         for number in range(options.instances):
             service = number % len(tokens)
-            transport = HostTransport(
-                number,
-                options.urls,
-                context,
-                tokens[service],
-                handshakes=handshakes,
-                ttl=options.ttl,
-            )
+            transport = HostTransport(number, options.urls, context, tokens[service])
             tasks.create_task(supervise(transport, f"s{service}", options.ttl, starting))
             await asyncio.sleep(1 / STARTS_PER_SECOND)
 
@@ -259,7 +198,6 @@ if __name__ == "__main__":
     parser.add_argument("urls", nargs="+")
     parser.add_argument("--instances", type=int, default=1)
     parser.add_argument("--ttl", type=int, default=10)
-    parser.add_argument("--handshakes", type=int, default=HANDSHAKES_MAX)
     parser.add_argument("--ca")
     parser.add_argument("--tokens", type=Path, help="a file with one token for each service")
     given = parser.parse_args()

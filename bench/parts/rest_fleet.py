@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from bench import go, load, rolling_restart
 from bench.consul import Consul
 from bench.figures import BenchError, Goal, Section, Table
-from bench.fleet_load import seconds_until
+from bench.fleet_load import POLL_SECONDS, seconds_until
 from bench.fleet_stores import BASE, LAYER, ConsulData, EtcdData, FleetData, KvstoreData
 from bench.growth import raise_file_limit, running
 from bench.machine import machine, measured_on
@@ -41,7 +41,8 @@ WAIT_SECONDS_MAX: Final = 100.0
 TEXT: Final = f"""\
 Each client has its own TLS connections, follows a shared layer and its service's layer of 50 keys
 each, and renews a registration with a TTL of 30 s. A service has {CLIENTS_PER_SERVICE} clients and
-one token. One shared value changes {CHANGES} times. Three servers share the cores with the clients.
+one token. One shared value changes {CHANGES} times, each time after {CHANGE_PAUSE_SECONDS:.0f} s
+without a failed request. Three servers share the cores with the clients.
 
 - `poll` gets the merged document with long polls of 30 s.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.
@@ -80,8 +81,16 @@ class Run(NamedTuple):
     client_bytes: float
     slowest_change_seconds: float
     failures: int
+    failing_seconds: float
     expired: int
     longest_stop_seconds: float
+
+
+class Change(NamedTuple):
+    """The seconds from a write until every client has it, and until the last failed request."""
+
+    delivery_seconds: float
+    failing_seconds: float
 
 
 class Fleet:
@@ -104,11 +113,13 @@ class Fleet:
             totals.update(json.loads(line))
         return totals[event]
 
+    def has_all(self, event: str) -> bool:
+        """Whether an event has occurred in every client."""
+        return self.count(event) >= self._clients
+
     def wait_for(self, event: str) -> bool:
         """Wait until an event has occurred in every client, and return whether it has."""
-        return (
-            seconds_until(lambda: self.count(event) >= self._clients, WAIT_SECONDS_MAX) is not None
-        )
+        return seconds_until(lambda: self.has_all(event), WAIT_SECONDS_MAX) is not None
 
     def start(self) -> None:
         """Start the loops once all clients have loaded. Raises ``BenchError`` if some fail."""
@@ -154,7 +165,7 @@ def run(base_dir: Path, workload: Workload) -> Run:
             fleet.start()
             at_start = data.registrations()
             cores = busy_cores(system.pids, workload.ttl_seconds / 3)
-            slowest = max(_change(data, fleet, each + 1) for each in range(CHANGES))
+            changes = [_change(data, fleet, each + 1) for each in range(CHANGES)]
             client_bytes = (_resident_bytes(system.pids) - empty_bytes) / workload.clients
             failures, stops = fleet.count("failures"), [0.0]
             if workload.restarts and isinstance(system, System):
@@ -164,7 +175,15 @@ def run(base_dir: Path, workload: Workload) -> Run:
                 time.sleep(workload.ttl_seconds + 2)
             expired = workload.clients - len(at_start & data.registrations())
     return Run(
-        workload, system.version, cores, client_bytes, slowest, failures, expired, max(stops)
+        workload,
+        system.version,
+        cores,
+        client_bytes,
+        slowest_change_seconds=max(each.delivery_seconds for each in changes),
+        failures=failures,
+        failing_seconds=max(each.failing_seconds for each in changes),
+        expired=expired,
+        longest_stop_seconds=max(stops),
     )
 
 
@@ -233,17 +252,25 @@ def busy_cores(pids: Sequence[int], seconds: float) -> float:
     return (load.cpu_seconds(pids) - cpu_seconds) / seconds
 
 
-def _change(data: FleetData, fleet: Fleet, version: int) -> float:
-    """Change the shared layer, and return the time until all have it."""
-    began = time.monotonic()
+def _change(data: FleetData, fleet: Fleet, version: int) -> Change:
+    """Change the shared layer, and wait until all have it and requests no longer fail."""
+    event, failures = f"version {version}", fleet.count("failures")
+    delivery: float | None = None
+    began, failing = time.monotonic(), 0.0
     with ThreadPoolExecutor(1) as writer:
         written = writer.submit(data.write, BASE, {"version": version})
-        fleet.wait_for(f"version {version}")
-        delivered = time.monotonic() - began
+        while (elapsed := time.monotonic() - began) < WAIT_SECONDS_MAX + CHANGE_PAUSE_SECONDS:
+            if failures != (failures := fleet.count("failures")):
+                failing = elapsed
+            if delivery is None:
+                delivery = time.monotonic() - began if fleet.has_all(event) else None
+            elif elapsed > max(delivery, failing) + CHANGE_PAUSE_SECONDS:
+                break
+            time.sleep(POLL_SECONDS)
         written.result()
-    say(f"change {version}: {delivered:.1f} s")
-    time.sleep(CHANGE_PAUSE_SECONDS)
-    return delivered
+    change = Change(elapsed if delivery is None else delivery, failing)
+    say(f"change {version}: {change.delivery_seconds:.1f} s, {failures:,} failures so far")
+    return change
 
 
 def _seconds(seconds: float) -> str:
@@ -254,14 +281,15 @@ def table(runs: Sequence[Run]) -> Table:
     """Tabulate the results with one row per fleet."""
     caption = (
         "A change lasts from the start of the write until every client has it. Cores and memory "
-        "are the totals of all servers. Failed requests are counted before any restart."
+        "are the totals of all servers. Failed requests are counted before any restart, and the "
+        "last failure is timed from the write before it."
     )
     if missing := len(set(WORKLOADS) - {each.workload for each in runs}):
         caption += f" {missing} of the {len(WORKLOADS)} fleets were not measured."
     return Table(
         header=[
             *("System", "Loop", "Clients", "Slowest change, s", "Idle cores", "KiB per client"),
-            *("Failed requests", "Expired registrations"),
+            *("Failed requests", "Last failure, s", "Expired registrations"),
         ],
         rows=[
             [
@@ -273,6 +301,7 @@ def table(runs: Sequence[Run]) -> Table:
                 f"{each.cores:.2f}",
                 f"{each.client_bytes / 1024:.0f}",
                 f"{each.failures:,}",
+                _seconds(each.failing_seconds) if each.failing_seconds else "",
                 f"{each.expired:,}",
             ]
             for each in runs

@@ -18,23 +18,21 @@ from bench.machine import machine, measured_on
 from bench.parts import Options, say
 from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, busy_cores
 from bench.parts.secure import write_certificates
-from bench.run_instances import HANDSHAKES_MAX
 from bench.systems import System, free_first_port, ours
 
-SIZES: Final = (500, 1_000, 2_000, 3_000)
+SIZES: Final = range(1_000, 10_000, 1_000)
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
-RESTART_EVENTS: Final = ("late", "connections", "connect timeouts", "gaps", "queued gaps")
+RESTART_EVENTS: Final = ("late", "connections", "connect timeouts")
 
 TEXT: Final = f"""\
 One process runs the product's client code for many instances of `kvstore run --file --service
 --health`, with TLS and the default TTL of {TTL_SECONDS} s. A service has {CLIENTS_PER_SERVICE}
 instances and one token. One shared value changes, and every instance drains and restarts in its
-turn. Then the three members restart in turn. They share the cores with the instances, which
-open at most {HANDSHAKES_MAX} connections at a time. The TLS key exchange uses the group P-256.
-Some systems prefer P-384, whose handshakes cost four to six times as much. Each column is one run,
-and larger fleets were not tried."""
+turn. Then the three members restart in turn. They share the cores with the instances.
+The TLS key exchange uses the group P-256. Some systems prefer P-384, whose handshakes cost four to
+six times as much. Each column is one run, and the first fleet that fails is the last."""
 
 
 class Run(NamedTuple):
@@ -51,10 +49,7 @@ class Run(NamedTuple):
     connections_in_restart: int
     stop_seconds: float
     lag_seconds: float
-    queue_seconds: float
     connect_timeouts: int
-    gaps: int
-    queued_gaps: int
 
     @property
     def holds(self) -> bool:
@@ -73,7 +68,7 @@ def measure(options: Options, base_dir: Path) -> Section:
     return section_of(runs)
 
 
-def run(base_dir: Path, instances: int, handshakes: int = HANDSHAKES_MAX) -> Run:
+def run(base_dir: Path, instances: int) -> Run:
     """Take a new cluster and its fleet through all steps."""
     say(f"run fleet: {instances:,} instances")
     raise_file_limit(5 * instances + 1_000)
@@ -81,7 +76,7 @@ def run(base_dir: Path, instances: int, handshakes: int = HANDSHAKES_MAX) -> Run
     with running(ours(free_first_port(), extra=flags, ca_file=ca_file), base_dir) as system:
         data = KvstoreData(system)
         add_services(data, instances, base_dir)
-        with _started(system, instances, handshakes, base_dir) as fleet:
+        with _started(system, instances, base_dir) as fleet:
             fleet.wait_for("runs 0")
             time.sleep(TTL_SECONDS / 3)
             messages = fleet.count("messages")
@@ -109,19 +104,15 @@ def run(base_dir: Path, instances: int, handshakes: int = HANDSHAKES_MAX) -> Run
                 connections_in_restart=during["connections"],
                 stop_seconds=max(stops),
                 lag_seconds=fleet.count("lag ms") / 1000,
-                queue_seconds=fleet.count("queue ms") / 1000,
                 connect_timeouts=during["connect timeouts"],
-                gaps=during["gaps"],
-                queued_gaps=during["queued gaps"],
             )
 
 
 @contextlib.contextmanager
-def _started(system: System, instances: int, handshakes: int, base_dir: Path) -> Iterator[Fleet]:
+def _started(system: System, instances: int, base_dir: Path) -> Iterator[Fleet]:
     command = [
         *(sys.executable, "-m", "bench.run_instances", f"--instances={instances}", *system.urls),
         *(f"--ttl={TTL_SECONDS}", f"--ca={system.ca_file}", f"--tokens={base_dir}/tokens"),
-        f"--handshakes={handshakes}",
     ]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
@@ -137,11 +128,7 @@ def section_of(runs: Sequence[Run]) -> Section:
     table = Table(
         header=["Instances", *(f"{each.instances:,}" for each in runs)],
         rows=[[name, *(each[name] for each in columns)] for name in columns[0]],
-        caption=(
-            "A renewal is late if its instance had to assume that the registration expired. A gap "
-            "is a whole TTL in which an instance could send no renewal. The generator caused it "
-            "if its own limit on handshakes made the gap so long."
-        ),
+        caption="A renewal is late if its instance had to assume that the registration expired.",
     )
     messages = runs[0].messages_per_minute
     goal = Goal(
@@ -172,11 +159,8 @@ def _cells(result: Run) -> dict[str, str]:
         "rolling restart: expired registrations": f"{result.expired_in_restart:,}",
         "rolling restart: new connections": f"{result.connections_in_restart:,}",
         "rolling restart: connection timeouts": f"{result.connect_timeouts:,}",
-        "rolling restart: gaps": f"{result.gaps:,}",
-        "rolling restart: gaps that the generator caused": f"{result.queued_gaps:,}",
         "rolling restart: longest stop, s": _seconds(result.stop_seconds),
         "rolling restart: generator's longest lag, s": _seconds(result.lag_seconds),
-        "rolling restart: generator's longest queue, s": _seconds(result.queue_seconds),
     }
 
 

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import threading
 import urllib.request
-from collections import Counter
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -16,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from bench import run_instances
 from bench.http_api import HttpApi
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import wait_for
@@ -90,26 +88,6 @@ def started(*arguments: str) -> Iterator[None]:
             yield
         finally:
             process.terminate()
-
-
-@pytest.mark.parametrize(
-    ("gap_seconds", "queued_seconds", "expected"),
-    [(9, 5, (0, 0)), (12, 1, (1, 0)), (12, 5, (1, 1))],
-)
-def test_gap_is_blamed_on_the_generator_only_if_its_queue_made_the_difference(
-    gap_seconds: int,
-    queued_seconds: int,
-    expected: tuple[int, int],
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    counters = Counter[str]()
-    monkeypatch.setattr(run_instances, "counters", counters)
-    gaps = run_instances.RenewalGaps(ttl=10)
-    gaps.on_queued(60)
-    gaps.on_sent(100)
-    gaps.on_queued(queued_seconds)
-    gaps.on_sent(100 + gap_seconds)
-    assert (counters["gaps"], counters["queued gaps"]) == expected
 
 
 @pytest.mark.long
