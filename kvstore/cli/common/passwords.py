@@ -58,8 +58,11 @@ def _first_line(source: BufferedIOBase, *, single_line: bool) -> str:
         data += source.readline()
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         data += source.read()  # UTF-16 newlines take two bytes.
-    line, _, rest = decode_text(data, "standard input").partition("\n")
-    if single_line and rest.strip():
+        end = len(data)
+    else:
+        end = data.find(b"\n") + 1 or len(data)  # Further lines need not be text.
+    line, _, rest = decode_text(data[:end], "standard input").partition("\n")
+    if single_line and (rest.strip() or data[end:].strip()):
         print(
             "warning: standard input has more than one line, and the first is the password; if "
             "that line is other output, run this command again before you restart the member",

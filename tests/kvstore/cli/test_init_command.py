@@ -259,6 +259,13 @@ def test_reset_password_warns_of_other_output_in_the_pipe(reset_password, tmp_pa
     assert check_password("#0 building", request_path(str(tmp_path)).read_text())
 
 
+def test_reset_password_decodes_only_the_first_line(reset_password, tmp_path):
+    code, _, err = reset_password(b"new\n\xff\0\n")
+    assert code == 0
+    assert "more than one line" in err
+    assert check_password("new", request_path(str(tmp_path)).read_text())
+
+
 @pytest.mark.parametrize("data", [b"new", b"new\n", b"new\r\n\r\n", "new\r\n".encode("utf-16")])
 def test_reset_password_accepts_one_line(reset_password, tmp_path, data):
     code, _, err = reset_password(data)
