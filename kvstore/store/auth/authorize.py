@@ -88,6 +88,7 @@ __all__ = [
     "permits_plain_puts",
     "read_coverage",
     "readable_below",
+    "write_coverage",
 ]
 
 
@@ -160,9 +161,16 @@ def permits_plain_puts(auth: AuthStore, identity: Identity, puts: Sequence[PutRe
 
 def read_coverage(auth: AuthStore, identity: Identity) -> Coverage:
     """Return the keys that an already authorized user may read."""
-    if not auth.enabled or identity is SYSTEM or auth.is_root(identity.user):
+    if _is_unrestricted(auth, identity):
         return Coverage([(b"", OPEN_END)])
     return auth.access(identity.user).read
+
+
+def write_coverage(auth: AuthStore, identity: Identity) -> Coverage:
+    """Return the keys that an already authorized user may write."""
+    if _is_unrestricted(auth, identity):
+        return Coverage([(b"", OPEN_END)])
+    return auth.access(identity.user).write
 
 
 def readable_below(auth: AuthStore, identity: Identity, prefix: bytes) -> list[Area]:
@@ -199,6 +207,10 @@ def authorize_lease_list(
 
 
 # --- callers -------------------------------------------------------------------------------------
+
+
+def _is_unrestricted(auth: AuthStore, identity: Identity) -> bool:
+    return not auth.enabled or identity is SYSTEM or auth.is_root(identity.user)
 
 
 def _user(auth: AuthStore, identity: Identity) -> None:

@@ -8,7 +8,7 @@ from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
-from kvstore.store.auth.authorize import SYSTEM, Identity, read_coverage
+from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.types.file_access import FOLDER_FILES_MAX
 from kvstore.types.unreadable_files import HIDDEN_WORKERS_WARNING, secret_warnings, worker_warnings
 
@@ -47,7 +47,7 @@ async def secret_write_warnings(
     created = [key for key in keys if _is_created(store.get(key), values.get(key))]
     warnings = secret_warnings(visible, keys, new_keys) + worker_warnings(visible, created, created)
     # No status repeats the workers' warning, so the writer must get it even without its details.
-    writable = [key for key in created if _may_write(backend, identity, key)]
+    writable = list(filter(write_coverage(backend.machine.auth, identity).covers_key, created))
     if worker_warnings(hidden, writable, writable):
         warnings.append(HIDDEN_WORKERS_WARNING)
     return warnings
@@ -59,13 +59,6 @@ def _is_created(record: t.KeyValue | None, value: bytes | None) -> bool:
     Without a value, only the key's version decides.
     """
     return record is None or (record.version == 1 and value in (None, record.value))
-
-
-def _may_write(backend: Backend, identity: Identity, key: bytes) -> bool:
-    auth = backend.machine.auth
-    if not auth.enabled or identity is SYSTEM or auth.is_root(identity.user):
-        return True
-    return auth.access(identity.user).write.covers_key(key)
 
 
 async def _instances(

@@ -33,7 +33,7 @@ from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.policy.checker import ViolationError, key_text
 from kvstore.shared.runtime.result_cache import ResultCache
-from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.keyrange import prefix_area
@@ -87,11 +87,8 @@ class ReaderCheck:
         self._visibility = Visibility(read_coverage(auth, identity))
         self._overrides = OverrideCheck(documents, self._visibility, self._client, self._puts)
         self._outcomes: ResultCache[tuple[Snapshot, Values]] = ResultCache(SHARED_BYTES_MAX)
-        self._may_write = (
-            not auth.enabled
-            or auth.is_root(identity.user)
-            or all(auth.access(identity.user).write.covers(*each) for each in deleted + written)
-        )
+        writable = write_coverage(auth, identity)
+        self._may_write = all(writable.covers(*each) for each in deleted + written)
 
     async def warnings(self, readers: Sequence[t.ConfigReader]) -> list[str]:
         """Return one warning for each combination of layers and format that the change harms."""

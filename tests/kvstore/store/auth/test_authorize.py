@@ -17,6 +17,7 @@ from kvstore.store.auth.authorize import (
     authorize_get,
     authorize_lease_list,
     permits_plain_puts,
+    write_coverage,
 )
 from kvstore.store.auth.identity import delegated
 from kvstore.store.auth.store import AuthStore
@@ -592,3 +593,18 @@ def test_fast_paths_decide_like_the_general_check(name: str) -> None:
         puts = [PutRequest(b"a"), PutRequest(key, prev_kv=True)]
         rejections = [_rejection(authorize, auth, identity, put, lessor) for put in puts]
         assert permits_plain_puts(auth, identity, puts) == (rejections == [None, None])
+
+
+@pytest.mark.parametrize("name", ASKING[1:])
+def test_write_coverage_decides_like_the_general_check(name: str) -> None:
+    auth, lessor = everything(), leases()
+    identity = current(auth, name)
+    writable = write_coverage(auth, identity)
+    for key, end in product((b"A", b"a", b"az", b"b", b"c"), (b"", b"b", b"z", b"\0")):
+        rejection = _rejection(authorize, auth, identity, DeleteRangeRequest(key, end), lessor)
+        assert writable.covers(key, end) == (rejection is None)
+
+
+def test_write_coverage_is_unrestricted_for_the_system_and_without_authentication() -> None:
+    assert write_coverage(everything(), SYSTEM).covers(b"", b"\0")
+    assert write_coverage(AuthStore(), ANONYMOUS).covers(b"", b"\0")
