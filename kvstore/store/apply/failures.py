@@ -20,12 +20,14 @@ from kvstore import types as t
 from kvstore.store.apply.expiries import INSTANCES_MAX, LEASE_KEYS_MAX
 from kvstore.store.mvcc.store import Store
 from kvstore.types.service_health import READY, registered_status, service_prefix
+from kvstore.util.time_slicing import Budget, Sliced
 
 SERVICES_MAX: Final = 1000
 LEASES_MAX: Final = 1000
 
 _SERVICES: Final = b"services/"
 _SERVICES_END: Final = b"services0"
+_STEP: Final = 64
 
 
 class Failure(NamedTuple):
@@ -82,9 +84,22 @@ class FailureLog:
             self._on_report(records[0], store.time)
             return
         for record in records:
-            if not record.version and record.key.startswith(_SERVICES):
+            if _is_departure(record):
                 self.clearing_index = index
                 self._on_departure(store, record)
+
+    def on_large_revision(self, store: Store, index: int, budget: Budget) -> Sliced[None]:
+        """Follow the unpublished versions in slices, if they are too many for ``on_publish``."""
+        self.clearing_index = index
+        ordinal, end = store.log_end, store.log_end + store.unpublished_count
+        while ordinal < end and (self.services or self.expired):
+            records, ordinal = store.log_unpublished(ordinal, _STEP)
+            for tombstone in filter(_is_departure, records):
+                self._on_departure(store, tombstone)
+                if budget.spent():
+                    yield
+            if budget.spent():
+                yield
 
     def on_delete(self, request: t.DeleteRangeRequest, index: int) -> None:
         """Forget the notes of deregistered instances, whose keys are usually gone already."""
@@ -164,6 +179,10 @@ class FailureLog:
                 note = self.expired[other]
                 if note.revision < tombstone.mod_revision and _has_served_since(last, note):
                     self._forget_expiry(other)
+
+
+def _is_departure(record: t.KeyValue) -> bool:
+    return not record.version and record.key.startswith(_SERVICES)
 
 
 def _has_served_since(last: t.KeyValue, note: Failure) -> bool:

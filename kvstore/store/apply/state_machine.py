@@ -440,6 +440,8 @@ class StateMachine(ReplicatedState):
         )
         if self._attributed is not None:
             yield from attribute_unpublished(self, self._attributed, self._budget)
+        if records is None:
+            yield from self.failures.on_large_revision(store, self.applied_index + 1, self._budget)
         store.publish()
         if records is None:
             self._hub.publish_range(store.revision)

@@ -10,7 +10,7 @@ from kvstore import types as t
 from kvstore.member.node.peer_notes import PULL_SECONDS
 from kvstore.member.rpc.discovery.dead_services import COUNT_SECONDS, count_emptied
 from kvstore.member.rpc.discovery.service_notes import ServiceNotes
-from kvstore.store.apply import expiries, failures
+from kvstore.store.apply import StateLimits, expiries, failures
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.restarts import restart, snapshot_everywhere
@@ -104,6 +104,14 @@ async def planned_stop_after_an_earlier_expiry(host: Host) -> None:
     await revoke(host, lease)
 
 
+async def planned_stop_in_a_large_revision(host: Host) -> None:
+    await expire(host)
+    lease = await register(host, A)
+    others = (b"other/%d" % number for number in range(StateLimits().watch_records_max))
+    await asyncio.gather(*(host.put(key, b"", lease=lease) for key in others))
+    await revoke(host, lease)
+
+
 async def drained_instance_expires(host: Host) -> None:
     await host.put(A, DRAINING, lease=await register(host, A, TTL))
     await asyncio.sleep(TTL + 2)
@@ -153,6 +161,7 @@ HARMLESS = (
     drained_instance_fails_its_check,
     planned_stop,
     planned_stop_after_an_earlier_expiry,
+    planned_stop_in_a_large_revision,
     drained_instance_expires,
     drain_after_an_earlier_expiry,
     deploy_without_deregistration,
