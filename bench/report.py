@@ -9,7 +9,6 @@ from typing import Final
 
 from bench.briefs import BRIEFS
 from bench.figures import Goal, Section, Table
-from kvstore.util.version_order import version_order
 
 PEER: Final = "etcd 3.7"
 """The version in ``bench/kubernetes/go.mod``."""
@@ -105,21 +104,27 @@ def _result(section: Section, goal: Goal) -> str:
 
 def summary(sections: Sequence[Section]) -> list[str]:
     """Render the headline results, each linked to its section."""
-    rows = [
-        [_link(section), goal.what, _result(section, goal), _verdict(goal)]
-        for section in sections
-        for goal in section.goals
-        if goal.what in HEADLINES
-    ]
-    if not rows:
+    headlines = [(each, goal) for each in sections for goal in each.goals if goal.what in HEADLINES]
+    if not headlines:
         return []
-    versions = {
-        version for each in sections for version in re.findall(r"kvstore (\S*\d)", each.measured_on)
-    }
-    names = [f"kvstore {version}" for version in sorted(versions, key=version_order)]
-    note = f"Measured with {' and '.join(names)}."
-    table = _text_table(["benchmark", "measurement", "result", "kvstore is"], rows)
-    return ["## Summary", "", note, "", *table, ""]
+    header = ["benchmark", "measurement", "result", "kvstore is"]
+    rows = [
+        [_link(each), goal.what, _result(each, goal), _verdict(goal)] for each, goal in headlines
+    ]
+    releases = [_release(section) for section, _ in headlines]
+    if len(set(releases)) == 1:
+        note = f"Measured with kvstore {releases[0]}."
+    else:
+        note = "Each row names the release that was measured, and [Method](#method) its machine."
+        header.append("release")
+        rows = [[*row, release] for row, release in zip(rows, releases, strict=True)]
+    return ["## Summary", "", note, "", *_text_table(header, rows), ""]
+
+
+def _release(section: Section) -> str:
+    """Return the version of kvstore that a section measured."""
+    version = re.search(r"kvstore (\S*\d)", section.measured_on)
+    return version[1] if version else "unknown"
 
 
 def _verdict(goal: Goal) -> str:

@@ -78,6 +78,18 @@ def test_summary_names_wins_and_losses(result: str, direction: int, verdict: str
     assert f"| [A](#a) | get | {result} | {verdict} |" in lines
 
 
+def test_summary_of_several_releases_names_each_rows_release(monkeypatch) -> None:
+    goals = [Goal(what="get", wanted="", result="1 s", met=True)]
+    sections = [
+        Section(part="", title=title, text="", measured_on=on, machine=[], tables=[], goals=goals)
+        for title, on in [("A", "kvstore 0.9.0 and etcd 3.7.4"), ("B", "kvstore 0.12.0")]
+    ]
+    monkeypatch.setattr(report, "HEADLINES", {"get": report.LOWER})
+    lines = report.summary(sections)
+    assert "| [A](#a) | get | 1 s |  | 0.9.0 |" in lines
+    assert "| [B](#b) | get | 1 s |  | 0.12.0 |" in lines
+
+
 @pytest.mark.parametrize("part", BRIEFS)
 def test_each_result_of_a_row_names_one_saved_goal(part: str) -> None:
     section = load(part)
