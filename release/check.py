@@ -1,5 +1,6 @@
 """Checks the contents of the distributions, and uses the wheels in clean environments."""
 
+import email
 import os
 import socket
 import subprocess
@@ -48,6 +49,21 @@ def check_contents(wheel: Path, names: Iterable[str], directory: str = "") -> No
     missing = {(directory / path).as_posix() for path in source_files(names)} - _files(wheel)
     if missing:
         sys.exit(f"{wheel.name} lacks {', '.join(sorted(missing))}; add them to its package data")
+
+
+def check_metadata(wheel: Path) -> None:
+    """Exit unless a wheel has the metadata that ``pip show`` and package indexes display."""
+    with zipfile.ZipFile(wheel) as archive:
+        (name,) = (each for each in archive.namelist() if each.endswith(".dist-info/METADATA"))
+        metadata = email.message_from_bytes(archive.read(name))
+    fields = {
+        "description": metadata["Summary"],
+        "readme": metadata.get_payload(),
+        "keywords": metadata["Keywords"],
+        "development status": "Development Status" in str(metadata.get_all("Classifier")),
+    }
+    if missing := [name for name, value in fields.items() if not value]:
+        sys.exit(f"{wheel.name} has no {', '.join(missing)}; complete its [project] table")
 
 
 def check_disjoint(product: Path, client: Path) -> None:
