@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 from packaging.requirements import Requirement
 
 import kvstore
@@ -52,6 +53,16 @@ def test_client_has_the_same_bounds_as_the_product() -> None:
 def test_lowest_set_pins_every_dependency() -> None:
     pinned = {Requirement(line).name for line in lowest_requirements() if re.search(r"\S==", line)}
     assert pinned == {Requirement(line).name for line in dependencies("pyproject.toml")}
+
+
+def test_workflow_publishes_only_after_the_tests_of_ci() -> None:
+    release, ci = (
+        yaml.load((ROOT / ".github/workflows" / name).read_text(), yaml.BaseLoader)
+        for name in ("release.yml", "ci.yml")
+    )
+    assert release["jobs"].pop("tests") == {"uses": "./.github/workflows/ci.yml"}
+    assert "workflow_call" in ci["on"]
+    assert {(job["needs"], job.get("if")) for job in release["jobs"].values()} == {("tests", None)}
 
 
 def test_package_exposes_its_version() -> None:

@@ -8,6 +8,8 @@ on:
     - cron: "17 2 * * *"
   # Starts the nightly tests on demand.
   workflow_dispatch:
+  # release.yml runs the jobs of a push before it publishes a tag.
+  workflow_call:
 
 permissions:
   contents: read

@@ -1,4 +1,5 @@
-# Publishes a version tag: the files of `make release archive`, and the image. Nothing goes to PyPI.
+# Tests a version tag, and then publishes the files of `make release archive`, and the image.
+# Nothing goes to PyPI.
 # Set the repository variable IMAGE_REGISTRY to the host of the repository's own container registry.
 name: Release
 
@@ -7,11 +8,17 @@ on:
     tags: ["v*"]
 
 permissions:
-  contents: write
-  packages: write
+  contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
   release:
+    needs: tests
+    permissions:
+      contents: write
+      packages: write
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     env:
