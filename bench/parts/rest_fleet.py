@@ -256,14 +256,18 @@ def _change(data: FleetData, fleet: Fleet, version: int) -> Change:
     """Change the shared layer, and wait until all have it and requests no longer fail."""
     event, failures = f"version {version}", fleet.count("failures")
     delivery: float | None = None
-    began, failing = time.monotonic(), 0.0
+    began, elapsed, failing = time.monotonic(), 0.0, 0.0
     with ThreadPoolExecutor(1) as writer:
         written = writer.submit(data.write, BASE, {"version": version})
-        while (elapsed := time.monotonic() - began) < WAIT_SECONDS_MAX + CHANGE_PAUSE_SECONDS:
-            if failures != (failures := fleet.count("failures")):
+        while elapsed < WAIT_SECONDS_MAX + CHANGE_PAUSE_SECONDS:
+            former_failures, failures = failures, fleet.count("failures")
+            is_delivered = fleet.has_all(event)
+            # An overloaded generator takes seconds to respond.
+            elapsed = time.monotonic() - began
+            if failures > former_failures:
                 failing = elapsed
             if delivery is None:
-                delivery = time.monotonic() - began if fleet.has_all(event) else None
+                delivery = elapsed if is_delivered else None
             elif elapsed > max(delivery, failing) + CHANGE_PAUSE_SECONDS:
                 break
             time.sleep(POLL_SECONDS)
