@@ -71,7 +71,7 @@ def measure(options: Options, base_dir: Path) -> Section:
 def run(base_dir: Path, instances: int) -> Run:
     """Take a new cluster and its fleet through all steps."""
     say(f"run fleet: {instances:,} instances")
-    raise_file_limit(5 * instances + 1_000)
+    raise_file_limit(3 * instances + 1_000)
     ca_file, flags = write_certificates(base_dir)
     with running(ours(free_first_port(), extra=flags, ca_file=ca_file), base_dir) as system:
         data = KvstoreData(system)
