@@ -25,7 +25,7 @@ HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
     "rest": "REST requests beside etcd and Consul, and 10,000 clients that wait for a change",
-    "rest_fleet": "one shared change for 5,000 clients, beside etcd and Consul",
+    "rest_fleet": "one shared change for 10,000 clients or more, beside etcd and Consul",
     "run_fleet": "how many instances of kvstore run outlast a shared change and a rolling restart",
     "peers": "synced writes and reads beside etcd, ZooKeeper and NATS, with their Go clients",
     "agent": "5,000 blocking queries that wait for a change at one Consul agent",

@@ -33,6 +33,8 @@ CLIENTS_QUICK: Final = 60
 CLIENTS_PER_SERVICE: Final = 30
 CLIENTS_PER_PROCESS: Final = 5_000
 """Each client may connect to every member, and a process has a limit on open files."""
+CLIENTS_GOAL: Final = 14_000
+"""The goals apply up to this size. Larger fleets show how an overloaded cluster behaves."""
 CHANGES: Final = 3
 CHANGE_PAUSE_SECONDS: Final = 6.0
 CHANGE_SECONDS_GOAL: Final = 10.0
@@ -49,8 +51,10 @@ without a failed request. Three servers share the cores with the clients.
 - `consul` has two blocking queries and a session, and gets the changed layer.
 - `clientv3` has two watches and a lease, and gets only the changed key.
 
-The sizes suit two 2.0 GHz cores. There, 10,000 polling or 5,000 reporting clients can overload
-kvstore, and 10,000 clients of Consul did not finish registering."""
+The sizes suit this machine, and the two largest fleets are beyond its limit. With 21,000 clients,
+their new connections use up both cores, and the generators fall behind their own timeouts. The
+members then also reach their limit on connections, which is 17,952 with 20,000 open files. That
+fleet did not recover in nine minutes."""
 
 
 class Workload(NamedTuple):
@@ -64,11 +68,13 @@ class Workload(NamedTuple):
 
 
 WORKLOADS: Final = (
-    Workload("kvstore", "poll", 5_000),
-    Workload("kvstore", "report", 4_000),
-    Workload("Consul", "consul", 5_000),
-    Workload("etcd", "clientv3", 5_000),
-    Workload("kvstore", "report", 3_000, restarts=True),
+    Workload("kvstore", "poll", 10_000),
+    Workload("Consul", "consul", 10_000),
+    Workload("etcd", "clientv3", 10_000),
+    Workload("kvstore", "report", 10_000, restarts=True),
+    Workload("kvstore", "report", CLIENTS_GOAL),
+    Workload("kvstore", "report", 18_000),
+    Workload("kvstore", "report", 21_000),
 )
 
 
@@ -130,14 +136,19 @@ class Fleet:
 
 
 def measure(options: Options, base_dir: Path) -> Section:
-    """Run each fleet against a new cluster.
+    """Run each fleet against a new cluster, until a reporting one loses registrations.
 
     Raises:
         BenchError: A cluster or a fleet did not start.
     """
     go.build(go.ETCD_MODULE, "./restfleet", PROGRAM)
     quick = Workload("kvstore", "report", CLIENTS_QUICK, 10, restarts=True)
-    return section_of([run(base_dir, each) for each in ([quick] if options.quick else WORKLOADS)])
+    runs = []
+    for workload in [quick] if options.quick else WORKLOADS:
+        runs.append(run(base_dir, workload))
+        if workload.loop == "report" and runs[-1].expired:
+            break
+    return section_of(runs)
 
 
 def section_of(runs: Sequence[Run]) -> Section:
@@ -316,7 +327,11 @@ def table(runs: Sequence[Run]) -> Table:
 
 def goals(runs: Sequence[Run]) -> list[Goal]:
     """Return the goals for kvstore's changes, registrations and stops."""
-    own = [each for each in runs if each.workload.system == "kvstore"]
+    own = [
+        each
+        for each in runs
+        if each.workload.system == "kvstore" and each.workload.clients <= CLIENTS_GOAL
+    ]
     slowest = max(each.slowest_change_seconds for each in own)
     expired = sum(each.expired for each in own)
     stop_seconds = max(each.longest_stop_seconds for each in own)

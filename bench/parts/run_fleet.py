@@ -20,7 +20,8 @@ from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, bus
 from bench.parts.secure import write_certificates
 from bench.systems import System, free_first_port, ours
 
-SIZES: Final = range(1_000, 10_000, 1_000)
+SIZES: Final = range(1_000, 7_000, 1_000)
+COLUMNS: Final = 3
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
@@ -32,7 +33,8 @@ One process runs the product's client code for many instances of `kvstore run --
 instances and one token. One shared value changes, and every instance drains and restarts in its
 turn. Then the three members restart in turn. They share the cores with the instances.
 The TLS key exchange uses the group P-256. Some systems prefer P-384, whose handshakes cost four to
-six times as much. Each column is one run, and the first fleet that fails is the last."""
+six times as much. The fleet grows in steps of 1,000 until it loses registrations. Each column is
+one run, and smaller fleets are omitted."""
 
 
 class Run(NamedTuple):
@@ -65,7 +67,7 @@ def measure(options: Options, base_dir: Path) -> Section:
         runs.append(run(base_dir, instances))
         if not runs[-1].holds:
             break
-    return section_of(runs)
+    return section_of(runs[-COLUMNS:])
 
 
 def run(base_dir: Path, instances: int) -> Run:
