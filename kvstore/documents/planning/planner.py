@@ -42,6 +42,8 @@ if TYPE_CHECKING:
     from kvstore.documents.planning.source import SourceKeys
 
 
+# `echo` and editors end a mask's line, and an exact file keeps that ending.
+_MASK_LINES: Final = (MASK, MASK + b"\n", MASK + b"\r\n")
 _INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
 _EMPTY_VALUES: Final = frozenset({("null", b"null"), ("json", b"[]"), ("json", b"{}")})
 """The type and stored form of null, an empty list and an empty object."""
@@ -297,8 +299,8 @@ def _unwritable_keys(
     """Return the source's reserved keys, and those whose value is only a mask."""
     reserved = [key for key in wanted if key.startswith(SYSTEM_PREFIX)]
     masked = []
-    for key in (key for key, value in wanted.items() if value == MASK):
-        is_new = key not in stored or stored[key].value != MASK
+    for key in (key for key, value in wanted.items() if value in _MASK_LINES):
+        is_new = wanted[key] == MASK and (key not in stored or stored[key].value != MASK)
         if source.has_masks or policies.is_secret(key) or (source.has_types and is_new):
             masked.append(key)
     return reserved, masked

@@ -263,6 +263,14 @@ def test_mask_is_an_ordinary_value_only_without_a_secret_policy(run, db, secret,
     assert stored(db) == {"app/password": "hunter1", "app/public/port": "********"}
 
 
+@pytest.mark.parametrize("mask", ["********\n", "********\r\n"])
+@pytest.mark.parametrize(("name", "setting"), [("password", "exact: true"), ("password%exact", "")])
+def test_mask_in_an_exact_file_may_end_its_line(run, db, secret, tmp_path, name, setting, mask):
+    write(tmp_path, {".kvstore.yaml": f"prefix: app/\n{setting}", name: mask, "public/port": "81"})
+    assert run("apply", "-y", "--prune", str(tmp_path))[0] == 0
+    assert stored(db) == {"app/password": "hunter1", "app/public/port": "81"}
+
+
 def test_export_keeps_the_secrets_that_files_already_have(run, db, secret, tmp_path):
     file, folder = tmp_path / "keys.yaml", tmp_path / "folder"
     for location in (file, folder):
