@@ -249,3 +249,20 @@ def test_folder_without_types_is_checked_only_under_a_schema(writer, db, tmp_pat
     set_policy(db, b"b/", schema=json.dumps({"properties": {"amount": {"type": "number"}}}))
     warnings = writer.command("apply", "-y", "--prefix=b/", str(tmp_path))
     assert "b/amount" in having(DIGITS, warnings)[0]
+
+
+def test_blank_line_in_an_exact_file_empties_a_secret(writer, db, tmp_path):
+    set_policy(db, b"app/pin", secret=True)
+    (tmp_path / "pin%exact").write_text("\n")
+
+    assert having(EMPTIED, writer.command("apply", "-y", "--prefix=app/", str(tmp_path)))
+
+
+@pytest.mark.parametrize(("syntax", "name"), [("properties", "db.pin"), ("env", "DB_PIN")])
+def test_secret_that_moves_out_of_its_policy_gets_a_warning(db, syntax, name):
+    set_policy(db, b"app/db/pin", secret=True)
+    db.put("app/db/pin", "hunter2")
+
+    warnings = db.apply("app/", f"{name}=hunter2\n", format=syntax).warnings
+
+    assert having(f"app/{name}: this replaces a secret, but is not secret", warnings)

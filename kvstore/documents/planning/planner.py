@@ -36,14 +36,15 @@ from kvstore.documents.whole_file import may_have_comments
 from kvstore.errors import ConfigError
 from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
 from kvstore.util.quoting import escape_bytes, noun_with_names, some_of
+from kvstore.util.text_encoding import decode_text
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
     from kvstore.documents.planning.source import SourceKeys
 
 
-# `echo` and editors end a mask's line, and an exact file keeps that ending.
-_MASK_LINES: Final = (MASK, MASK + b"\n", MASK + b"\r\n")
+_PLACEHOLDER_BYTES_MAX: Final = 256
+_SEPARATORS: Final = re.compile(rb"[/._-]")
 _INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
 _EMPTY_VALUES: Final = frozenset({("null", b"null"), ("json", b"[]"), ("json", b"{}")})
 """The type and stored form of null, an empty list and an empty object."""
@@ -114,6 +115,7 @@ def plan_changes(
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes, hints)
     warnings += _secret_warnings(source.prefix, changes, hints, policies)
+    warnings += _unmasking_warnings(changes, written, stored, policies)
     warnings += check_outcome(
         source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
     )
@@ -233,6 +235,29 @@ def _secret_warnings(
     )
 
 
+def _unmasking_warnings(
+    changes: Sequence[PlannedChange],
+    written: Mapping[bytes, bytes],
+    stored: Collection[bytes],
+    policies: KeyPolicies,
+) -> Iterator[str]:
+    """Warn if a secret moves to a spelling that its policy does not cover, such as ``db.pin``."""
+    deleted = (change.key for change in changes if change.value is None and not change.is_marker)
+    secrets = {_SEPARATORS.sub(b"", key).lower() for key in deleted if policies.is_secret(key)}
+    exposed = [
+        escape_bytes(key)
+        for key in written
+        if key not in stored
+        and _SEPARATORS.sub(b"", key).lower() in secrets
+        and not policies.is_secret(key)
+    ]
+    if exposed:
+        yield (
+            f"{some_of(exposed)}: this replaces a secret, but is not secret itself, so diffs, "
+            "history and exports show its value; give it a secret policy"
+        )
+
+
 def _loss_of(change: PlannedChange, hints: KeyHints) -> str | None:
     """Return ``deletes`` or ``empties`` if a change does that to a stored value."""
     if change.before is None or change.is_marker:
@@ -245,7 +270,17 @@ def _loss_of(change: PlannedChange, hints: KeyHints) -> str | None:
 
 
 def _is_empty(value: bytes, hint: Hint) -> bool:
-    return not value or (hint.kind, value) in _EMPTY_VALUES
+    return _looks_like(value, b"") or (hint.kind, value) in _EMPTY_VALUES
+
+
+def _looks_like(value: bytes, placeholder: bytes) -> bool:
+    """Compare a value as an editor shows it, without its encoding or surrounding whitespace."""
+    if len(value) > _PLACEHOLDER_BYTES_MAX:
+        return False
+    try:
+        return decode_text(value, "a value").strip().encode() == placeholder
+    except ConfigError:
+        return False
 
 
 def _folders_of(names: Iterable[bytes]) -> set[bytes]:
@@ -299,7 +334,7 @@ def _unwritable_keys(
     """Return the source's reserved keys, and those whose value is only a mask."""
     reserved = [key for key in wanted if key.startswith(SYSTEM_PREFIX)]
     masked = []
-    for key in (key for key, value in wanted.items() if value in _MASK_LINES):
+    for key in (key for key, value in wanted.items() if _looks_like(value, MASK)):
         is_new = wanted[key] == MASK and (key not in stored or stored[key].value != MASK)
         if source.has_masks or policies.is_secret(key) or (source.has_types and is_new):
             masked.append(key)

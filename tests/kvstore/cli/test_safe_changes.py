@@ -271,6 +271,16 @@ def test_mask_in_an_exact_file_may_end_its_line(run, db, secret, tmp_path, name,
     assert stored(db) == {"app/password": "hunter1", "app/public/port": "81"}
 
 
+@pytest.mark.parametrize(
+    "mask", [b"\xef\xbb\xbf********\r\n", "********\r\n".encode("utf-16"), b"******** \r\n"]
+)
+def test_mask_from_a_windows_shell_keeps_the_secret(run, db, secret, tmp_path, mask):
+    write(tmp_path, {".kvstore.yaml": "prefix: app/\nexact: true"})
+    (tmp_path / "password").write_bytes(mask)
+    assert run("apply", "-y", str(tmp_path))[0] == 0
+    assert stored(db)["app/password"] == "hunter1"
+
+
 def test_export_keeps_the_secrets_that_files_already_have(run, db, secret, tmp_path):
     file, folder = tmp_path / "keys.yaml", tmp_path / "folder"
     for location in (file, folder):
