@@ -268,6 +268,18 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
 
 @pytest.mark.release
 @on_docker
+def test_upgrade_restarts_one_member_and_the_next_up_restarts_none(project: Project) -> None:
+    up = start_secure_cluster(project)
+    _, *others = map(project.container, MEMBERS)
+
+    project.run(mentioned(PAGE, "MEMBER").replace("MEMBER", "--force-recreate secure1"))
+    expected = [project.container("secure1"), *others]
+    project.run(up)
+    assert list(map(project.container, MEMBERS)) == expected
+
+
+@pytest.mark.release
+@on_docker
 def test_secure_cluster_is_restored_on_a_new_machine(project: Project) -> None:
     start_secure_cluster(project)
     project.run(f"{ADMIN} put config/shop/greeting hello")
