@@ -258,11 +258,18 @@ def test_blank_line_in_an_exact_file_empties_a_secret(writer, db, tmp_path):
     assert having(EMPTIED, writer.command("apply", "-y", "--prefix=app/", str(tmp_path)))
 
 
-@pytest.mark.parametrize(("syntax", "name"), [("properties", "db.pin"), ("env", "DB_PIN")])
-def test_secret_that_moves_out_of_its_policy_gets_a_warning(db, syntax, name):
+@pytest.mark.parametrize(
+    ("syntax", "name", "document"),
+    [
+        ("properties", "db.pin", "db.pin=hunter2"),
+        ("env", "DB_PIN", "DB_PIN=hunter2"),
+        ("json", "db:pin", '{"db:pin": "hunter2"}'),
+    ],
+)
+def test_secret_that_moves_out_of_its_policy_gets_a_warning(db, syntax, name, document):
     set_policy(db, b"app/db/pin", secret=True)
     db.put("app/db/pin", "hunter2")
 
-    warnings = db.apply("app/", f"{name}=hunter2\n", format=syntax).warnings
+    warnings = db.apply("app/", document, format=syntax).warnings
 
     assert having(f"app/{name}: this replaces a secret, but is not secret", warnings)

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 
 _PLACEHOLDER_BYTES_MAX: Final = 256
-_SEPARATORS: Final = re.compile(rb"[/._-]")
+_SEPARATORS: Final = re.compile(rb"[/._:-]")
 _INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
 _EMPTY_VALUES: Final = frozenset({("null", b"null"), ("json", b"[]"), ("json", b"{}")})
 """The type and stored form of null, an empty list and an empty object."""
