@@ -108,6 +108,13 @@ def replace(project: Project, service: str, heading: str) -> None:
     project.wait_healthy(service)
 
 
+def check_up_recreates_no_member(project: Project, up: str) -> None:
+    """Check that the secure members keep their containers when the cluster is started again."""
+    before = list(map(project.container, MEMBERS))
+    project.run(up.replace(" --build", ""))
+    assert list(map(project.container, MEMBERS)) == before
+
+
 def check_image(project: Project) -> None:
     """Check the user, the C extensions and the read-only root of a running node."""
     project.run(
@@ -240,7 +247,7 @@ def test_gateway_follows_two_services_that_swap_addresses(project: Project) -> N
 @pytest.mark.release
 @on_both
 def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
-    project: Project,
+    project: Project, request: pytest.FixtureRequest
 ) -> None:
     up = start_secure_cluster(project)
     doctor = documented("deployment.md", "Docker Compose")[1]
@@ -260,6 +267,8 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
     interrupt_each_way(project, MEMBERS, up.replace(" --build", ""), read.format(12379))
     replace(project, "secure2", "Replace a member that lost its volume")
     project.wait(read.format(12380), "hello")
+    if request.node.callspec.params["engine"] == "docker":
+        check_up_recreates_no_member(project, up)
 
     project.run(f"{ADMIN} put config/shop/greeting wrong", *documented("compose.md", "Restore"))
     for port in (12379, 12380, 12381):
@@ -281,7 +290,7 @@ def test_upgrade_restarts_one_member_and_the_next_up_restarts_none(project: Proj
 @pytest.mark.release
 @on_docker
 def test_secure_cluster_is_restored_on_a_new_machine(project: Project) -> None:
-    start_secure_cluster(project)
+    up = start_secure_cluster(project)
     project.run(f"{ADMIN} put config/shop/greeting hello")
 
     # Without a backup, the restore must leave the members running.
@@ -307,6 +316,7 @@ def test_secure_cluster_is_restored_on_a_new_machine(project: Project) -> None:
             "hello",
         )
     project.wait(f"{ADMIN} get config/shop/greeting", "hello")
+    check_up_recreates_no_member(project, up)
 
 
 @needs("busybox", f"/lib/ld-musl-{platform.machine()}.so.1")
