@@ -98,6 +98,16 @@ def test_one_service_builds_each_tag(compose: dict[str, Any]) -> None:
     assert tags == [f"kvstore:{KVSTORE_VERSION}"]
 
 
+def test_upgrade_builds_every_image_and_restarts_each_gateway(compose: dict[str, Any]) -> None:
+    page = (ROOT / "docs/operations/compose.md").read_text("utf-8")
+    procedure = page.partition("\n## Upgrade\n")[2].partition("\n### With Podman\n")[0]
+    built = {name: it for name, it in compose["services"].items() if "build" in it}
+    profiles = {profile for it in built.values() for profile in it.get("profiles", ())}
+    assert profiles == set(re.findall(r"--profile (\w+)", procedure))
+    gateways = [name for name in built if name.startswith("gateway")]
+    assert gateways == re.findall(r"up --wait (gateway\d)", procedure) != []
+
+
 def test_nodes_publish_the_ports_of_make_run_on_loopback(
     compose: dict[str, Any],
 ) -> None:

@@ -6,7 +6,7 @@ import os
 import platform
 import re
 import signal
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -108,11 +108,13 @@ def replace(project: Project, service: str, heading: str) -> None:
     project.wait_healthy(service)
 
 
-def check_up_recreates_no_member(project: Project, up: str) -> None:
-    """Check that the secure members keep their containers when the cluster is started again."""
-    before = list(map(project.container, MEMBERS))
+def check_up_recreates_no_member(
+    project: Project, up: str, members: Sequence[str] = MEMBERS
+) -> None:
+    """Check that the members keep their containers when the cluster is started again."""
+    before = list(map(project.container, members))
     project.run(up.replace(" --build", ""))
-    assert list(map(project.container, MEMBERS)) == before
+    assert list(map(project.container, members)) == before
 
 
 def check_image(project: Project) -> None:
@@ -194,7 +196,9 @@ def test_member_names_the_cause_if_subpath_is_ignored(project: Project) -> None:
 
 @pytest.mark.release
 @on_both
-def test_cluster_and_gateways_survive_interruptions_and_a_lost_volume(project: Project) -> None:
+def test_cluster_and_gateways_survive_interruptions_and_a_lost_volume(
+    project: Project, request: pytest.FixtureRequest
+) -> None:
     compaction = "RETENTION=24h COMPACT_NEAR_QUOTA=true"
     project.run("docker compose build node1", f"{compaction} docker compose up --build --detach")
     project.wait_healthy(*NODES)
@@ -208,6 +212,9 @@ def test_cluster_and_gateways_survive_interruptions_and_a_lost_volume(project: P
     project.wait(f"{CURL} 127.0.0.1:32379/{KEY}", "hello!")
     replace(project, "node2", "Replace a development node")
     project.wait(f"{CURL} 127.0.0.1:22379/{KEY}", "hello!")
+    if request.node.callspec.params["engine"] == "docker":
+        project.run(mentioned(PAGE, "--wait node2"))
+        check_up_recreates_no_member(project, up, NODES)
 
     # Without its dependencies, the profile needs no image from a registry.
     up = "docker compose --profile gateway up --detach --no-deps"

@@ -427,9 +427,10 @@ def full_disk(site: Site) -> None:
         wait_for("the NOSPACE alarm", is_rejected, READY_SECONDS, interval=0.1)
         advice = site.first_advice("no-space")
         assert ("Free or add space" in advice, "keys" in advice) == (True, False)
-        [commands] = blocks("runbooks/space.md", "KvstoreDiskFull")
+        bytes_used, inodes_used = blocks("runbooks/space.md", "KvstoreDiskFull")
         for machine in site.founders:
-            assert "export.tar" in site.operator.run(for_member(machine.name, commands))
+            assert "IFree" in site.operator.run(for_member(machine.name, inodes_used))
+            assert "export.tar" in site.operator.run(for_member(machine.name, bytes_used))
 
 
 def upgrade(site: Site) -> None:
