@@ -51,10 +51,10 @@ without a failed request. Three servers share the cores with the clients.
 - `consul` has two blocking queries and a session, and gets the changed layer.
 - `clientv3` has two watches and a lease, and gets only the changed key.
 
-The sizes suit this machine, and the two largest fleets are beyond its limit. With 21,000 clients,
-their new connections use up both cores, and the generators fall behind their own timeouts. The
-members then also reach their limit on connections, which is 17,952 with 20,000 open files. That
-fleet did not recover in nine minutes."""
+The sizes suit two AMD EPYC cores, and the two largest fleets are beyond their limit. There, new
+connections can use up both cores, so that the generators fall behind their own timeouts. With
+20,000 open files, a member also accepts only 17,952 connections, which the largest fleet can
+exceed."""
 
 
 class Workload(NamedTuple):
