@@ -73,6 +73,11 @@ def test_peer_tls_replicates_rejects_untrusted_certificate_and_sends_snapshot(
         wait_for("writes", lambda: len(recorder.acknowledged) >= enough, SECONDS)
         assert follower.is_running
         follower.kill()
+        # A leader keeps its log for a follower that it heard from recently. A new one has not.
+        leader = secure.leader(others)
+        (successor,) = (member for member in others if member is not leader)
+        with leader.client() as client:
+            client.move_leader(successor.member_id())
 
         follower._arguments = mine
         follower.start()
