@@ -529,7 +529,7 @@ async def play(
 @pytest.mark.parametrize(
     "seed", [1, *(pytest.param(n, marks=pytest.mark.search) for n in range(2, 8))]
 )
-@pytest.mark.parametrize("has_gateway", [True, False])
+@pytest.mark.parametrize("has_gateway", [True, pytest.param(False, marks=pytest.mark.release)])
 async def test_all_callers_converge_on_the_model(
     store: Cluster, tmp_path: Path, seed: int, has_gateway: bool
 ) -> None:

@@ -97,7 +97,7 @@ def go_through_incidents(directory: Path, *, has_gateway: bool) -> None:
         assert by_proxy == {}, "a dead machine"
 
 
-@pytest.mark.long
+@pytest.mark.release
 @needs_proxies
 @in_namespaces
 def test_proxies_with_a_gateway(tmp_path: Path) -> None:
