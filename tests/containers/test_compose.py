@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import platform
 import re
@@ -368,6 +369,10 @@ def test_copied_folder_runs_a_service_in_any_image(project: Project) -> None:
         )
         assert ("certificate" if base == "empty" else "greeting\nhi") in output
 
+    # A value is cached, in base64, only once the program has stayed up with it.
+    cached = base64.b64encode(b"hi").decode()
+    for container in containers.values():
+        project.wait(f"docker exec {container} /busybox cat /var/lib/web/cache", f'"{cached}"')
     project.run(f"docker kill {' '.join(map(project.container, MEMBERS))}")
     project.run(f"docker restart --time=0 {' '.join(containers.values())}")
     all_serve("hi")

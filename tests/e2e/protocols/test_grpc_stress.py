@@ -84,6 +84,9 @@ async def test_canceled_calls_do_not_affect_others(shared_cluster: Cluster) -> N
     put = channel.unary_unary("/etcdserverpb.KV/Put")
     async with asyncio.timeout(60.0):
         listening = asyncio.create_task(listen())
+        while not responses:  # The first one confirms the watch.
+            assert not listening.done(), listening.exception()
+            await asyncio.sleep(0.02)
         calls = []
         for number in range(CANCELLED):
             calls.append(put(encode(PutRequest(b"stress/%d" % number, bytes(VALUE_BYTES)))))

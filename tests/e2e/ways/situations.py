@@ -141,7 +141,8 @@ class Situations:
 
     def _bad_change(self, value: str, reason: str, service: Service, cell: str) -> None:
         with repeating(partial(self._call, service), pause_seconds=0.1):
-            output = service.roll_out(value, "--bake 15s --timeout 25s")
+            # The rollback ends the bake, however long health checks take to notice.
+            output = service.roll_out(value, "--bake 60s --timeout 25s")
         reached = [it for it in service.instances if f"loaded <{value}>" in it.log()]
         pattern, count = {"yes": (f"rolled back.*({reason})", 1), "no": ("no instance", 0)}[cell]
         assert re.search(pattern, output), output
