@@ -37,6 +37,20 @@ SEGMENT_BYTES: Final = 8 << 20
 """By default, each member would write and sync 128 MiB of spare log segments."""
 
 
+def stores(directory: Path, text: str) -> bool:
+    """Return whether a file in the data directory contains the text. Its member may be running."""
+
+    def read_all() -> list[bytes] | None:
+        try:
+            return [path.read_bytes() for path in directory.rglob("*") if path.is_file()]
+        except FileNotFoundError:
+            # The member renamed or removed a file. Start over, so that none is missed.
+            return None
+
+    contents = wait_for(f"the files in {directory} are read", read_all, READY_SECONDS)
+    return any(text.encode() in each for each in contents)
+
+
 def wait_for(
     what: str, poll: Callable[[], T | None], seconds: float, *, interval: float = POLL_SECONDS
 ) -> T:

@@ -16,7 +16,7 @@ from tests.e2e.commands import Foreground
 from tests.e2e.init_site import repeating
 from tests.e2e.pod_members import SECONDS, end, log_in_as_root, succeeds
 from tests.e2e.pods import Compose, Namespace, Pod, in_namespaces
-from tests.e2e.processes import Program, wait_for
+from tests.e2e.processes import Program, stores, wait_for
 from tests.e2e.rolling_deploy import GATEWAY_PORT, Load, nginx, wait_for_all_workers
 from tests.support import chart
 from tests.support.tools import needs
@@ -68,10 +68,10 @@ def check_nothing_is_stored_in_plain_text(space: Namespace, directory: Path, key
     space.members[0].execute("kvstore", "put", "config/a", "marker-of-plain-text")
     space.job("CronJob", "backup").execute()
     (backup,) = directory.glob("backups-backup/*.backup.age")
-    files = [path for path in directory.glob("data-kvstore-*/**/*") if path.is_file()]
-    assert files
-    for path in (backup, *files):
-        assert b"marker-of-plain-text" not in path.read_bytes(), path
+    volumes = list(directory.glob("data-kvstore-*"))
+    assert volumes
+    assert not [volume for volume in volumes if stores(volume, "marker-of-plain-text")]
+    assert b"marker-of-plain-text" not in backup.read_bytes()
     assert b"marker-of-plain-text" in subprocess.check_output(["age", "-d", "-i", key, backup])
 
 

@@ -11,16 +11,10 @@ import yaml
 from kvstore import connect
 from tests.e2e.commands import kvstore
 from tests.e2e.init_site import NAMES, Site, repeating
-from tests.e2e.processes import READY_SECONDS, wait_for
+from tests.e2e.processes import READY_SECONDS, stores, wait_for
 
 pytestmark = pytest.mark.long
 MARKER = "must-not-reach-the-disk"
-
-
-def has_marker(directory: Path) -> bool:
-    files = [path for path in directory.rglob("*") if path.is_file()]
-    assert files
-    return any(MARKER.encode() in path.read_bytes() for path in files)
 
 
 def rotate_under_load(site: Site) -> None:
@@ -73,7 +67,7 @@ def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) ->
         for member in site.members.values():
             member.kill()
         old = [site.directory / name / "data" for name in NAMES]
-        assert not any(map(has_marker, old))
+        assert not any(stores(directory, MARKER) for directory in old)
         key_files = [str(site.directory / name / "encryption.key") for name in NAMES]
 
         restored = tmp_path / "restored"
@@ -82,7 +76,7 @@ def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) ->
         done = kvstore(*restore, f"--decryption-key-file={key_files[0]}")
         assert b"would not be encrypted" in done.stderr
         assert "with 5 keys" in site.run(*restore, f"--encryption-key-file={key_files[0]}")
-        assert not has_marker(restored)
+        assert not stores(restored, MARKER)
 
         moved = Site(tmp_path / "moved", stack, f"--from={site.directory}")
         keys = [f"--decryption-key-file={path}" for path in key_files]
@@ -92,7 +86,7 @@ def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) ->
             done = kvstore(*recover, *keys[1:])
             assert (done.returncode, b"which is missing" in done.stderr) == (1, True)
             moved.run(*recover, *keys)
-            assert not has_marker(moved.directory / name / "data")
+            assert not stores(moved.directory / name / "data", MARKER)
         moved.start(*NAMES)
         assert moved.run("get", "later") == f"later\n{MARKER}\n"
         replace_and_copy_the_key_late(moved)
