@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -265,7 +266,26 @@ class Backend:
         proposal = PendingProposal(
             self, caller, reply, kind, body, finish, identity, admissions_left, deadline, metadata
         )
+        machine = self.applier.machine
+        if machine.alarms and machine.lacks_space_for(body):
+            # Catch up first, because the alarm may just have been cleared.
+            self.read(caller, reply, partial(self._propose_if_space, proposal))
+            return
         self.proposals.submit(kind, body, proposal, deadline, identity=identity, metadata=metadata)
+
+    def _propose_if_space(self, proposal: PendingProposal) -> None:
+        """Keep rejected writes out of the log, whose last space is for deletes and compactions."""
+        if self.machine.lacks_space_for(proposal.body):
+            proposal.reply(ErrorKind.NO_SPACE.error())
+            return
+        self.proposals.submit(
+            proposal.kind,
+            proposal.body,
+            proposal,
+            proposal.deadline,
+            identity=proposal.identity,
+            metadata=proposal.metadata,
+        )
 
     def retry_stale(self, proposal: PendingProposal, rejection: KvError) -> bool:
         """Retry a proposal whose identity or policy was stale, and return whether it was."""

@@ -163,6 +163,14 @@ class StateMachine(ReplicatedState):
         """Return whether a request of this ``request_cost`` must be rejected with NOSPACE."""
         return cost > 0 and 0 < self._limits.quota_bytes <= self.size_bytes + cost
 
+    def lacks_space_for(self, body: Body) -> bool:
+        """Return whether applying a command now would fail because NOSPACE is active."""
+        if not self._puts_blocked or self._corrupt:
+            return False
+        if isinstance(body, TxnRequest):
+            return has_puts(body)
+        return isinstance(body, PutRequest | LeaseGrantRequest)
+
     def capture(self) -> Capture:
         """Capture the current state atomically. The caller must close the capture."""
         assert not self._busy, "capture during a command"

@@ -9,6 +9,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member import metrics
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.util.time_slicing import CountedBudget
+from raft.events import PauseReplication
 from tests.kvstore.member.node.maintenance.support import VALUE, error_of, fill_disk
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -129,6 +130,45 @@ async def test_full_voter_of_two_raises_the_alarm(cluster: Cluster) -> None:
     assert await error_of(leader.put(b"k", b"")) == NO_SPACE
     assert (await full.delete(b"k0")).deleted == 1
     await recover(cluster, full)
+
+
+@scenario(1, size=2)
+async def test_rejected_writes_leave_the_spare_segments_to_deletes(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    (full,) = await cluster.followers()
+    await fill_disk(full, leader)
+    await cluster.wait(lambda: all(alarms(host) for host in cluster.up))
+    last_index = leader.node.driver.raft.last_index
+    put = t.PutRequest(b"k", VALUE)
+    calls = {
+        "put": put,
+        "txn": t.TxnRequest([], [t.RequestOp(request_put=put)]),
+        "lease_grant": t.LeaseGrantRequest(60),
+    }
+    for _ in range(20):
+        for host in cluster.up:
+            for name, request in calls.items():
+                assert await error_of(host.call(name, request)) == NO_SPACE
+    assert leader.node.driver.raft.last_index == last_index
+    delete = t.RequestOp(request_delete_range=t.DeleteRangeRequest(b"k0"))
+    assert (await full.call("txn", t.TxnRequest([], [delete]))).succeeded
+    assert await leader.get(b"k0") is None
+
+
+@scenario(1, 2)
+async def test_write_is_accepted_by_a_member_that_missed_the_disarm(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    behind = (await cluster.followers())[0]
+    alarm = (leader.member_id, t.AlarmType.NOSPACE)
+    await leader.call("alarm", t.AlarmRequest(t.AlarmAction.ACTIVATE, *alarm))
+    await cluster.wait(lambda: alarms(behind) == {leader.member_id})
+    behind.run(behind.node.driver.step, PauseReplication(True))
+    await leader.call("alarm", t.AlarmRequest(t.AlarmAction.DEACTIVATE, *alarm))
+    assert alarms(behind)
+    written = behind.begin("put", t.PutRequest(b"k", b"v"))
+    behind.run(behind.node.driver.step, PauseReplication(False))
+    await written
+    assert await leader.get(b"k") == b"v"
 
 
 @scenario(1, 2)
