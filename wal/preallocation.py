@@ -110,6 +110,10 @@ class SegmentPool:
         """The total size of the ready segments."""
         return sum(ready.size for ready in self._ready)
 
+    def obtainable_bytes(self, free_bytes: int) -> int:
+        """Return the total size of the ready segments and of those that fit in ``free_bytes``."""
+        return self.size_bytes + free_bytes - free_bytes % self._options.segment_bytes_for(0)
+
     def take(self) -> Ready:
         """Remove and return the next segment."""
         return self._ready.popleft()

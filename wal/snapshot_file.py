@@ -446,6 +446,16 @@ def quarantine_snapshot(disk: Disk, directory: str, name: str) -> None:
         disk.sync_directory(directory)
 
 
+def remove_snapshot(disk: Disk, file: SnapshotFile) -> None:
+    """Remove a snapshot that no mark refers to.
+
+    Raises:
+        DiskError: A disk operation failed.
+    """
+    with _disk_errors(), suppress(FileNotFoundError):
+        disk.remove(file.path)
+
+
 def prune(disk: Disk, directory: str, proven: SnapshotFile, keep: int = 2) -> list[str]:
     """Remove the files that a verified snapshot makes obsolete, except quarantined ones.
 

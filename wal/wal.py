@@ -32,7 +32,7 @@ from wal.errors import (
     lost_file_error,
     wal_error,
 )
-from wal.format import ENTRY_OVERHEAD_BYTES, Mark, Metadata
+from wal.format import ENTRY_OVERHEAD_BYTES, Mark, Metadata, encode_mark
 from wal.interfaces import DirectoryLock, Disk, File
 from wal.open import Opened, open_log, opening_records, reject_gaps
 from wal.options import WalOptions
@@ -243,6 +243,19 @@ class Wal:
     def mark_durable_index(self) -> int:
         """The index of the newest snapshot whose mark is durable."""
         return self._mark_durable
+
+    def can_mark(self, snapshot: SnapshotMeta, free_bytes: int) -> bool:
+        """Return whether a mark that is queued now has space, even if none is freed before it."""
+        if snapshot.index <= self._shape.mark_index:
+            return True
+        length = len(encode_mark(Mark(snapshot, log_kept=True)))
+        if self.queued_bytes:
+            # Later writes can join the mark's batch.
+            length += self.queued_bytes + self._queue.bytes_max
+        # A batch that does not fit leaves up to half of a segment unused.
+        return self._tail.fits(length) or (
+            2 * self.queued_bytes < self.spares.obtainable_bytes(free_bytes)
+        )
 
     def persist(
         self,

@@ -84,11 +84,11 @@ class Outgoing(msgspec.Struct, frozen=True):
 class WriteQueue:
     """A FIFO queue of writes. A batch exceeds ``bytes_max`` only for an indivisible item."""
 
-    __slots__ = ("_bytes_max", "_items")
+    __slots__ = ("_items", "bytes_max")
 
     def __init__(self, bytes_max: int) -> None:
         self._items: deque[_Item] = deque()
-        self._bytes_max = bytes_max
+        self.bytes_max = bytes_max
 
     def __bool__(self) -> bool:
         return bool(self._items)
@@ -127,9 +127,9 @@ class WriteQueue:
         rolls = False
         while items:
             item = items[0]
-            if size and (item.rolls or size + item.size > self._bytes_max):
+            if size and (item.rolls or size + item.size > self.bytes_max):
                 break
-            if item.size > self._bytes_max and item.divisible:
+            if item.size > self.bytes_max and item.divisible:
                 item = self._split(item, written)
             else:
                 items.popleft()
@@ -168,7 +168,7 @@ class WriteQueue:
         count = 0
         for encoded in item.encoded:
             size += len(encoded) + ENTRY_OVERHEAD_BYTES
-            if count and size > self._bytes_max:
+            if count and size > self.bytes_max:
                 break
             count += 1
         assert count < len(item.encoded), "only oversized items are split"

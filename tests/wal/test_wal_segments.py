@@ -417,3 +417,28 @@ def test_snapshot_reserve_is_kept_until_the_log_stalls() -> None:
     disk.run_pending()
     assert (node.wal.queued_bytes, node.wal.disk_full) == (0, True)
     assert node.persisted[-1] == index
+
+
+def test_mark_that_has_space_is_written_without_more_space() -> None:
+    verdicts = set()
+    for seed in range(200):
+        rng = Random(seed)
+        disk = MemoryDisk(capacity_bytes=rng.randrange(48 << 10, 100 << 10))
+        node = Node(disk)
+        disk.run_pending()
+        # The log finds its disk full, and gets more space only when it stalls.
+        node.wal.spares.reserve_bytes = 1 << 20
+        last, last_written = rng.randrange(1, 40), rng.randrange(40)
+        for index in range(1, last + 1):
+            send = node.write if index <= last_written else node.persist
+            send(entries(index, index, data=bytes(rng.randrange(3500))))
+        can_mark = node.wal.can_mark(mark(last), disk.free_bytes(DIRECTORY))
+        node.persist([], snapshot_mark=mark(last))
+        node.persist(entries(last + 1, last + 1, data=bytes(3500)))
+        for _ in range(10):
+            disk.run_pending()
+            node.wal.retry_space()
+        verdicts.add((can_mark, node.wal.mark_durable_index == last))
+        assert node.wal.can_mark(mark(last), 0), "a snapshot needs no second mark"
+    assert (True, False) not in verdicts
+    assert verdicts >= {(True, True), (False, False)}

@@ -144,7 +144,7 @@ def vote_is_left_out_of_a_batch(
     """A vote in a new term is omitted when it is batched with other writes (Raft figure 2; a batch
     that drops a seemingly redundant hard state).
     """
-    together = len(self._items) > 1 and self._bytes_max >= BATCH_BYTES
+    together = len(self._items) > 1 and self.bytes_max >= BATCH_BYTES
     for item in self._items if together else ():
         state = item.hard_state
         if state is not None and state.term > written.term:

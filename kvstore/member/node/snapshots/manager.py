@@ -37,7 +37,7 @@ from raft.events import LogCompacted, Receive, SnapshotSent
 from raft.messages import InstallSnapshot
 from raft.types import Index, NodeId, SnapshotMeta, Term
 from wal.encryption import Keyring
-from wal.errors import WalError
+from wal.errors import DiskFullError, WalError
 from wal.interfaces import Disk, Lane
 from wal.snapshot_file import (
     SnapshotFile,
@@ -45,6 +45,7 @@ from wal.snapshot_file import (
     SnapshotWriter,
     prune,
     quarantine_snapshot,
+    remove_snapshot,
 )
 from wal.snapshot_transfer import open_to_send
 from wal.wal import Wal
@@ -313,6 +314,10 @@ class SnapshotManager:
                 raise
         finally:
             capture.close()
+        if not self._wal.can_mark(meta, free_bytes):
+            # The file frees nothing until its mark is written, so the log would stall forever.
+            await in_lane(self._lane, lambda: remove_snapshot(self._disk, file))
+            raise DiskFullError("the volume has no space for both the snapshot and the log")
         self._frees_space = is_smaller or free_bytes < 2 * file.size_bytes + ROOM_BYTES
         if is_smaller:
             self._peak_bytes = size_bytes

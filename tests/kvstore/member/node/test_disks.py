@@ -112,6 +112,34 @@ async def test_stalled_log_resumes_when_space_is_freed(
 
 
 @scenario(1, size=1, snapshot_count=0)
+async def test_snapshot_does_not_keep_the_space_that_a_stalled_log_needs(cluster: Cluster) -> None:
+    """A snapshot frees nothing until its mark is in the log, so they would wait for each other."""
+    host = cluster[0]
+    wal, snapshots = host.node.wal, host.node.storage.snapshots
+    for number in range(25):
+        await host.put(b"k%d" % number, bytes(4000))
+    host.disk.capacity_bytes = host.disk.used_bytes()
+    while wal._held is None:
+        responded = host.begin("delete_range", t.DeleteRangeRequest(b"absent" + bytes(8000)))
+        responded.add_done_callback(lambda done: done.exception())
+        await asyncio.wait([responded], timeout=0.1)
+    # Space for either a snapshot or a segment.
+    host.disk.capacity_bytes += host.machine.size_bytes + 20_000
+    await cluster.wait(lambda: wal._held is None, 10.0)
+    assert host.disk.list(SNAPSHOTS) == []
+    deleted = await host.delete(b"k", b"l")
+    assert deleted.header is not None
+    await host.call("compact", t.CompactionRequest(deleted.header.revision, physical=True))
+    await cluster.wait(lambda: not wal.disk_full and not host.machine.alarms)
+    assert snapshots.has_durable()
+    await host.put(b"after", b"")
+    host.crash()
+    await host.start()
+    await cluster.wait(host.node.ready.is_set)
+    assert [kv.key for kv in (await host.range(b"\0", b"\0")).kvs] == [b"after"]
+
+
+@scenario(1, size=1, snapshot_count=0)
 async def test_full_disk_recovers_after_deletes_and_compaction(cluster: Cluster) -> None:
     """Only a snapshot shrinks the log, so it must not wait for the log to grow."""
     host = cluster[0]
