@@ -240,6 +240,11 @@ class Wal:
         return self.spares.full is not None
 
     @property
+    def is_stalled(self) -> bool:
+        """Whether the next batch is waiting for a segment."""
+        return self._held is not None
+
+    @property
     def mark_durable_index(self) -> int:
         """The index of the newest snapshot whose mark is durable."""
         return self._mark_durable
@@ -355,7 +360,7 @@ class Wal:
     def retry_space(self) -> None:
         """Retry preallocation if the disk was full. Call periodically, after a snapshot attempt."""
         if self.disk_full:
-            self._prepare(is_urgent=self._held is not None)
+            self._prepare(is_urgent=self.is_stalled)
 
     def close(self, done: Callable[[WalError | None], None]) -> None:
         """Flush the queue, record a clean shutdown and close the log.
@@ -474,7 +479,7 @@ class Wal:
 
     def _used(self) -> float:
         tail = self._tail
-        return 1.0 if self._held is not None else tail.offset / tail.size
+        return 1.0 if self.is_stalled else tail.offset / tail.size
 
     def _on_filled(self) -> None:
         if self._error is not None:

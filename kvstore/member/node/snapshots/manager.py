@@ -185,7 +185,12 @@ class SnapshotManager:
         self._peak_bytes = max(self._peak_bytes, size_bytes)
         if self._awaits_mark and latest and self.has_durable():
             self._adopt(latest)
-        if self._taking is not None or now < self._retry_at:
+        if self._taking is not None:
+            return
+        if now < self._retry_at:
+            if self._wal.is_stalled and (self._last_error or self._awaits_mark):
+                # The snapshot has had its turn. Deletes and its mark wait behind the backlog.
+                self._wal.retry_space()
             return
         full = self._wal.disk_full
         if not full and not self._wanted and not self._has_grown() and not self._has_shrunk():

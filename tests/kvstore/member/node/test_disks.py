@@ -119,13 +119,13 @@ async def test_snapshot_does_not_keep_the_space_that_a_stalled_log_needs(cluster
     for number in range(25):
         await host.put(b"k%d" % number, bytes(4000))
     host.disk.capacity_bytes = host.disk.used_bytes()
-    while wal._held is None:
+    while not wal.is_stalled:
         responded = host.begin("delete_range", t.DeleteRangeRequest(b"absent" + bytes(8000)))
         responded.add_done_callback(lambda done: done.exception())
         await asyncio.wait([responded], timeout=0.1)
     # Space for either a snapshot or a segment.
     host.disk.capacity_bytes += host.machine.size_bytes + 20_000
-    await cluster.wait(lambda: wal._held is None, 10.0)
+    await cluster.wait(lambda: not wal.is_stalled, 10.0)
     assert host.disk.list(SNAPSHOTS) == []
     deleted = await host.delete(b"k", b"l")
     assert deleted.header is not None
@@ -137,6 +137,24 @@ async def test_snapshot_does_not_keep_the_space_that_a_stalled_log_needs(cluster
     await host.start()
     await cluster.wait(host.node.ready.is_set)
     assert [kv.key for kv in (await host.range(b"\0", b"\0")).kvs] == [b"after"]
+
+
+@scenario(1, size=1, snapshot_count=0)
+async def test_delete_does_not_time_out_behind_the_writes_that_filled_the_disk(
+    cluster: Cluster,
+) -> None:
+    host = cluster[0]
+    for number in range(50):
+        await host.put(b"k%d" % number, bytes(25_000))
+    # Space for the backlog below, but not for a snapshot.
+    host.disk.capacity_bytes = host.disk.used_bytes() + 1_000_000
+    backlog = []
+    for number in range(25):
+        backlog.append(host.begin("put", t.PutRequest(b"k%d" % number, bytes(25_000))))
+        await asyncio.sleep(0.001)
+    assert (await host.delete(b"k", b"l")).deleted == 50
+    assert host.node.wal.disk_full
+    await asyncio.gather(*backlog, return_exceptions=True)
 
 
 @scenario(1, size=1, snapshot_count=0)

@@ -45,6 +45,8 @@ async def recover(cluster: Cluster, *hosts: Host) -> None:
     for host in hosts:
         host.disk.capacity_bytes = None
     await cluster.wait(lambda: not any(host.node.wal.disk_full for host in hosts))
+    # A member resumes at its next tick.
+    await cluster.wait(lambda: not any(host.node.view.is_out_of_space for host in hosts), 0.2)
     await cluster.wait(lambda: not any(alarms(host) for host in cluster.up))
     await cluster.wait_equal()
     for host in hosts:
