@@ -89,6 +89,15 @@ class Tenants:
                 self._roll_out(tenant, name)
             request(self._member, "DELETE", f"/v1/tokens/{name}")
 
+    def wait_expired(self) -> None:
+        """Wait until no registration remains. A step of the clock would restart its TTL."""
+
+        def is_gone() -> bool:
+            keys = request(self._member, "GET", "/v1/kv/services/?prefix").json()["kvs"]
+            return not any(TENANT_NAME.search(each["key"]) for each in keys)
+
+        wait_for("the tenants' registrations expire", is_gone, READY_SECONDS, interval=0.1)
+
     def _serve(self, tenant: Target, name: str, *, is_tidy: bool) -> None:
         """Register a service, which is the member itself, and call it through the gateway."""
         path = f"/v1/services/{name}/{name}"

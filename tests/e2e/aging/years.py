@@ -88,7 +88,8 @@ class AgingSite:
         """Serve users, take a backup, let the period pass, and measure what remains."""
         member = self._target(self.members[period % len(self.members)])
         gateway = Target("127.0.0.1", GATEWAY_PORT, "store", self._token)
-        Tenants(period, member, gateway, AGENT_PORT).come_and_go()
+        tenants = Tenants(period, member, gateway, AGENT_PORT)
+        tenants.come_and_go()
         request(
             member, "PUT", "/v1/kv/services/store/1", {"address": f"https://{member.host}:2379"}
         )
@@ -102,6 +103,7 @@ class AgingSite:
                 self._heaps.run(pid, "promote")
         revoke_held_leases(member)
         self._kvstore("backup", f"--to={self._directory}/backups", f"--keep={BACKUPS_KEPT}")
+        tenants.wait_expired()
         revision = self._put("revision")
         # Members note the revision, and then find it a period old.
         self._advance(SAMPLE_SECONDS)
