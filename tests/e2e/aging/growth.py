@@ -13,6 +13,7 @@ from kvstore.gateway.discovery.catalog import EMPTY_SERVICES_MAX
 from kvstore.member.api.event_cache import EVENTS_MAX
 from kvstore.member.api.rest.body_cache import ENTRIES_MAX
 from kvstore.member.node.maintenance.member_health import SAMPLES_MAX
+from kvstore.member.rpc.readers.table import READER_BYTES, TABLE_BYTES_MAX
 from kvstore.member.server.heads import CACHED_HEADS_MAX
 from kvstore.store.mvcc.revision_log import BLOCK_SLOTS, SHARED_MAX
 
@@ -52,6 +53,7 @@ BOUNDED: Final = {
     "items of _Block.": 2 * BLOCK_SLOTS,
     "items of RevisionLog._shared": SHARED_MAX,
     "items of RequestHeads.": CACHED_HEADS_MAX,
+    "items of ClientReads.": TABLE_BYTES_MAX // READER_BYTES,
     "items of KnownServices.": 2 * EMPTY_SERVICES_MAX,
     "kvstore.member.server.rest_requests.RestEndpoint": CACHED_HEADS_MAX,
     "kvstore.member.api.rest.router.RestRoute": CACHED_HEADS_MAX,

@@ -63,6 +63,21 @@ def revoke_held_leases(member: Target) -> None:
             request(member, "POST", "/v3/lease/revoke", lease)
 
 
+def wait_unused_leases_expired(member: Target) -> None:
+    """Wait until every lease has a key. A step of the clock makes the gateway abandon its lease."""
+
+    def are_all_used() -> bool:
+        leases = request(member, "POST", "/v3/lease/leases", {}).json().get("leases", [])
+        return all(
+            request(member, "POST", "/v3/lease/timetolive", {**each, "keys": True})
+            .json()
+            .get("keys")
+            for each in leases
+        )
+
+    wait_for("the unused leases expire", are_all_used, READY_SECONDS, interval=0.1)
+
+
 class Tenants:
     """One period's users.
 

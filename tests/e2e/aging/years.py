@@ -16,7 +16,14 @@ from tests.e2e.aging import clock, visitors
 from tests.e2e.aging.clock import DAY, HOUR
 from tests.e2e.aging.growth import Growth
 from tests.e2e.aging.heap import HOOK, Heaps
-from tests.e2e.aging.tenants import HELD_SECONDS, TENANT_NAME, Tenants, request, revoke_held_leases
+from tests.e2e.aging.tenants import (
+    HELD_SECONDS,
+    TENANT_NAME,
+    Tenants,
+    request,
+    revoke_held_leases,
+    wait_unused_leases_expired,
+)
 from tests.e2e.aging.visitors import Ending, Target, visiting
 from tests.e2e.commands import KVSTORE, kvstore
 from tests.e2e.drills.machine import Machine
@@ -104,6 +111,9 @@ class AgingSite:
         revoke_held_leases(member)
         self._kvstore("backup", f"--to={self._directory}/backups", f"--keep={BACKUPS_KEPT}")
         tenants.wait_expired()
+        if period % 4 == 0:
+            # This takes longer than a period, so it happens only once a year.
+            wait_unused_leases_expired(member)
         revision = self._put("revision")
         # Members note the revision, and then find it a period old.
         self._advance(SAMPLE_SECONDS)
