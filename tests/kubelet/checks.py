@@ -121,13 +121,14 @@ def upgrade_when_ready(release: Release, command: str) -> None:
     """Retry an upgrade while the chart reports an unready member.
 
     After all pods are replaced together, cached DNS can make a ready member unready for a while.
+    The upgrade job detects that before the readiness probe does.
     """
 
     def is_accepted() -> bool:
         try:
             release.run(command)
         except CommandError as error:
-            if "of 3 members are ready" not in str(error):
+            if not re.search("of 3 members are ready|cannot be reached at its peer", str(error)):
                 pytest.fail(str(error))
             return False
         return True
