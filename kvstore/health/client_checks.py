@@ -92,8 +92,9 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
             runbook="docs/operations/tls.md",
         )
     return problem(
-        advice=f"{reasons}. If --endpoints is correct, the members are down. Start at least a "
-        "majority of them, with the same flags and data. If a member exits, its log has the "
+        advice=f"{reasons}. If --endpoints is correct, the members are down or overloaded. Do not "
+        "restart a member whose log reports an overload. Start at least a majority of the members, "
+        "with the same flags and data. If a member exits, its log has the "
         "cause. Do not start a member whose data is lost: if a majority is, run 'kvstore recover' "
         f"on a survivor or, without one, 'kvstore recover --from-backup'. {SYSTEMD_NOTE}",
         command="systemctl start kvstore",

@@ -486,6 +486,7 @@ def test_no_reachable_endpoint_comes_with_advice() -> None:
     (result,) = problems(ClusterHealth(), view)
     assert (result.id, result.severity) == ("no-endpoint", "critical")
     assert "Start at least a majority" in result.advice
+    assert "down or overloaded" in result.advice
     assert result.command
 
 
