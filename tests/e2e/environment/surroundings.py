@@ -131,7 +131,7 @@ class Site:
             stack.callback(each.discard)
             each.start()
         start("member", [*serve("member"), "--audit-log=-"], members["member"][0])
-        self.store = healthy[0]
+        self.store, self._healthy = healthy[0], healthy
         for each in healthy:
             each.wait_output("ready to serve")
         self._backend = f"127.0.0.1:{members['other'][0]}"
@@ -207,13 +207,26 @@ class Site:
                 )
 
     def _put(self, key: str, value: str) -> int:
-        def attempt() -> int:
-            with suppress(KvError):
-                header = self.client.put(key.encode(), value.encode()).header
-                return header.revision if header else 0
-            return 0
+        errors: set[str] = set()
 
-        return wait_for(f"{key} is written", attempt, READY_SECONDS)
+        def attempt() -> int:
+            try:
+                header = self.client.put(key.encode(), value.encode()).header
+            except KvError as error:
+                errors.add(str(error))
+                return 0
+            return header.revision if header else 0
+
+        try:
+            return wait_for(f"{key} is written", attempt, READY_SECONDS)
+        except AssertionError as error:
+            error.add_note(f"errors: {sorted(errors)}")
+            for each in self._healthy:
+                error.add_note(f"--- {each.name}:\n{each.log(20)}")
+            member = self.subjects["member"]
+            error.add_note(f"--- member, exit code {member.process.poll()}:")
+            error.add_note(member.output()[-3000:])
+            raise
 
     def _lease(self) -> int:
         return next((item.lease for item in self.client.get(b"services/own/a").kvs), 0)
