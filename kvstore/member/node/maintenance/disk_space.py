@@ -8,7 +8,8 @@ The leader's verdict is one of:
   entries, which preserves its spare segment, and rejects clients. It still votes and responds to
   heartbeats. A leader transfers leadership first.
 - **needed**: the member keeps replicating and raises NOSPACE, so that the spare segment holds the
-  deletes and compactions that free space. A voter assumes this if the leader runs 0.1.0.
+  deletes and compactions that free space. A voter assumes this if the leader runs 0.1.0. It
+  reports to the other members too, so that the alarm can end without it (``disk_alarms.py``).
 
 The verdict does not affect safety: to Raft, a suspended member is simply losing appends.
 """
@@ -22,6 +23,7 @@ import msgspec
 
 from kvstore.errors import Code, KvError
 from kvstore.member.node.maintenance.alarms import Alarms
+from kvstore.member.node.maintenance.disk_alarms import DiskAlarms
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.replication.proposals import Proposals
 from kvstore.member.node.replication.reads import Reads
@@ -132,13 +134,17 @@ class QuorumSpace:
             and self._has_space(member)
         ]
 
+    def is_reported(self, member: int) -> bool:
+        """Return whether a member has recently reported a full disk."""
+        age = self._view.now() - self._reported_at.get(member, -math.inf)
+        return age <= REPORT_VALID_ELECTIONS * self._election_seconds
+
     def _has_space(self, member: int) -> bool:
         view = self._view
         if member == view.member_id:
             return not self._wal.disk_full
-        age = view.now() - self._reported_at.get(member, -math.inf)
         # Members of version 0.1.0 do not report; they raise the alarm immediately.
-        return age > REPORT_VALID_ELECTIONS * self._election_seconds and not any(
+        return not self.is_reported(member) and not any(
             (each.memberID, each.alarm) == (member, AlarmType.NOSPACE)
             for each in view.machine.alarms
         )
@@ -170,6 +176,7 @@ class DiskSpace:
         self._alarms = alarms
         self._election_seconds = election_seconds
         self._quorum = QuorumSpace(view, peers, wal, alarms, election_seconds)
+        DiskAlarms(view, peers, alarms, self._quorum.is_reported, self._quorum.is_needed)
         self._is_needed = False
         self._is_paused = False
         self._pause_at = 0.0
@@ -180,6 +187,8 @@ class DiskSpace:
         view.on_role(self._on_role)
 
     def _on_role(self, change: RoleChange) -> None:
+        # Another leader may have cleared the alarm, so only its verdict justifies raising it again.
+        self._is_needed = False
         if change.leader != NO_NODE and not self._has_had_leader:
             self._has_had_leader = True
             # After a restart, the backlog would fill the spare segment before the first verdict.
@@ -192,12 +201,9 @@ class DiskSpace:
             return
         if self._view.leads:
             self._lead(now)
-        elif now >= self._next_report and self._view.leader != NO_NODE:
+        if now >= self._next_report and self._view.leader != NO_NODE:
             self._next_report = now + self._election_seconds / REPORTS_PER_ELECTION
-            body = _encode(self._view.member_id)
-            self._peers.call(
-                self._view.leader, _REPORT_FULL, body, self._view.timeout_seconds, self._on_verdict
-            )
+            self._report()
         if self._is_needed:
             self._alarms.raise_own(AlarmType.NOSPACE)
         elif self._driver.is_out_of_space:
@@ -205,6 +211,15 @@ class DiskSpace:
             is_drained = not self._proposals and not self._reads
             if is_drained or now >= self._pause_at:
                 self._pause(is_paused=True)
+
+    def _report(self) -> None:
+        view = self._view
+        body, seconds = _encode(view.member_id), view.timeout_seconds
+        if not view.leads:
+            self._peers.call(view.leader, _REPORT_FULL, body, seconds, self._on_verdict)
+        if self._is_needed:
+            others = [each for each in view.others if each != view.leader]
+            self._peers.call_each(others, _REPORT_FULL, body, seconds, lambda _: None)
 
     def _lead(self, now: float) -> None:
         is_needed = self._quorum.is_needed(self._view.member_id)
@@ -236,7 +251,9 @@ class DiskSpace:
             self._snapshots.reserve_bytes_max = verdict.size_bytes
 
     def _stay(self) -> None:
-        self._is_needed = True
+        if not self._is_needed:
+            # The others learn the cause of the alarm before the alarm itself.
+            self._is_needed, self._next_report = True, 0.0
         self._step_in("the disk is still full, but commits depend on it")
 
     def _step_out(self) -> None:

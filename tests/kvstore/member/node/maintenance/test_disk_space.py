@@ -219,6 +219,84 @@ def test_full_member_returns_while_a_second_member_is_down(victim: str) -> None:
     run_scenario(body, 1)
 
 
+async def raise_alarm(cluster: Cluster, full: Host, survivor: Host, down: Host) -> None:
+    """Fill a disk while another member is down, so that commits depend on it."""
+    down.crash()
+    await fill_disk(full, survivor)
+    await cluster.wait(lambda: alarms(survivor) == {full.member_id}, 10.0)
+    await asyncio.sleep(1.0)
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_alarm_of_a_stopped_member_ends_once_the_others_are_a_majority(role: str) -> None:
+    async def body(cluster: Cluster) -> None:
+        leader = await cluster.wait_leader()
+        follower, down = await cluster.followers()
+        full, survivor = (leader, follower) if role == "leader" else (follower, leader)
+        await raise_alarm(cluster, full, survivor, down)
+        full.crash()
+        await asyncio.sleep(60.0)
+        await down.start()
+        await cluster.wait(lambda: not alarms(survivor))
+        await write(survivor)
+
+    run_scenario(body, 1)
+
+
+@scenario(1, 2)
+async def test_alarm_ends_under_a_leader_that_the_full_member_never_reached(
+    cluster: Cluster,
+) -> None:
+    old = await cluster.wait_leader()
+    full, new = await cluster.followers()
+    link = (full.member_id, new.member_id)
+    await raise_alarm(cluster, full, old, new)
+    cluster.wire.cut(*link)
+    cluster.wire.cut(*reversed(link))
+    with pytest.MonkeyPatch.context() as patch:
+        # Leadership changes before the old leader gets to clear the alarm.
+        patch.setattr(old.node.maintenance.alarms, "clear_no_space", lambda _: None)
+        patch.setattr(full.node.maintenance.disk_space, "_step_out", lambda: None)
+        await new.start()
+        await cluster.wait(lambda: alarms(new) == {full.member_id})
+        await old.call("move_leader", t.MoveLeaderRequest(new.member_id))
+    await cluster.wait(lambda: not alarms(new))
+    await write(new, 3)
+    raised_total = full.node.maintenance.alarms.raised_total
+    cluster.wire.heal()
+    await cluster.wait(lambda: full.node.view.is_out_of_space)
+    assert full.node.maintenance.alarms.raised_total == raised_total
+    await recover(cluster, full)
+
+
+@scenario(1)
+async def test_alarm_of_a_stopped_member_stays_while_it_is_needed(cluster: Cluster) -> None:
+    leader, first, second = await step_out(cluster)
+    await fill_disk(second, leader)
+    both = {first.member_id, second.member_id}
+    await cluster.wait(lambda: alarms(leader) == both)
+    first.crash()
+    await asyncio.sleep(30.0)
+    assert alarms(leader) == both
+
+
+@scenario(1)
+async def test_alarm_of_a_stopped_member_stays_if_its_disk_is_not_the_cause(
+    cluster: Cluster,
+) -> None:
+    leader = await cluster.wait_leader()
+    stopped, down = await cluster.followers()
+    member = stopped.member_id
+    await raise_alarm(cluster, stopped, leader, down)
+    await down.start()
+    await recover(cluster, stopped)
+    await asyncio.sleep(5.0)
+    await leader.call("alarm", t.AlarmRequest(t.AlarmAction.ACTIVATE, member, t.AlarmType.NOSPACE))
+    stopped.crash()
+    await asyncio.sleep(30.0)
+    assert alarms(leader) == {member}
+
+
 @scenario(1, 2)
 async def test_restart_with_a_full_disk_raises_no_alarm(cluster: Cluster) -> None:
     leader, full, _ = await step_out(cluster)
