@@ -30,7 +30,6 @@ class DiskAlarms:
     """Tracks the active alarms that a full disk caused.
 
     Args:
-        is_reported: Returns whether a member has recently reported a full disk.
         is_needed: Returns, on the leader, whether commits depend on a member; None if unknown.
     """
 
@@ -39,31 +38,31 @@ class DiskAlarms:
         view: NodeStatus,
         peers: Peers,
         alarms: Alarms,
-        is_reported: Callable[[int], bool],
         is_needed: Callable[[int], bool | None],
     ) -> None:
         self._view = view
         self._peers = peers
         self._alarms = alarms
-        self._is_reported = is_reported
         self._is_needed = is_needed
         self._members: set[int] = set()
         self._next_check = 0.0
         peers.serve(_CAUSE, self._on_cause)
         view.on_tick(self._tick)
 
+    def note_full(self, member: int) -> None:
+        """Record that a member's disk is full. This counts only for an alarm that is active now."""
+        self._members.add(member)
+
     def _on_cause(self, body: bytes, reply: CallReply) -> None:
-        self._members.add(_decode_member(body))
+        self.note_full(_decode_member(body))
         reply(b"")
 
     def _tick(self, now: float) -> None:
         view = self._view
-        self._members = {
+        self._members &= {
             each.memberID
             for each in view.machine.alarms
-            if each.alarm == AlarmType.NOSPACE
-            and each.memberID != view.member_id
-            and (each.memberID in self._members or self._is_reported(each.memberID))
+            if each.alarm == AlarmType.NOSPACE and each.memberID != view.member_id
         }
         if now < self._next_check or view.leader == NO_NODE:
             return

@@ -80,6 +80,7 @@ class QuorumSpace:
         """The time by which a new leader will have heard from every live member."""
         self._next_sample = 0.0
         self._expected_index = self._sampled_index = 0
+        self._disk_alarms = DiskAlarms(view, peers, alarms, self.is_needed)
         peers.serve(_REPORT_FULL, self._on_report)
         view.on_tick(self._tick)
         view.on_role(self._on_role)
@@ -99,6 +100,7 @@ class QuorumSpace:
         known = self._reported_at.items()
         self._reported_at = {each: at for each, at in known if each in view.others}
         self._reported_at[member] = view.now()
+        self._disk_alarms.note_full(member)
         is_needed = self.is_needed(member) if view.leads else None
         if is_needed is False:
             # The member applies nothing now, so it cannot see an alarm that it raised earlier.
@@ -134,17 +136,13 @@ class QuorumSpace:
             and self._has_space(member)
         ]
 
-    def is_reported(self, member: int) -> bool:
-        """Return whether a member has recently reported a full disk."""
-        age = self._view.now() - self._reported_at.get(member, -math.inf)
-        return age <= REPORT_VALID_ELECTIONS * self._election_seconds
-
     def _has_space(self, member: int) -> bool:
         view = self._view
         if member == view.member_id:
             return not self._wal.disk_full
+        age = view.now() - self._reported_at.get(member, -math.inf)
         # Members of version 0.1.0 do not report; they raise the alarm immediately.
-        return not self.is_reported(member) and not any(
+        return age > REPORT_VALID_ELECTIONS * self._election_seconds and not any(
             (each.memberID, each.alarm) == (member, AlarmType.NOSPACE)
             for each in view.machine.alarms
         )
@@ -176,7 +174,6 @@ class DiskSpace:
         self._alarms = alarms
         self._election_seconds = election_seconds
         self._quorum = QuorumSpace(view, peers, wal, alarms, election_seconds)
-        DiskAlarms(view, peers, alarms, self._quorum.is_reported, self._quorum.is_needed)
         self._is_needed = False
         self._is_paused = False
         self._pause_at = 0.0
@@ -252,7 +249,7 @@ class DiskSpace:
 
     def _stay(self) -> None:
         if not self._is_needed:
-            # The others learn the cause of the alarm before the alarm itself.
+            # Report along with the alarm, because this member may stop right after raising it.
             self._is_needed, self._next_report = True, 0.0
         self._step_in("the disk is still full, but commits depend on it")
 

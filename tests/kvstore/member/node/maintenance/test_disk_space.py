@@ -290,7 +290,7 @@ async def test_alarm_of_a_stopped_member_stays_if_its_disk_is_not_the_cause(
     await raise_alarm(cluster, stopped, leader, down)
     await down.start()
     await recover(cluster, stopped)
-    await asyncio.sleep(5.0)
+    await asyncio.sleep(0.2)
     await leader.call("alarm", t.AlarmRequest(t.AlarmAction.ACTIVATE, member, t.AlarmType.NOSPACE))
     stopped.crash()
     await asyncio.sleep(30.0)
