@@ -144,8 +144,10 @@ def read_key(value: object) -> Key:
     uses = value.get("key_ops", ["verify"])
     if value.get("use", "sig") != "sig" or not isinstance(uses, list) or "verify" not in uses:
         raise ValueError("the key is not a signature verification key")
+    # This can fail to load a library, which says nothing about the key.
+    family = _algorithm(_FAMILIES[kind])
     try:
-        public = _algorithm(_FAMILIES[kind]).from_jwk(value)
+        public = family.from_jwk(value)
     except Exception as error:
         # PyJWT raises many undocumented exception types here.
         raise ValueError(f"malformed {kind} key") from error

@@ -1,7 +1,9 @@
 """The verification of JWTs against the replicated issuers, with keys that each member fetches."""
 
 import asyncio
+import errno
 import logging
+import os
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final
 
@@ -90,7 +92,7 @@ class IssuerVerifier:
         self._waiting: set[asyncio.Task[None]] = set()
         self.on_keys_changed: list[Callable[[], None]] = []
         self.on_sign_in_rejected: list[Callable[[str, CallContext, str], object]] = []
-        view.on_tick(lambda _: self._follow_state())
+        view.on_tick(self._tick)
         view.failed.add_done_callback(lambda _: self._keys.close())
 
     async def stop(self) -> None:
@@ -218,6 +220,14 @@ class IssuerVerifier:
         if failure is None and (trusted.keys or trusted.name in self._keys.published):
             return ""
         return f"cannot load the issuer's keys: {failure or 'no response yet'}"
+
+    def _tick(self, _: float) -> None:
+        try:
+            self._follow_state()
+        except (OSError, ImportError) as error:
+            # The first key loads libraries. Without a descriptor for that, the next tick retries.
+            if os.strerror(errno.EMFILE) not in str(error):
+                raise
 
     def _follow_state(self) -> None:
         trusted = self._view.machine.auth.services.issuers

@@ -2,14 +2,19 @@
 remain.
 """
 
+import codecs
 import logging
+import re
 import resource
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import kvstore
 from kvstore.shared.runtime import fd_limits
 from kvstore.shared.runtime.fd_limits import LIMIT_MAX, OWN_MIN, FdShares, raise_fd_limit, shares
 
@@ -74,3 +79,15 @@ def test_limit_is_raised_as_far_as_macos_allows(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(resource, "getrlimit", lambda _: (256, resource.RLIM_INFINITY))
     monkeypatch.setattr(resource, "setrlimit", set_limit)
     assert raise_fd_limit() == 16_384
+
+
+def test_every_codec_in_the_source_is_built_in_or_loaded_at_startup() -> None:
+    call = re.compile(r'(?:\.(?:de|en)code\(|encoding=|BOM_\w+, )"([\w-]+)"')
+    used = set()
+    for path in Path(kvstore.__file__).parent.rglob("*.py"):
+        for name in call.findall(path.read_text("utf-8")):
+            with suppress(LookupError):
+                used.add(codecs.lookup(name).name)
+    # `bytes.decode` and `str.encode` handle these without a module.
+    built_in = {"ascii", "iso8859-1", "utf-8", "utf-16"}
+    assert used - built_in == {codecs.lookup(name).name for name in fd_limits.CODECS}

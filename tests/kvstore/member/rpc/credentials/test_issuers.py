@@ -1,7 +1,9 @@
 """JWTs from trusted issuers on a cluster: mappings, expiry and key rotation."""
 
 import asyncio
+import errno
 import json
+import os
 from typing import Any
 
 import pytest
@@ -12,6 +14,7 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member import metrics
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
+from kvstore.member.rpc.credentials import issuers
 from kvstore.shared.issuers import jwks_fetch
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS
 from tests.kvstore.gateway.auth.support import private_key, public_jwk
@@ -77,6 +80,22 @@ async def test_jwt_is_checked_by_every_member_and_ends_with_its_mapping(cluster:
     await host.call("issuer_delete", t.IssuerDeleteRequest("ci"), root)
     await assert_rejected(cluster, bob, INVALID)
     assert_ended(streams)
+
+
+@scenario(1)
+async def test_member_without_descriptors_learns_of_an_issuer_later(cluster: Cluster) -> None:
+    root = await set_up(cluster)
+    leader, starved = await cluster.wait_leader(), (await cluster.followers())[0]
+
+    def cannot_import(_: t.TrustedIssuer) -> None:
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), "cryptography/__init__.py")
+
+    starved.pause(0.5)
+    await trust(leader, root)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(issuers, "settings_of", cannot_import)
+        await asyncio.sleep(2.0)
+    await starved.put(b"app/k", b"v", caller=jwt(starved))
 
 
 @scenario(1, size=1)
