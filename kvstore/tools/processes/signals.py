@@ -40,7 +40,12 @@ def signal_queue() -> Iterator[SimpleQueue[int]]:
         for signum in FORWARDED
         if signum == signal.SIGTERM or signal.getsignal(signum) is not signal.SIG_IGN
     ]
-    numbers += _available("SIGCHLD")
+    for signum in _available("SIGCHLD"):
+        numbers.append(signum)
+        # Never restore the default, which does nothing either: Python prints an error if the
+        # child's signal is still being delivered at that moment.
+        if signal.getsignal(signum) is signal.SIG_DFL:
+            signal.signal(signum, lambda *_: None)
     previous = [signal.signal(signum, lambda number, _: events.put(number)) for signum in numbers]
     try:
         yield events
