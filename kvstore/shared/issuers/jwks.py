@@ -144,7 +144,7 @@ def read_key(value: object) -> Key:
     uses = value.get("key_ops", ["verify"])
     if value.get("use", "sig") != "sig" or not isinstance(uses, list) or "verify" not in uses:
         raise ValueError("the key is not a signature verification key")
-    # This can fail to load a library, which says nothing about the key.
+    # This can fail to load a library, which does not mean that the key is malformed.
     family = _algorithm(_FAMILIES[kind])
     try:
         public = family.from_jwk(value)

@@ -5,7 +5,9 @@ own files and its peer connections. Other servers need files and connections to 
 """
 
 import codecs
+import errno
 import logging
+import os
 from typing import Final, NamedTuple
 
 log = logging.getLogger("kvstore.server")
@@ -58,6 +60,11 @@ def load_codecs() -> None:
     """Load the codecs now, so that a server can still decode text once no descriptor is left."""
     for name in CODECS:
         codecs.lookup(name)
+
+
+def is_caused_by_fd_limit(error: Exception) -> bool:
+    """Check an error's text, because a failed import or a wrapped error has no ``errno``."""
+    return os.strerror(errno.EMFILE) in str(error)
 
 
 def _own(limit: int) -> int:

@@ -1,6 +1,5 @@
 """Checks of files that a running process has already loaded, and that its next start needs."""
 
-import errno
 import logging
 import os
 from collections.abc import Callable, Sequence
@@ -8,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.errors import ConfigError
+from kvstore.shared.runtime.fd_limits import is_caused_by_fd_limit
 
 CHECK_SECONDS: Final = 10.0
 
@@ -57,7 +57,7 @@ def errors_of(checks: Sequence[FileCheck]) -> tuple[str, ...]:
             continue
         except (ConfigError, OSError) as error:
             # A lack of descriptors says nothing about the file.
-            if os.strerror(errno.EMFILE) not in str(error):
+            if not is_caused_by_fd_limit(error):
                 errors.append(str(error))
     return tuple(dict.fromkeys(errors))
 

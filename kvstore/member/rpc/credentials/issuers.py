@@ -1,9 +1,7 @@
 """The verification of JWTs against the replicated issuers, with keys that each member fetches."""
 
 import asyncio
-import errno
 import logging
-import os
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final
 
@@ -27,6 +25,7 @@ from kvstore.shared.issuers.jwt import (
 from kvstore.shared.issuers.oidc import Provider
 from kvstore.shared.issuers.public_issuers import shared_mapping_warning
 from kvstore.shared.issuers.trusted import matches, settings_of
+from kvstore.shared.runtime.fd_limits import is_caused_by_fd_limit
 from kvstore.store.auth.identity import SEPARATOR, Identity
 from kvstore.store.auth.service_accounts import subject_principal
 from kvstore.types import SignIn, TrustedIssuer
@@ -226,7 +225,7 @@ class IssuerVerifier:
             self._follow_state()
         except (OSError, ImportError) as error:
             # The first key loads libraries. Without a descriptor for that, the next tick retries.
-            if os.strerror(errno.EMFILE) not in str(error):
+            if not is_caused_by_fd_limit(error):
                 raise
 
     def _follow_state(self) -> None:
