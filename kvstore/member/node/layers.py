@@ -281,7 +281,10 @@ class Coordination:
         self.priority = LeaderPriority(
             config, view, core.driver, peers, self.cluster_health.failed_checks, planned=planned
         )
-        self.transfer = LeadershipTransfer(view, core.driver, peers, self.priority, planned)
+        self.peer_links = PeerLinks(view, peers)
+        self.transfer = LeadershipTransfer(
+            view, core.driver, peers, self.priority, planned, links=self.peer_links
+        )
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)
         self.reconfig_check = ReconfigCheck(config, view, self.lost_members, wall_clock)
         self.membership_changes = MembershipChanges(
@@ -291,7 +294,6 @@ class Coordination:
         self.membership = MembershipReconciler(
             config, view, core.driver, self.transfer, self.links, self.membership_changes, core.fail
         )
-        self.peer_links = PeerLinks(view, peers)
         self.replacements = Replacements(
             view, self.peer_links, self.lost_members, self.membership_changes
         )

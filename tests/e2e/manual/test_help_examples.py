@@ -41,10 +41,11 @@ eventually() {
 }
 node() {
   kvstore serve --name $1 --{listen,advertise}-client-urls=http://$2:2379 \\
-    --{listen,initial-advertise}-peer-urls=http://$2:2380 "${@:3}" &>$1.log &
+    --{listen,initial-advertise}-peer-urls=http://$2:2380 \\
+    --data-dir data/$1 "${@:3}" &>$1.log &
   eventually "grep -q 'ready to serve' $1.log"
 }
-# Other tests can make the disk slow, and doctor would then exit with 1.
+# Other tests can make the disk slow, which would fail doctor and move-leader.
 mkdir data
 mount -t tmpfs data data
 kvstore cluster &>cluster.log &

@@ -8,13 +8,14 @@ import msgspec
 
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.membership.leader_priority import LeaderPriority
+from kvstore.member.node.membership.peer_links import CALL_SECONDS_MAX, PeerLinks
 from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.sliced_task import deliver
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from raft.events import TransferLeader
-from raft.types import NO_NODE, NodeId
+from raft.types import NO_NODE, NodeId, VoteResult
 
 log = logging.getLogger("kvstore.server")
 
@@ -22,6 +23,9 @@ TRANSFER_SECONDS_MAX = 1.0
 RETRY_SECONDS = 10.0
 """Limits leader changes while several members lack file descriptors."""
 POLL_SECONDS = 0.01
+LINKS_SECONDS_MAX = 3.0
+"""How long a requested transfer waits for its target's links. Peers redial within 2 s."""
+LINKS_POLL_SECONDS = 0.1
 PAUSE_SLOT_SECONDS = 60.0
 """The time between the long pauses of two voters, which covers the skew of their clocks."""
 
@@ -42,12 +46,15 @@ class LeadershipTransfer:
         peers: Peers,
         priority: LeaderPriority,
         planned: PlannedTransfers,
+        *,
+        links: PeerLinks,
     ) -> None:
         self._view = view
         self._driver = driver
         self._peers = peers
         self._priority = priority
         self._planned = planned
+        self._links = links
         self._retry_at = 0.0
         self._target = NO_NODE
         """The member that ``begin`` chose last."""
@@ -183,21 +190,49 @@ class LeadershipTransfer:
             timeout_seconds: The caller's timeout, if it is shorter than the server's.
         """
         view = self._view
-        if not self._leads:
-            reply(ErrorKind.NOT_LEADER.error())
-            return
-        if target == view.member_id:
-            self._priority.hold(view.raft.term)
-            reply(None)
-            return
-        if target not in view.raft.configuration.voters or target in self._stopping:
-            reply(ErrorKind.BAD_LEADER_TRANSFEREE.error())
-            return
-        self._planned.announce()
-        self._driver.step(TransferLeader(NodeId(target)))
         limit = view.timeout_seconds
         seconds = limit if timeout_seconds is None else min(limit, timeout_seconds)
-        view.loop.call_later(POLL_SECONDS, self._await_move, target, view.now() + seconds, reply)
+        deadline = view.now() + seconds
+        links_deadline = view.now() + min(seconds, LINKS_SECONDS_MAX)
+
+        def attempt(links: dict[int, bool]) -> None:
+            if not self._leads:
+                deliver(reply, ErrorKind.NOT_LEADER.error())
+            elif target == view.member_id:
+                self._priority.hold(view.raft.term)
+                deliver(reply, None)
+            elif target not in view.raft.configuration.voters or target in self._stopping:
+                deliver(reply, ErrorKind.BAD_LEADER_TRANSFEREE.error())
+            elif self._can_win(target, links):
+                self._planned.announce()
+                self._driver.step(TransferLeader(NodeId(target)))
+                view.loop.call_later(POLL_SECONDS, self._await_move, target, deadline, reply)
+            elif view.now() >= links_deadline:
+                log.warning(
+                    "not transferring leadership to %s, which is not connected to a majority of "
+                    "the voters: check that they are running, and the network between them",
+                    view.named(target),
+                )
+                deliver(reply, ErrorKind.TIMEOUT_LEADER_TRANSFER.error())
+            else:
+                view.loop.call_later(LINKS_POLL_SECONDS, ask_voters)
+
+        def ask_voters() -> None:
+            voters = map(int, view.raft.configuration.voters)
+            witnesses = [each for each in voters if each != target and self.is_available(each)]
+            self._links.ask(witnesses, target, CALL_SECONDS_MAX, attempt)
+
+        attempt({})
+
+    def _can_win(self, target: int, links: dict[int, bool]) -> bool:
+        """Return whether the target, this leader and the voters linked with it are a majority.
+
+        A member that has just started may be linked only with the leader. Its campaign would depose
+        the leader and then fail, which stops all writes until the next election.
+        """
+        votes = links | {target: True, self._view.member_id: True}
+        by_node = {NodeId(member): vote for member, vote in votes.items()}
+        return self._view.raft.configuration.vote_result(by_node) is VoteResult.WON
 
     def _await_move(
         self, target: int, deadline: float, reply: Callable[[KvError | None], None]
