@@ -247,8 +247,8 @@ class LeadershipTransfer:
             else:
                 deliver(reply, None)
 
-        # Raft aborts a transfer if the target does not take over in time.
-        is_aborted = view.leads and view.raft.transfer_target == NO_NODE
+        # Raft aborts a transfer if the target does not take over in time, or another member does.
+        is_aborted = view.leader not in (NO_NODE, target) and view.raft.transfer_target == NO_NODE
         if is_aborted or view.failed.done() or view.now() >= deadline:
             deliver(reply, ErrorKind.TIMEOUT_LEADER_TRANSFER.error())
         elif view.leader == target:

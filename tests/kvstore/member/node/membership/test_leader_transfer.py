@@ -1,4 +1,4 @@
-"""A requested transfer never deposes the leader for a member that cannot win the election."""
+"""A requested transfer starts only if its target can win, and ends once any member has won."""
 
 import asyncio
 
@@ -72,4 +72,17 @@ async def test_of_three_voters_the_target_needs_only_the_leader(cluster: Cluster
     await disconnect(cluster, target, [other])
     await leader.call("move_leader", MoveLeaderRequest(target.member_id))
     assert target.leads
+    cluster.wire.heal()
+
+
+@scenario(1, 2)
+async def test_overtaken_transfer_does_not_wait_for_its_deadline(cluster: Cluster) -> None:
+    leader, (slow, winner) = await cluster.wait_leader(), await cluster.followers()
+    cluster.wire.isolate(slow.member_id)
+    moving = asyncio.ensure_future(leader.call("move_leader", MoveLeaderRequest(slow.member_id)))
+    await asyncio.sleep(0.05)
+    await leader.call("move_leader", MoveLeaderRequest(winner.member_id))
+    await asyncio.sleep(0.1)
+    assert moving.done()
+    assert moving.exception() == ErrorKind.TIMEOUT_LEADER_TRANSFER.error()
     cluster.wire.heal()
