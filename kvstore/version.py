@@ -2,7 +2,7 @@
 
 from typing import Final
 
-KVSTORE_VERSION: Final = "0.13.0"
+KVSTORE_VERSION: Final = "0.14.0"
 VERSION: Final = "3.7.1"
 """The etcd API version reported to clients.
 
