@@ -12,7 +12,6 @@ from typing import Final
 
 import pytest
 
-from tests.e2e.versions import PREVIOUS_RELEASE
 from tests.support import collection, tiers
 from tests.support.tiers import ROOT
 
@@ -96,7 +95,7 @@ def test_every_package_has_quick_tests(targets: dict[str, list[str]]) -> None:
         "containers/test_archive.py::TestInstalledCluster::",
         "kubernetes/chart_suite.py::test_upgrade_is_applied",
         "drills/test_drills.py::test_drill[",
-        f"test_upgrade_can_be_rolled_back_while_clients_write[{PREVIOUS_RELEASE}]",
+        "test_upgrade_can_be_rolled_back_while_clients_write",
         "upgrades/test_upgrade_order.py",
     ],
 )

@@ -1,15 +1,12 @@
 """Lists the public surface of the importable kvstore, one ``kind name [signature]`` per line.
 
-To record a release, export its source to a directory and run this file there::
+To record the part of it that a release's docs show, run this on the release's commit::
 
-    PYTHONPATH=. python $REPOSITORY/tests/compatibility/surface.py > COMMIT.txt
-
-It uses only interfaces that every release has, and imports nothing from ``tests``.
+    python -m tests.compatibility.surface > tests/compatibility/documented_names.txt
 """
 
 from __future__ import annotations
 
-import ast
 import contextlib
 import enum
 import importlib
@@ -25,7 +22,6 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import click
@@ -33,57 +29,34 @@ import yaml
 
 import kvstore
 from kvstore.cli.main import cli
+from kvstore.types import calls
 
 ROOT = Path(kvstore.__file__).parents[1]
 MODULES = (
     *("kvstore", "kvstore.client", "kvstore.client.op", "kvstore.errors", "kvstore.types"),
+    *("kvstore.client.lowlevel", "kvstore.client.pydantic_settings"),
     *("kvstore.testing", "kvstore.testing.fixtures"),
-    *("raft.codec", "raft.config", "raft.effects", "raft.events", "raft.node", "raft.types"),
-    *("wal.disk", "wal.format", "wal.options", "wal.wal"),
 )
-OURS = ("kvstore", "raft", "wal")
 START_ATTEMPTS = 600
 
 
 def python_api() -> Iterator[str]:
     for name in MODULES:
-        if not any((ROOT / (name.replace(".", "/") + end)).exists() for end in ("", ".py")):
-            continue
         module = importlib.import_module(name)
-        # The raft and wal modules are public only in releases whose package docstring has a guide.
-        if (
-            "::" not in (sys.modules[name.partition(".")[0]].__doc__ or "")
-            and "kvstore" not in name
-        ):
-            continue
-        for export in _exports(module):
+        for export in module.__all__:
             yield from _describe(f"{name}.{export}", getattr(module, export))
-
-
-def _exports(module: ModuleType) -> list[str]:
-    if hasattr(module, "__all__"):
-        return list(module.__all__)
-    names = []
-    for node in ast.parse(inspect.getsource(module)).body:
-        match node:
-            case ast.ClassDef(name=name) | ast.FunctionDef(name=name):
-                names.append(name)
-            case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
-                names.append(name)
-            case ast.ImportFrom(module=str(source), names=[ast.alias(name="*")]):
-                names += _exports(importlib.import_module(source))
-            case ast.ImportFrom(names=aliases):
-                names += [alias.name for alias in aliases if alias.asname == alias.name]
-    return [name for name in names if not name.startswith("_")]
+    for name, row in vars(calls).items():
+        if any(row is call for call in calls.CALLS):
+            yield f"python kvstore.types.calls.{name}"
 
 
 def _describe(name: str, value: Any) -> Iterator[str]:
-    is_ours = getattr(value, "__module__", "").partition(".")[0] in OURS
+    is_ours = getattr(value, "__module__", "").startswith("kvstore")
     is_enum = isinstance(value, enum.EnumMeta)
     yield f"python {name}{_signature(value) if is_ours and not is_enum else ''}"
     if not (is_ours and inspect.isclass(value)):
         return
-    bases = [base for base in value.__mro__ if base.__module__.partition(".")[0] in OURS]
+    bases = [base for base in value.__mro__ if base.__module__.startswith("kvstore")]
     members = {member for base in bases for member in vars(base)}
     for base in bases:
         if inspect.isfunction(constructor := vars(base).get("__init__")):
@@ -108,12 +81,18 @@ def _signature(value: Any) -> str:
     return " " + str(inspect.Signature(plain)).replace("=0", "=")
 
 
+def _flags(command: click.Command) -> set[str]:
+    parameters = command.get_params(click.Context(command))
+    options = [each for each in parameters if isinstance(each, click.Option) and not each.hidden]
+    return {flag for option in options for flag in (*option.opts, *option.secondary_opts)}
+
+
 def commands(command: click.Command = cli, path: str = "kvstore") -> Iterator[str]:
+    """List each command and its options. The global options are listed once."""
     yield f"command {path}"
     context = click.Context(command)
-    for option in command.get_params(context):
-        if isinstance(option, click.Option):
-            yield from (f"flag {path} {flag}" for flag in (*option.opts, *option.secondary_opts))
+    inherited = set() if command is cli else _flags(cli)
+    yield from (f"flag {path} {flag}" for flag in _flags(command) - inherited)
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)
@@ -142,16 +121,9 @@ def metrics(text: str) -> Iterator[str]:
         yield from (f"label {name} {label}" for label in re.findall(r'(?:^|,)(\w+)="', labels))
 
 
-def loggers() -> Iterator[str]:
-    for path in (ROOT / "kvstore").rglob("*.py"):
-        module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-        for name in re.findall(r'getLogger\("?(kvstore[\w.]*|__name__)"?\)', path.read_text()):
-            yield f"logger {module if name == '__name__' else name}"
-
-
 def helm_values(values: Any = None, path: str = "") -> Iterator[str]:
     file = ROOT / "deploy" / "helm" / "values.yaml"
-    if not path and file.exists():
+    if not path:
         values = yaml.safe_load(file.read_text())
     for name, value in values.items() if isinstance(values, dict) else ():
         yield f"helm {path}{name}"
@@ -176,11 +148,10 @@ def served() -> Iterator[str]:
         _get(f"http://{client}/readyz")
         yield from http_api(json.loads(_get(f"http://{client}/openapi.json")))
         yield from metrics(_get(f"http://{client}/metrics"))
-        if "gateway" in cli.list_commands(click.Context(cli)):
-            listen = [f"--listen={proxy}", f"--listen-metrics={monitor}", "--shutdown-delay=0s"]
-            start(f"--endpoints={client}", "gateway", "run", "--workers=1", *listen)
-            _get(f"http://{monitor}/readyz")
-            yield from metrics(_get(f"http://{monitor}/metrics"))
+        listen = [f"--listen={proxy}", f"--listen-metrics={monitor}", "--shutdown-delay=0s"]
+        start(f"--endpoints={client}", "gateway", "run", "--workers=1", *listen)
+        _get(f"http://{monitor}/readyz")
+        yield from metrics(_get(f"http://{monitor}/metrics"))
 
 
 def _get(url: str) -> str:
@@ -197,8 +168,25 @@ def _get(url: str) -> str:
 
 
 def surface() -> list[str]:
-    return sorted({*python_api(), *commands(), *served(), *loggers(), *helm_values()})
+    return sorted({*python_api(), *commands(), *served(), *helm_values()})
+
+
+def documented() -> Iterator[str]:
+    """Omit the metrics that no page shows, and the messages' helpers."""
+    pages = "".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
+    api_page = (ROOT / "docs/reference/python-api.md").read_text("utf-8")
+    shown_types = {"calls", *re.findall(r"^ +- (\w+)$", api_page, re.MULTILINE)}
+    messages = {each.__name__ for call in calls.CALLS for each in (call.request, call.response)}
+    for line in surface():
+        kind, name, *_ = line.split()
+        if kind in ("metric", "label"):
+            if re.sub("_(bucket|count|sum)$", "", name) in pages:
+                yield line
+        elif not name.startswith("kvstore.types.") or name.split(".")[2] in shown_types:
+            yield line
+        elif name.removeprefix("kvstore.types.") in messages:
+            yield f"python {name}"
 
 
 if __name__ == "__main__":
-    sys.stdout.write("\n".join(surface()) + "\n")
+    sys.stdout.write("\n".join(documented()) + "\n")

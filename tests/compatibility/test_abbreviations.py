@@ -3,18 +3,12 @@
 from pathlib import Path
 
 import click
-import pytest
 
 from kvstore.cli.main import cli
 
-RELEASES = Path(__file__).with_name("releases")
-EARLIEST = {"ccf8c53", "db2950f2", "8d448ae9"}
-"""Their abbreviations would be unsafe today: ``rollout a`` would abort instead of approving."""
 
-
-@pytest.mark.parametrize("release", sorted({it.stem for it in RELEASES.glob("*.txt")} - EARLIEST))
-def test_every_unique_prefix_selects_the_same_command(release: str) -> None:
-    lines = (RELEASES / f"{release}.txt").read_text().splitlines()
+def test_every_unique_prefix_selects_the_same_command() -> None:
+    lines = Path(__file__).with_name("documented_names.txt").read_text().splitlines()
     paths = [line.split()[2:] for line in lines if line.startswith("command kvstore ")]
     for *parents, name in paths:
         group: click.Group = cli

@@ -1,21 +1,19 @@
-"""The public surface of each release in ``releases/`` still exists."""
+"""The names that the previous release's docs show still exist, apart from ``REMOVED``."""
 
 from __future__ import annotations
 
 import inspect
-import logging
 from pathlib import Path
 
 import pytest
 
-from kvstore.shared.http.tls import contexts
 from tests.compatibility.surface import surface
 
 pytestmark = pytest.mark.e2e
 
-RELEASES = Path(__file__).with_name("releases")
-RENAMED = {"field Violations.policy_revision": "field PolicyChange.policy_revision"}
-"""Response fields that are still sent, but whose OpenAPI schema has another name."""
+DOCUMENTED = Path(__file__).with_name("documented_names.txt")
+REMOVED: dict[str, str] = {}
+"""Each name that was removed or changed on purpose, and what users gain from that."""
 
 
 def _parse(lines: list[str]) -> dict[str, str]:
@@ -49,22 +47,20 @@ def _required(signature: str) -> set[str]:
     return set(filter(str.isidentifier, signature[1:-1].split(", ")))
 
 
-@pytest.fixture(scope="module")
-def current() -> dict[str, str]:
-    return _parse(surface())
-
-
-@pytest.mark.parametrize("release", sorted(path.stem for path in RELEASES.glob("*.txt")))
-def test_release_surface_still_exists(release: str, current: dict[str, str]):
-    released = _parse((RELEASES / f"{release}.txt").read_text().splitlines())
+def test_documented_names_still_exist():
+    released, current = _parse(DOCUMENTED.read_text().splitlines()), _parse(surface())
     kinds = {name.split()[0] for name in released}
-    assert kinds >= {"python", "command", "flag", "route", "field", "metric", "label", "logger"}
-    assert [name for name in released if RENAMED.get(name, name) not in current] == []
-    assert [
-        f"{name}: {old} became {current[name]}"
-        for name, old in released.items()
-        if old and not (current[name] and accepts_old_calls(old, current[name]))
-    ] == []
+    assert kinds >= {"python", "command", "flag", "route", "field", "metric", "label", "helm"}
+    broken = {name: "missing" for name in released if name not in current}
+    for name, old in released.items():
+        if (
+            old
+            and name in current
+            and not (current[name] and accepts_old_calls(old, current[name]))
+        ):
+            broken[name] = f"{old} became {current[name]}"
+    assert {name: change for name, change in broken.items() if name not in REMOVED} == {}
+    assert REMOVED.keys() <= broken.keys()
 
 
 @pytest.mark.parametrize(
@@ -84,9 +80,3 @@ def test_release_surface_still_exists(release: str, current: dict[str, str]):
 )
 def test_signature_changes_are_classified(new: str, is_compatible: bool):
     assert accepts_old_calls("(key, value=, *, lease=)", new) is is_compatible
-
-
-def test_the_former_tls_logger_name_still_controls_the_tls_log(caplog):
-    with caplog.at_level(logging.DEBUG, "kvstore.tls"):
-        contexts.log.debug("handshake")
-    assert caplog.messages == ["handshake"]

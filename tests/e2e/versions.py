@@ -12,32 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.member.node.backup.file import read_backup
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
-from tests.e2e.processes import Member, wait_for
+from tests.e2e.processes import Member
 from tests.e2e.recorder import PROGRESS_WRITES, Recorder
-from wal.disk import OsDisk
 
-FORMER = {
-    "ccf8c53": 2,
-    "de7dd6f": 3,
-    "b1a53b3": 3,
-    "db2950f2": 3,
-    "8d448ae9": 4,
-    "55abdc3f": 5,
-    "9e9facf2": 6,
-    "a65fbefd": 7,
-    "85b42300": 7,
-    "3d5b0532": 7,
-    "aaf8a96c": 8,
-    "461ea0cd": 8,
-    "9f9a255b": 8,
-    "33da7cf8": 8,
-    "eea3f83f": 8,
-}
-"""The commits to upgrade from, oldest first, and their state formats."""
-*OLDER_RELEASES, PREVIOUS_RELEASE = FORMER
+PREVIOUS_RELEASE = "3d58bc00"
+"""The commit of the only release that may run beside the current code."""
+PREVIOUS_VERSION = "0.13.0"
+PREVIOUS_FORMAT = 8
 ROOT = Path(__file__).resolve().parents[2]
 CHECKOUTS = ROOT / ".make" / "versions"
 """Keeps the compiled source of earlier versions, for all tests and later runs."""
@@ -80,7 +63,6 @@ class Versions:
     def __init__(self, commit: str, directory: Path, snapshot_count: int = SNAPSHOT_COUNT) -> None:
         self._directory = directory
         self._writes: Recorder | None = None
-        self._format = FORMER[commit]
         self._former = source_of(commit, directory / "former")
         self.cluster = Cluster(
             directory / "nodes",
@@ -92,23 +74,7 @@ class Versions:
             (directory / member.name).symlink_to(self._former)
 
     def start(self) -> None:
-        """Start a new cluster, and wait until it uses the state format of its version.
-
-        Up to 8d448ae9, a cluster starts with an older format, which the leader raises once a
-        periodic survey reaches every member. An upgrade before that would keep the older format.
-        """
         self.cluster.start()
-        wait_for(
-            f"state format {self._format}",
-            lambda: self._saved_format() == self._format,
-            START_SECONDS,
-        )
-
-    def _saved_format(self) -> int:
-        """Read the format from a backup, because the oldest versions do not report it."""
-        path = str(self._directory / "initial.db")
-        assert "saved" in run(self.cluster.leader(), "snapshot", "save", path)
-        return read_backup(OsDisk(lambda *_: None), path).machine.agreed_format
 
     @contextmanager
     def under_load(self, writers: int = 3) -> Iterator[Recorder]:
@@ -127,8 +93,6 @@ class Versions:
         self._stop(member)
         (self._directory / member.name).symlink_to(self._former)
         self._start(member)
-        if self._format < 5:
-            assert "runs an earlier version" in run(member, "upgrade", "finalize")
 
     def _stop(self, member: Member) -> None:
         if self._writes is not None:

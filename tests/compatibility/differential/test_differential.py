@@ -1,4 +1,4 @@
-"""Programs written for a recent release get the same results, apart from ``intended.py``."""
+"""Programs written for the previous release get the same results, apart from ``intended.py``."""
 
 import re
 from typing import Any
@@ -9,7 +9,7 @@ from tests.compatibility.differential import rest
 from tests.compatibility.differential.comparison import differences
 from tests.compatibility.differential.intended import INTENDED
 from tests.compatibility.differential.recording import record
-from tests.e2e.versions import ROOT, source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, ROOT, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -33,13 +33,12 @@ def without(pattern: str, result: dict[str, Any]) -> dict[str, Any]:
     return result | {"output": re.sub(pattern, "", str(result["output"]))}
 
 
-@pytest.mark.parametrize("release", INTENDED)
-def test_only_the_intended_results_differ(release, current, tmp_path) -> None:
-    unexplained, unused = [], set(INTENDED[release])
-    for case, result in record(source_of(release, tmp_path / "source"), tmp_path).items():
+def test_only_the_intended_results_differ(current, tmp_path) -> None:
+    unexplained, unused = [], set(INTENDED)
+    for case, result in record(source_of(PREVIOUS_RELEASE, tmp_path / "source"), tmp_path).items():
         old, new = promised(result, current[case]), current[case]
         changes = list(differences(old, new))
-        row = next((each for each in INTENDED[release] if re.search(each.case, case)), None)
+        row = next((each for each in INTENDED if re.search(each.case, case)), None)
         if changes and row:
             unused.discard(row)
             if not row.added:

@@ -1,4 +1,4 @@
-"""Bursts of a caller's requests fail over at least as well as with the client of version 0.10.0.
+"""Bursts of a caller's requests fail over at least as well as with the previous release's client.
 
 The members are 30 ms away, and the client starts on the broken one. ``pytest -s`` prints the
 completed calls and the seconds of each burst.
@@ -20,11 +20,10 @@ import pytest
 from tests.e2e.client import bursts
 from tests.e2e.cluster import HOST, Cluster
 from tests.e2e.processes import Member, environment
-from tests.e2e.versions import ROOT, source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, ROOT, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
-BASELINE = "9f9a255b"
 ROUND_TRIP_SECONDS = 0.03
 
 
@@ -52,7 +51,7 @@ def send_bursts(source: Path, urls: list[str]) -> Any:
 
 @pytest.mark.parametrize("state", ["running", "stopped", "frozen", "gone"])
 def test_burst_completes_as_many_calls_as_before(tmp_path: Path, state: str) -> None:
-    sources = source_of(BASELINE, tmp_path / "source"), ROOT
+    sources = source_of(PREVIOUS_RELEASE, tmp_path / "source"), ROOT
     with contextlib.closing(Cluster(tmp_path / "nodes")) as cluster:
         cluster.start()
         first, second = cluster.followers()

@@ -16,4 +16,4 @@ def test_only_the_corrected_steps_differ(tmp_path: Path) -> None:
     sources = source_of(PREVIOUS_RELEASE, tmp_path / "source"), ROOT
     with ThreadPoolExecutor() as pool:
         old, new = pool.map(record, sources, (tmp_path / "old", tmp_path / "new"))
-    assert new == old | CORRECTED_STEPS.get(PREVIOUS_RELEASE, {})
+    assert new == old | CORRECTED_STEPS

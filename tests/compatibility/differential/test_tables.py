@@ -4,8 +4,6 @@ import pytest
 
 from tests.compatibility.differential import commands, rest
 from tests.compatibility.differential.comparison import differences, parse
-from tests.compatibility.differential.intended import INTENDED
-from tests.e2e.versions import FORMER
 from tests.kvstore.cli.support import COMMANDS
 
 
@@ -19,10 +17,6 @@ def test_every_command_is_compared_or_has_a_reason() -> None:
     assert len(set(lines)) == len(lines)
     absent = {name for name in COMMANDS if not any(it.startswith(f"{name} ") for it in lines)}
     assert absent == {name for names in commands.NOT_COMPARED.values() for name in names}
-
-
-def test_the_previous_release_is_compared() -> None:
-    assert list(FORMER)[-1] in INTENDED
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,7 @@ from typing import Final, cast
 from kvstore import connect
 from kvstore.client import Client, Store
 from kvstore.errors import KvError, KvstoreError
+from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.tools.authority import (
     PEER_NAME,
     SERVER_NAME,
@@ -32,6 +33,7 @@ from tests.e2e.drills.operator import blocks
 from tests.e2e.drills.site import KNOWN_KEY, PREFIX, Site
 from tests.e2e.init_site import repeating
 from tests.e2e.processes import READY_SECONDS, wait_for
+from tests.e2e.versions import PREVIOUS_FORMAT
 
 MEMBERSHIP: Final = "operations/membership.md"
 REPLACING: Final = "Replacing a member that lost its disk or machine"
@@ -448,7 +450,11 @@ def upgrade(site: Site) -> None:
             step = wait_for("the next step", next_step, READY_SECONDS, interval=1.0)
             [name] = re.findall(r"^install \S+ on (\w+)", step)
             site.operator.run(for_member(name, restart))
-        assert "upgrade finalize" in wait_for("the end", next_step, READY_SECONDS, interval=1.0)
+        last_step = wait_for("the end", next_step, READY_SECONDS, interval=1.0)
+        if FORMAT == PREVIOUS_FORMAT:
+            assert last_step.startswith("nothing")
+            return
+        assert "upgrade finalize" in last_step
         assert site.first_advice("upgrade-not-finalized").endswith("$ kvstore upgrade finalize")
         assert "Raised the state format" in site.operator.follow(UPGRADES, "Finalizing")
 

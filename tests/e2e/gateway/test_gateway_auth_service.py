@@ -1,4 +1,4 @@
-"""The example verifier behind a gateway, next to a gateway that does not know auth services."""
+"""The example verifier behind a gateway, of this release and of the previous one."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kvstore import connect
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import Program, wait_for
-from tests.e2e.versions import ROOT, source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, ROOT, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -55,11 +55,10 @@ def bearer(secret: str | None = SECRET, **claims: object) -> dict[str, str]:
     return {"Authorization": f"Bearer {token}"}
 
 
-def test_verifier_admits_and_older_gateway_stays_closed(
-    new_cluster: ClusterMaker, tmp_path: Path
-) -> None:
+def test_verifier_decides_who_is_admitted(new_cluster: ClusterMaker, tmp_path: Path) -> None:
     url = new_cluster(size=1).urls[0]
-    former = ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={source_of('33da7cf8', tmp_path / 'former')}"]
+    source = source_of(PREVIOUS_RELEASE, tmp_path / "former")
+    former = ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={source}"]
     guide = (ROOT / "docs/gateway/authentication.md").read_text("utf-8")
     (document,) = re.findall(r"(?s)```yaml\n(service: verifier.*?)```", guide)
     (keys := tmp_path / "keys.json").write_text(json.dumps({sha256(b"key").hexdigest(): "acme"}))
@@ -100,12 +99,11 @@ def test_verifier_admits_and_older_gateway_stays_closed(
         db.put("gateway/routes/api", "{host: api.test, service: api, allow: {groups: [partners]}}")
         for port in (old, new):
             expect(port, "/", 401)
-        expect(new, "/", 200, {"apikey": "key"})
+            expect(port, "/", 200, {"apikey": "key"})
         forged = {"X-User-Id": "root"}
         valid = {"acme": {"apikey": "key"}, "ada": bearer(), "a%0D%0Ab": bearer(sub="a\r\nb")}
         for user, headers in valid.items():
-            assert get(new, "/", headers | forged) == (200, user)
-            assert get(old, "/", headers | forged) == (401, "")
+            assert [get(port, "/", headers | forged) for port in (old, new)] == [(200, user)] * 2
         for headers in ({}, {"apikey": "wrong"}, bearer(SECRET * 2), bearer(None), bearer(exp=1)):
             assert [get(port, "/", headers | forged) for port in (old, new)] == [(401, "")] * 2
         for port in (old, new):
@@ -114,5 +112,4 @@ def test_verifier_admits_and_older_gateway_stays_closed(
         assert get(new, "/status", forged) == (200, "")
 
         verifier.kill()
-        assert get(new, "/", {"apikey": "key"}) == (503, "")
-        assert get(old, "/") == (401, "")
+        assert [get(port, "/", {"apikey": "key"}) for port in (old, new)] == [(503, "")] * 2

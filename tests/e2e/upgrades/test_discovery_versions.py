@@ -1,4 +1,4 @@
-"""Service discovery while instances, gateways, agents or members still run version 0.4.0."""
+"""Service discovery while instances, gateways, agents or members still run the previous release."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvstore import connect
 from tests.e2e.cluster import free_ports
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import Program, read_url, wait_for
-from tests.e2e.versions import source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -22,7 +22,8 @@ WAIT_SECONDS = 60.0
 
 @pytest.mark.parametrize("old", ["instance", "gateway agent", "member"])
 def test_mixed_versions_agree(new_cluster: ClusterMaker, tmp_path: Path, old: str) -> None:
-    former = ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={source_of('9e9facf2', tmp_path / 'former')}"]
+    source = source_of(PREVIOUS_RELEASE, tmp_path / "former")
+    former = ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={source}"]
     url = new_cluster(size=1, trace=lambda _: former if old == "member" else []).urls[0]
     backend, proxy, agent = (f"127.0.0.1:{port}" for port in free_ports(3))
     (health := tmp_path / "up").write_text("up")
@@ -60,7 +61,7 @@ def test_mixed_versions_agree(new_cluster: ClusterMaker, tmp_path: Path, old: st
         health.write_text("up")
         expect("passing")
         instance.pause()
-        expect(*(["kept"] if old == "instance" else []))
+        expect()
         instance.resume()
         expect("passing")
         instance.stop()

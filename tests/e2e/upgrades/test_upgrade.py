@@ -11,8 +11,6 @@ import pytest
 
 from kvstore import aconnect, connect
 from kvstore.client import attributed
-from kvstore.errors import KvError
-from kvstore.member.node.backup.file import read_backup
 from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.types import Policy
 from tests.e2e.cluster import Cluster
@@ -20,16 +18,8 @@ from tests.e2e.commands import kvstore
 from tests.e2e.conftest import Record
 from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import check_everywhere
-from tests.e2e.versions import (
-    FORMER,
-    OLDER_RELEASES,
-    PREVIOUS_RELEASE,
-    START_SECONDS,
-    Versions,
-    run,
-)
-from tests.support.length import only_release, only_search
-from wal.disk import OsDisk
+from tests.e2e.versions import PREVIOUS_FORMAT, PREVIOUS_RELEASE, START_SECONDS, Versions, run
+from tests.support.length import only_search
 
 pytestmark = pytest.mark.e2e
 
@@ -44,26 +34,24 @@ class Settings:
     k: int
 
 
-def use_ordinary_features(member: Member, state_format: int) -> None:
+def use_ordinary_features(member: Member) -> None:
     """Use what an application and an operator use every day."""
     with connect(member.client_url) as db, member.client() as client:
         with attributed(commit="abc"):
             db.put("app/k", "1")
         with db.settings(Settings, "app/", instance="one"):
             wait_for("a report", lambda: [*db.items("__kvstore/reports/")] or None, 30.0)
-        if state_format >= 4:
-            client.policy_set(Policy(b"app/", keep_versions=2))
-            db.put("app/k", "2", message="why")
-            db.delete("app/k")
+        client.policy_set(Policy(b"app/", keep_versions=2))
+        db.put("app/k", "2", message="why")
+        db.delete("app/k")
         client.compact(db.put("app/k", "3"))
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", [*only_release(OLDER_RELEASES), PREVIOUS_RELEASE])
-def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: Path) -> None:
-    versions = Versions(commit, tmp_path)
-    cluster, before = versions.cluster, FORMER[commit]
+def test_upgrade_can_be_rolled_back_while_clients_write(tmp_path: Path) -> None:
+    versions = Versions(PREVIOUS_RELEASE, tmp_path)
+    cluster, before = versions.cluster, PREVIOUS_FORMAT
     first, second, last = cluster.members
     try:
         versions.start()
@@ -75,7 +63,7 @@ def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: P
                 rejected = run(first, "upgrade", "finalize")
                 assert f"supports only state format {before}" in rejected
             versions.upgrade(last)
-            use_ordinary_features(first, before)
+            use_ordinary_features(first)
             writes.wait_progress()
             if before < FORMAT:
                 assert f"state format {before}: rollback is still possible" in run(last, "doctor")
@@ -89,53 +77,15 @@ def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: P
             raised = f"Raised the state format from {before} to {FORMAT}"
             assert (raised if before < FORMAT else "already uses the newest") in finalized
             assert ": up to date" in run(second, "doctor")
-            use_ordinary_features(second, FORMAT)
+            use_ordinary_features(second)
             writes.wait_progress()
         check_everywhere(cluster, writes)
-        # Earlier versions closed idle connections immediately, even with a write in transit.
         assert writes.rejected == {}
         assert all(member.is_running for member in cluster.members)
         with cluster.client() as client:
             assert client.alarm_list().alarms == []
     finally:
         cluster.close()
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("commit", ["ccf8c53", *only_release(["db2950f2"])])
-def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_path: Path) -> None:
-    versions = Versions(commit, tmp_path, snapshot_count=5)
-    cluster = versions.cluster
-    first, second, last = cluster.members
-    policy = Policy(b"app/", keep_versions=2)
-    try:
-        versions.start()
-        with connect(first.client_url) as db, first.client() as client:
-            for number in range(10):
-                db.put("app/k", str(number))
-            saved = run(first, "snapshot", "save", str(tmp_path / "old.db"))
-            assert "saved" in saved
-            versions.upgrade(first)
-            versions.upgrade(second)
-            with pytest.raises(KvError, match="off until every member supports it"):
-                client.policy_set(policy)
-            with pytest.raises(KvError, match="off until every member supports it"):
-                db.put("app/k", "rejected", message="too early")
-            versions.upgrade(last)
-            client.policy_set(policy)
-            assert first.metrics()["kvstore_state_format"] == 4
-            client.compact(db.put("app/k", "10", message="upgraded"))
-        for member in cluster.members:
-            member.kill()
-        cluster.start()
-        for member in cluster.members:
-            with connect(member.client_url) as db:
-                kept = [(each.item.text, each.message) for each in db.history("app/k") if each.item]
-                assert kept == [("8", ""), ("9", ""), ("10", "upgraded")]
-    finally:
-        cluster.close()
-    store = read_backup(OsDisk(lambda *_: None), str(tmp_path / "old.db")).machine.store
-    assert [record.value for record in store.history(b"app/k", 0)] == [b"%d" % n for n in range(10)]
 
 
 @pytest.mark.long
