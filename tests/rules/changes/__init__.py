@@ -1,0 +1,1 @@
+"""One table of the rules for changes, run through REST, the CLI, Python and the console."""
