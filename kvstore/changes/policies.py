@@ -44,7 +44,7 @@ class Policies:
 
     @classmethod
     def read(cls, transport: Transport, prefix: bytes) -> Policies:
-        """Fetch the policies for the keys under a prefix. etcd and version 0.1.0 have none."""
+        """Fetch the policies for the keys under a prefix. etcd has none."""
         try:
             return cls(Client.of(transport).policy_list(real_key(prefix)).policies)
         except KvError as error:

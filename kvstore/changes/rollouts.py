@@ -34,7 +34,7 @@ class PrefixActivity(NamedTuple):
 
     @classmethod
     def read(cls, transport: Transport, prefix: bytes) -> PrefixActivity:
-        """Read what the caller may see. etcd, version 0.1.0 and learners report nothing."""
+        """Read what the caller may see. etcd and learners report nothing."""
         try:
             status = run(transport.invoke(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(prefix)))
         except KvError as error:

@@ -85,7 +85,7 @@ def explain(
             write_lines(*_property_lines(item, reveal=reveal))
         for difference in response.differences:
             write_lines(*_difference_lines(difference, layers, against, reveal=reveal))
-    print_warnings([escape_text(it) for it in (*response.warnings, response.author_note) if it])
+    print_warnings(list(map(escape_text, response.warnings)))
     return DIFFERENT if response.differences else 0
 
 

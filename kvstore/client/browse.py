@@ -180,7 +180,6 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
         type: The type that the value has in documents, such as ``number``, if it has one.
         hint: That type and the value's position in its file, in the form that the API takes.
         expired: Whether the key was deleted because its lease expired.
-        author_note: Why ``user`` is empty, while the cluster does not yet record every author.
     """
 
     revision: int
@@ -193,7 +192,6 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
     type: str = ""
     hint: str = ""
     expired: bool = False
-    author_note: str = ""
 
 
 class RevisionTime(msgspec.Struct, frozen=True, gc=False):
@@ -306,7 +304,6 @@ def key_version_of(key: bytes, entry: t.KeyVersion) -> KeyVersion:
         entry.type,
         entry.hint,
         entry.expired,
-        entry.author_note,
     )
 
 

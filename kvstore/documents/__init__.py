@@ -17,7 +17,7 @@ schema (``values``, ``schema_shape``), and ``merging`` merges them. ``properties
 names, such as ``db.port`` and ``db/port``, are one property. ``output`` encodes the result, and
 ``explanation`` reports where its values come from.
 
-Version 0.4.0 records types in extra keys. Only ``type_markers`` converts those to and from hints.
+Version 0.4.0 recorded types in extra keys. Only ``type_markers`` converts those to and from hints.
 
 This module imports nothing, because the client wheel ships only the modules that read layers.
 """

@@ -1,9 +1,10 @@
 """The boundary between hints and type markers, the empty keys that record types without hints.
 
-A marker takes precedence over its key's hint, because 0.4.0 clients still write them (decision 18).
+Version 0.4.0 stored markers, and the console's JSON exports contain them. A marker takes precedence
+over its key's hint (decision 18).
 
 Only this module interprets markers. It turns them into hints for documents, history and reverts,
-turns hints into markers for 0.4.0 clusters and clients, and describes writes of markers.
+turns hints into markers for exports, and describes writes of markers.
 Other code learns at most that a key is a marker, and which key it belongs to.
 """
 
@@ -18,7 +19,7 @@ from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.marker_format import DOTTED, FOLDER, TypeMarker, marker_of, markers_of
 
 RETYPED_MAX: Final = 256
-"""How many unchanged keys can get their first marker in the transaction of a change."""
+"""How many unchanged keys can get their first type in the transaction of a change."""
 SEARCH_TEXT: Final = FOLDER.decode()
 """A search of keys for this text finds every marker."""
 
@@ -120,16 +121,6 @@ def markers_for(hints: Mapping[bytes, Hint], prefix: bytes = b"") -> list[bytes]
     if hints and all(hint.dotted for hint in hints.values()):
         markers.append(TypeMarker(prefix, DOTTED))
     return [marker.key for marker in markers]
-
-
-def view_markers(
-    prefix: bytes, key: bytes, hint: Hint, values: Mapping[bytes, bytes | None]
-) -> Iterator[bytes]:
-    """Yield the markers that stand for a key's hint in a view, unless a stored one does."""
-    if hint.kind and all(values.get(each.key) is None for each in markers_of(key)):
-        yield prefix + TypeMarker(key[len(prefix) :], hint.kind).key
-    if hint.dotted:
-        yield prefix + TypeMarker(b"", DOTTED).key
 
 
 # --- Writes of markers ----------------------------------------------------------------------------

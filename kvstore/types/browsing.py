@@ -177,7 +177,6 @@ class KeyVersion(Record):
         hint: The value's type and position in its document. Write it back to restore them.
         type: The hint's type. In a key's history, that of its type marker takes precedence.
         expired: Whether the key was deleted because its lease expired.
-        author_note: Why ``user`` is empty, while the cluster does not yet record every author.
     """
 
     revision: Int64 = 0
@@ -194,7 +193,6 @@ class KeyVersion(Record):
     hint: str = ""
     type: str = ""
     expired: bool = False
-    author_note: str = ""
 
 
 class HistoryResponse(Record):

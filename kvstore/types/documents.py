@@ -148,15 +148,10 @@ class PropertyDifference(Record):
 
 
 class ConfigExplainResponse(Record):
-    """The properties of a document, or the differences between two, at one revision.
-
-    Attributes:
-        author_note: Why authors may be missing, if they may.
-    """
+    """The properties of a document, or the differences between two, at one revision."""
 
     header: ResponseHeader | None = None
     revision: Int64 = 0
     properties: list[ExplainedProperty] = []
     differences: list[PropertyDifference] = []
     warnings: list[str] = []
-    author_note: str = ""

@@ -1,8 +1,8 @@
 """Messages for the list of revisions since a time."""
 
-from typing import Final
+from typing import Annotated, Final
 
-from kvstore.types.base import Int64, Record, ResponseHeader
+from kvstore.types.base import Int64, Record, ResponseHeader, numbered
 
 KEEP_HISTORY_ADVICE: Final = (
     "to keep more from now on, run 'kvstore policy set PREFIX --keep-history 90d', or 'policy "
@@ -84,8 +84,7 @@ class RevisionSummary(Record):
     message: str = ""
     commit: str = ""
     expired: bool = False
-    author_note: str = ""
-    keys: list[ChangedKey] = []
+    keys: Annotated[list[ChangedKey], numbered(8)] = []
     omitted_keys: Int64 = 0
     rollout: RolloutEnding | None = None
 

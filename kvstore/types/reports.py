@@ -116,7 +116,7 @@ class ConfigViewRequest(Record):
         revision: The revision of the previous response.
         digest: The digest of the previous response.
         wait_ms: How long to wait for something newer than ``revision``.
-        hints: Whether the client reads hints. Otherwise, it gets their types as type markers.
+        hints: Always set, because the previous release otherwise responds with type markers.
     """
 
     reporter: Reporter | None = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 
 import click
@@ -12,7 +13,6 @@ from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
 from kvstore.cli.common.output import show_lines, write_line, write_table
-from kvstore.cli.common.rollback import confirm_raise
 from kvstore.client import Client
 from kvstore.errors import ErrorKind
 from kvstore.health.cluster_checks import OLDEST_VERSIONS, differing_builds, state_formats
@@ -135,7 +135,13 @@ def finalize(client: Client, *, yes: bool, dry_run: bool) -> None:
         return
     click.echo(_also_upgrade(before, after), err=True)
     if not dry_run:
-        confirm_raise(before, after, yes=yes)
+        click.echo(
+            f"warning: this raises the state format from {before} to {after}, which ends the "
+            "option to roll back the upgrade",
+            err=True,
+        )
+        if not yes and sys.stderr.isatty() and sys.stdin.isatty():
+            click.confirm("Continue?", abort=True, err=True)
         response = client.upgrade(finalize=True)
     raised, start = ("Would raise", "could") if dry_run else ("Raised", "can")
     show_lines(

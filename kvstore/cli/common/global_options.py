@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import click
 from click.core import ParameterSource
 
-from kvstore.cli.common import passwords, pflag, rollback
+from kvstore.cli.common import passwords, pflag
 from kvstore.client import Client, Tls, TlsError, UnreachableError
 from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer
@@ -419,7 +419,6 @@ def client_command(function: Callable[..., T]) -> Callable[..., T]:
     def command(**options: Any) -> T:
         with connect(current_options()) as client:
             try:
-                rollback.check_command(client, click.get_current_context())
                 return function(client, **options)
             except KvError as error:
                 if isinstance(error, UnreachableError) or _HTTPS_REQUIRED in error.message:

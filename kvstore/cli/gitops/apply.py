@@ -161,7 +161,7 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         )
     revision = None
     if plan.changes:
-        options["message"] = options["message"] or default_message(store, source)
+        options["message"] = options["message"] or default_message(source)
         with attributed(options["message"], source.commit):
             revision = confirm_and_write(store, plan, options).revision
     if revision is not None:

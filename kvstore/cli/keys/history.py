@@ -145,7 +145,6 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
         if name.startswith(b"/"):
             hint = escape_text(likely_command(client, "history", name, is_prefix=False)) or hint
         raise click.ClickException(f"no history for the key {shown}; {hint}")
-    _explain_missing_authors(versions)
     shows_details = True
     if differences is None:
         differences = _shows_diffs(store, name, [(name, each) for each in versions])
@@ -189,7 +188,6 @@ def _show_prefix(
         )
     if not changes:
         raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")
-    _explain_missing_authors([change.written for change in changes])
     shows_details = True
     if differences is None:
         differences = _shows_diffs(store, prefix, [(it.key_bytes, it.written) for it in changes])
@@ -227,7 +225,7 @@ def _shows_diffs(store: Store, prefix: bytes, versions: Sequence[tuple[bytes, Ke
     authored = [key for key, version in versions if version.user]
     if not authored or sys.stdout.isatty() or current_options().write_out == "json":
         return bool(authored)
-    # Scripts rely on the form from before state format 8, when only a policy recorded a bare user.
+    # Every authenticated write has an author, so a script gets diffs only under a policy.
     policies = Policies.read(store.transport, prefix)
     return any(policies.match(key) != t.Policy() for key in authored)
 
@@ -250,11 +248,6 @@ def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) ->
         if not 0 < count <= len(changes) or is_enough or not has_markers:
             return shown
         count *= 4
-
-
-def _explain_missing_authors(versions: Sequence[KeyVersion]) -> None:
-    if note := next((each.author_note for each in versions if each.author_note), ""):
-        print_status(escape_text(note))
 
 
 def _type_change(old: str, new: str) -> str:

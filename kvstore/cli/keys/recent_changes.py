@@ -35,8 +35,6 @@ def show_recent_changes(client: Client, request: t.RecentChangesRequest) -> None
                 write_line(encode_printable(_to_object(summary)))
             else:
                 write_lines(*_lines(summary, reveal=request.reveal), "")
-            if summary.author_note:
-                notes["author"] = summary.author_note
         for reason, warning in zip(page.skipped, page.warnings, strict=True):
             notes[reason] = f"{warning}; add --all" if reason in _LISTED_WITH_ALL else warning
         count += len(page.revisions)

@@ -149,7 +149,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
         return 0
     check_not_emptying(plan)
     check_not_stale(plan, location, force=options["force"])
-    options["message"] = options["message"] or default_message(Store(client.transport), source)
+    options["message"] = options["message"] or default_message(source)
     if not options["dry_run"]:
         record_sent(plan, location)
     return roll_out(client, plan, options, source.commit)

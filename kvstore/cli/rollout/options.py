@@ -5,11 +5,24 @@ from __future__ import annotations
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 import kvstore.types as t
 from kvstore.cli.common.global_options import DurationType, current_options
 from kvstore.cli.common.param_types import option_group
-from kvstore.cli.common.rollback import has_rollout_option
+
+ROLLOUT_OPTIONS: Final = (
+    "rollout",
+    "steps",
+    "bake",
+    "timeout",
+    "check",
+    "no_health",
+    "ignore",
+    "require_traffic",
+    "detach",
+)
+"""The options that turn a write into a rollout, by parameter name."""
 
 check_option: Final = click.option(
     "--check",
@@ -70,7 +83,8 @@ def wants_rollout() -> bool:
     Raises:
         click.UsageError: It also asks for JSON.
     """
-    is_wanted = has_rollout_option(click.get_current_context())
+    sources = map(click.get_current_context().get_parameter_source, ROLLOUT_OPTIONS)
+    is_wanted = ParameterSource.COMMANDLINE in sources
     if is_wanted and current_options().write_out == "json":
         raise click.UsageError("a rollout has no JSON output; use 'kvstore rollout status -w json'")
     return is_wanted

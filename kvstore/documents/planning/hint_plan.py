@@ -22,7 +22,6 @@ from kvstore.documents.planning.order_plan import (
     with_new_keys,
 )
 from kvstore.documents.type_markers import RETYPED_MAX, is_marker, obsolete_markers
-from kvstore.types import FORMAT_WITH_HINTS
 from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
@@ -52,14 +51,14 @@ class PlanOptions(NamedTuple):
     Attributes:
         prune: Delete the other keys under the prefix, unless their files were skipped.
         types: If false, record no types, and remove those of the source's keys.
-        state_format: The cluster's state format, or 0 if it has no documents, like etcd.
+        stores_hints: Whether the server stores types and order, which etcd does not.
         is_forbidden: Whether the user may not write a key. Its type and position are then skipped.
     """
 
     prune: bool = False
     first_hints: FirstHints = FirstHints.WITH_CHANGES
     types: bool = True
-    state_format: int = FORMAT_WITH_HINTS
+    stores_hints: bool = True
     is_forbidden: Callable[[bytes], bool] = lambda _: False
 
 

@@ -21,7 +21,6 @@ from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import FirstHints, HintPlanner, KeyHints, PlanOptions
 from kvstore.documents.planning.listing import is_empty_layer, stored_layer, stored_leaves
-from kvstore.documents.planning.marker_plan import plan_markers
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
 from kvstore.documents.planning.safeguards import (
@@ -34,7 +33,7 @@ from kvstore.documents.planning.safeguards import (
 from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
 from kvstore.documents.whole_file import may_have_comments
 from kvstore.errors import ConfigError
-from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
+from kvstore.types import MASK, SYSTEM_PREFIX
 from kvstore.util.quoting import escape_bytes, noun_with_names, some_of
 from kvstore.util.text_encoding import decode_text
 
@@ -108,10 +107,10 @@ def plan_changes(
     hints = KeyHints.of(source, listing, present, set(masked), types=options.types)
     if source.has_types:
         _check_inner_masks(written, stored, hints, policies)
-    if options.state_format >= FORMAT_WITH_HINTS:
+    if options.stores_hints:
         changes, warnings = HintPlanner(hints, listing, changes, policies, options).plan()
     else:
-        changes, warnings = plan_markers(hints, listing, changes, policies, options)
+        warnings = _text_only_warnings(changes, hints) if options.types else []
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes, hints)
     warnings += _secret_warnings(source.prefix, changes, hints, policies)
@@ -163,6 +162,21 @@ def _as_stored(
 def _may_be_file(value: bytes, hint: Hint) -> bool:
     """Exclude a document's plain strings, such as the path in ``"./a.json": "./dist/a.json"``."""
     return hint.kind != "string" or b"\n" in value or value.lstrip().startswith((b"{", b"["))
+
+
+def _text_only_warnings(changes: Sequence[PlannedChange], hints: KeyHints) -> list[str]:
+    """Warn about the written keys that read back differently from a server such as etcd."""
+    keys = [
+        escape_bytes(change.key)
+        for change in changes
+        if (hint := hints.wanted.get(change.key))
+        and (hint.slashes or hint.kind not in ("", "string"))
+    ]
+    problem = (
+        "this server stores only text, so values read back as strings, and a slash in a name as "
+        "nesting; pass --no-types if that is intended"
+    )
+    return [f"{some_of(keys)}: {problem}"] if keys else []
 
 
 def _type_warnings(

@@ -22,11 +22,6 @@ class LoopCalls:
         self._seconds = seconds
         self._deadline = time.monotonic() + seconds
 
-    @property
-    def state_format(self) -> int:
-        """The cluster's state format, as this member has applied it."""
-        return self._service.handlers.backend.machine.state_format
-
     def __call__(self, row: Row, request: Record) -> Any:
         """Block until the response arrives."""
         seconds = self._deadline - time.monotonic()

@@ -4,7 +4,7 @@ Nothing is written here: the page shows a plan, and writes the entries that the 
 Bytes are base64, and no response has a value.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -80,7 +80,7 @@ def _plan_import(store: LoopCalls, request: _Import) -> dict[str, object]:
     prefix = request.prefix
     listing = Listing.of(_read(store, t.PrefixStateRequest(_scope(request), reveal=True)))
     policies = Policies(store(calls.POLICY_LIST, t.PolicyListRequest(prefix)).policies)
-    options = PlanOptions(request.prune, FirstHints.IF_DIFFERENT, state_format=store.state_format)
+    options = PlanOptions(request.prune, FirstHints.IF_DIFFERENT)
     source = _source(request, listing)
     plan = plan_changes(source, listing, policies, options)
     file_layers = _file_layers(store, source)
@@ -166,9 +166,7 @@ def _describe(store: LoopCalls, request: _Version) -> list[tuple[bytes, int, str
     read = t.PrefixStateRequest(**msgspec.structs.asdict(request), reveal=True)
     state = _read(store, read)
     listing = Listing.of(state)
-    hints: Mapping[bytes, str] = {}
-    if store.state_format >= t.FORMAT_WITH_HINTS:
-        hints = {key: hint.encode() for key, hint in stored_hints(listing).items()}
+    hints = {key: hint.encode() for key, hint in stored_hints(listing).items()}
     current = {each.key: each.current.hint for each in state.keys if each.current}
     return [
         (key, len(item.value), hints.get(key, ""), current.get(key, ""))

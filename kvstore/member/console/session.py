@@ -20,7 +20,6 @@ from kvstore.member.rpc.service import Service
 from kvstore.shared.http.origins import is_own_origin
 from kvstore.store.auth.simple_tokens import SimpleTokens
 from kvstore.types import (
-    FORMAT_WITH_HINTS,
     AuthenticateRequest,
     AuthenticateResponse,
     Permission,
@@ -234,7 +233,6 @@ class ConsoleSession:
             "cluster_id": f"{service.cluster_id:x}",
             "has_leader": service.has_leader,
             "member": {"id": f"{service.member_id:x}", "name": settings.member_name},
-            "has_hints": service.handlers.backend.machine.state_format >= FORMAT_WITH_HINTS,
             "separator": SEPARATOR,
             "limits": {
                 "txn_ops": settings.txn_ops_max,

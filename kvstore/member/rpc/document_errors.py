@@ -26,7 +26,7 @@ class BodyViolationError(ViolationError):
 
 
 class DocumentConflictError(KvError):
-    """The stored keys, a rollout or the state format prevent the request."""
+    """The stored keys or a rollout prevent the request."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(Code.FAILED_PRECONDITION, problem)

@@ -7,13 +7,10 @@ from bisect import bisect_right
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from msgspec.structs import replace
-
 from kvstore import types as t
 from kvstore.documents.hints import Hint
 from kvstore.documents.type_markers import is_restored_as_hint
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.recent_changes import RecentChanges
@@ -77,13 +74,12 @@ class HistoryHandlers:
         count = _page_size(request.limit)
         versions = versions_of(store, request.key, request.after + 1, count + 1)
         has_markers = had_markers(store, request.key)
-        note = author_note(self._backend.machine)
         page: list[t.KeyVersion] = []
         size = 0
         for past in versions[:count]:
-            version = _version(store, past, reveal=request.reveal, note=note)
+            version = _version(store, past, reveal=request.reveal)
             if past.record.version and has_markers:
-                _add_marked_type(self._backend.machine, past.record, version)
+                version.type, version.hint = type_and_hint(store, past.record)
             size += _size_of(version)
             if page and size > self._backend.config.max_request_bytes:
                 break
@@ -135,8 +131,6 @@ class HistoryHandlers:
         reply: Reply[t.PrefixStateResponse],
     ) -> None:
         """Read the keys that a prefix had at a revision or time."""
-        if self._backend.machine.state_format < t.FORMAT_WITH_HINTS:
-            request = replace(request, for_revert=False)
         self._read_prefix(request, caller, reply)
 
     def recent_changes(
@@ -192,7 +186,7 @@ def _history_page(
             break
         previous = version_at(store, record.key, record.mod_revision - 1)
         old = describe(previous) if previous is not None and previous.record.version else None
-        new = describe(written, note=author_note(machine))
+        new = describe(written)
         response.changes.append(t.KeyChange(record.key, new, old))
         size += len(record.key) + _size_of(new) + (_size_of(old) if old else 0)
         if budget.spent():
@@ -342,11 +336,10 @@ class _RevisionLookup:
         # A rollout's commit also writes reserved keys, on which its author has no permission.
         if hidden and not (readable and all(key.startswith(t.SYSTEM_PREFIX) for key in hidden)):
             raise ErrorKind.PERMISSION_DENIED.error()
-        folds = request.for_revert and self._backend.machine.state_format >= t.FORMAT_WITH_HINTS
         describe, size = partial(_version, store, reveal=request.reveal), 0
         for key, (written, previous) in readable.items():
             hint = ""
-            if folds and previous is not None:
+            if request.for_revert and previous is not None:
                 if is_restored_as_hint(key, previous.record.value, readable):
                     continue
                 hint = reverting_hint(store, previous.record, revision - 1) or ""
@@ -391,9 +384,7 @@ def _undated() -> KvError:
     )
 
 
-def _version(
-    store: Store, past: PastVersion, *, reveal: bool, hint: str = "", note: str = ""
-) -> t.KeyVersion:
+def _version(store: Store, past: PastVersion, *, reveal: bool, hint: str = "") -> t.KeyVersion:
     record = past.record
     version = t.KeyVersion(
         record.mod_revision,
@@ -411,18 +402,9 @@ def _version(
         version.expired = past.attribution.is_expiry
         version.message = past.attribution.message
         version.commit = past.attribution.commit
-    else:
-        version.author_note = note
     if record.version and not reveal and store.policies.is_secret(record.key):
         version.value, version.masked = t.MASK, True
     return version
-
-
-def _add_marked_type(machine: StateMachine, record: t.KeyValue, version: t.KeyVersion) -> None:
-    """Add the type that a version has from a type marker."""
-    version.type, hint = type_and_hint(machine.store, record)
-    if machine.state_format >= t.FORMAT_WITH_HINTS:
-        version.hint = hint
 
 
 def _size_of(version: t.KeyVersion) -> int:

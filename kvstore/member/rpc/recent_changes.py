@@ -11,7 +11,6 @@ from operator import attrgetter, itemgetter
 from typing import Final
 
 from kvstore import types as t
-from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.records.rollouts import HISTORY, overlaps, rollout_in
 from kvstore.member.rpc.rollouts.history import excerpts
 from kvstore.member.rpc.rollouts.visibility import Visibility
@@ -157,9 +156,7 @@ class RecentChanges:
         """Describe a version's revision, without its keys."""
         past = self._versions.details(record)
         summary = t.RevisionSummary(record.mod_revision, past.time)
-        if past.attribution is None:
-            summary.author_note = author_note(self._machine)
-        else:
+        if past.attribution is not None:
             summary.user, summary.expired = past.attribution.author, past.attribution.is_expiry
             summary.message, summary.commit = past.attribution.message, past.attribution.commit
         return summary
@@ -206,7 +203,7 @@ class RecentChanges:
         )
         if not rollout.is_withdrawn:
             return
-        summary.user, summary.author_note = rollout.user, ""
+        summary.user = rollout.user
         summary.message, summary.commit = rollout.message, rollout.commit
         summary.omitted_keys += rollout.omitted_changes
         summary.keys += [self._for_display(_tried_key(each)) for each in rollout.changes]

@@ -30,7 +30,7 @@ class StoredLayer:
         revision: A revision at which the prefix has these records.
         lock: Held while a snapshot fills in a field, so that the others wait for its result.
         hints: The hints by key, or None until they are read.
-        views: The last view without candidates and its policy revision, by whether it has markers.
+        view: The policy revision of the last view without candidates, and that view.
     """
 
     def __init__(self, prefix: bytes, records: list[t.KeyValue], revision: int) -> None:
@@ -40,7 +40,7 @@ class StoredLayer:
         self.size_bytes = sum(len(record.key) + len(record.value) for record in records)
         self.lock = asyncio.Lock()
         self.hints: dict[bytes, str] | None = None
-        self.views: dict[bool, tuple[int, LayerView]] = {}
+        self.view: tuple[int, LayerView] | None = None
 
 
 _STORED: Final = ResultKind[StoredLayer]()

@@ -13,7 +13,7 @@ from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
 from kvstore.health.certificate_checks import describe_expiries
-from kvstore.health.cluster_checks import CHECKED, SEVERITIES, problems, state_formats
+from kvstore.health.cluster_checks import CHECKED, SEVERITIES, problems
 from kvstore.health.formatting import format_duration, listed
 from kvstore.health.models import (
     ClientView,
@@ -156,8 +156,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
     warnings = setup_warnings(health)
     if status is not None:
         with client.clone(urls) as connected:
-            state_format, _ = state_formats(health.members)
-            warnings += tuple(check_markers(Store(connected.transport), state_format, skipped))
+            warnings += tuple(check_markers(Store(connected.transport), skipped))
             warnings += tuple(check_documents(connected, skipped))
     expiries = describe_expiries(health, view)
     return Diagnosis(

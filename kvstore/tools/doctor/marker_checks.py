@@ -6,11 +6,11 @@ from kvstore.client import Store
 from kvstore.documents.type_markers import SEARCH_TEXT, is_marker
 from kvstore.errors import KvError
 from kvstore.health.models import Problem, warning
-from kvstore.types import FORMAT_WITH_HINTS, SYSTEM_PREFIX, SearchPlace
+from kvstore.types import SYSTEM_PREFIX, SearchPlace
 from kvstore.util.quoting import escape_bytes
 
 
-def check_markers(store: Store, state_format: int, skipped: list[str]) -> Iterator[Problem]:
+def check_markers(store: Store, skipped: list[str]) -> Iterator[Problem]:
     """Explain how to remove type markers, if there are any. A failure is added to ``skipped``."""
     try:
         with store.search(SEARCH_TEXT, place=SearchPlace.KEYS) as hits:
@@ -24,14 +24,8 @@ def check_markers(store: Store, state_format: int, skipped: list[str]) -> Iterat
     advice = (
         "Programs that read a whole prefix, such as Traefik and confd, may reject these keys. To "
         "remove them and keep the types, apply each file again with --force, or export its prefix "
-        "and apply that with --force. Upgrade the command in your pipelines first, or it adds them "
-        "again."
+        "and apply that with --force."
     )
-    if state_format < FORMAT_WITH_HINTS:
-        advice += (
-            " That needs 'kvstore upgrade finalize'; until then, 'kvstore apply --no-types' "
-            "removes them with their types."
-        )
     yield warning(
         id="type-markers",
         title=f"Some files have type markers, such as {escape_bytes(example)}",

@@ -117,7 +117,7 @@ class ApplyLoop:
         check_not_emptying(plan)
         for warning in self._retry(lambda: check_plan(self._store, plan)):
             log.warning("%s", warning)
-        self._write(plan, self._message or default_message(self._store, source), source.commit)
+        self._write(plan, self._message or default_message(source), source.commit)
         return f"{plan.counts()}, revision {self._revision}"
 
     def _write(self, plan: Plan, message: str, commit: str) -> None:

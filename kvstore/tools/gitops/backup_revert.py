@@ -15,8 +15,7 @@ from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker, restored_hint
 from kvstore.errors import KvstoreError
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan import consequences_of, state_format_of
-from kvstore.types import FORMAT_WITH_HINTS
+from kvstore.tools.gitops.plan import consequences_of, stores_hints
 from kvstore.util.quoting import escape_bytes, some_of
 
 
@@ -38,14 +37,11 @@ def plan_backup_revert(
     policies = Policies.read(store.transport, prefix)
     notices = ["leased and reserved keys, users, tokens and policies stay as they are"]
     notices += [f"warning: {each}" for each in current.warnings]
-    if state_format_of(store) >= FORMAT_WITH_HINTS:
+    if stores_hints(store):
         saved = _with_markers_as_hints(saved, current)
     elif saved.hints:
         saved = saved._replace(hints={})
-        notices.append(
-            f"warning: types and order are not restored before state format {FORMAT_WITH_HINTS}; "
-            "run 'kvstore upgrade finalize', and then this command again"
-        )
+        notices.append("warning: this server stores only text, so types and order are not restored")
     leased = {key for side in (saved, current) for key, item in side.items.items() if item.lease}
     differences = list(_differences(saved, current))
     changes = [each for each in differences if each.key not in leased]

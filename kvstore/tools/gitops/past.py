@@ -28,7 +28,7 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
     except KvError as error:
         if not is_unknown_call(error):
             raise
-    # etcd and versions before 0.3.0 lack this call, and have no hints.
+    # etcd lacks this call, and has no hints.
     items = store.items(prefix, revision=_revision(store, at))
     by_key = _by_key(items)
     return Listing(items.revision, by_key)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final
 
 from kvstore.changes.consequences import KeyChanges, Reader, notices_for
@@ -28,13 +27,11 @@ from kvstore.errors import KvError, KvstoreError
 from kvstore.tools.gitops.baseline import is_baseline_of
 from kvstore.tools.gitops.drift import find_drift
 from kvstore.tools.gitops.past import read_listing
-from kvstore.types import FORMAT_WITH_HINTS, UpgradeRequest, calls
+from kvstore.types import UpgradeRequest, calls
 from kvstore.util.quoting import escape_bytes
 
 SUBJECT_LENGTH_MAX: Final = 200
 """Longer commit subjects are truncated, to stay within the server's limit for a message."""
-FORMAT_WITH_MESSAGES: Final = 4
-"""The first write with a message raises the cluster's state format to this one, of 0.2.0."""
 
 
 def plan_for(
@@ -72,8 +69,8 @@ def plan_for(
     policies = Policies.read(store.transport, prefix)
     # An export had the stored types, so any other type in it is an edit.
     first_hints = FirstHints.IF_DIFFERENT if source.baseline else FirstHints.WITH_CHANGES
-    state_format = FORMAT_WITH_HINTS if listing.hints else state_format_of(store)
-    options = PlanOptions(prune, FirstHints.ALWAYS if force else first_hints, types, state_format)
+    has_hints = bool(listing.hints) or stores_hints(store)
+    options = PlanOptions(prune, FirstHints.ALWAYS if force else first_hints, types, has_hints)
     result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
     if skip_forbidden and (forbidden := forbidden_keys(store.transport, optional)):
@@ -91,25 +88,20 @@ def plan_for(
     return plan._replace(stale_keys=()) if result.is_filling else plan
 
 
-def default_message(store: Store, source: SourceKeys) -> str:
-    """Return the commit's subject, unless a message would make an upgrade permanent."""
-    subject = source.subject()[:SUBJECT_LENGTH_MAX]
-    # etcd and versions before 0.3.0 lack this call, and the write reports any other failure.
-    with suppress(KvError):
-        if subject and Client.of(store.transport).upgrade().state_format < FORMAT_WITH_MESSAGES:
-            return ""
-    return subject
+def default_message(source: SourceKeys) -> str:
+    """Return the subject of the source's Git commit."""
+    return source.subject()[:SUBJECT_LENGTH_MAX]
 
 
-def state_format_of(store: Store) -> int:
-    """Return the cluster's state format, or 0 for etcd and versions before 0.3.0."""
-    request = UpgradeRequest(current_only=True)
+def stores_hints(store: Store) -> bool:
+    """Return whether the server stores types and order, which etcd does not."""
     try:
-        return Client.of(store.transport).call(calls.UPGRADE, request).state_format
+        Client.of(store.transport).call(calls.UPGRADE, UpgradeRequest(current_only=True))
     except KvError as error:
         if is_unknown_call(error):
-            return 0
+            return False
         raise
+    return True
 
 
 def _with_file_warnings(

@@ -81,7 +81,6 @@ def fake(monkeypatch):
     # Canned responses have no state from which to compute warnings.
     monkeypatch.setattr("kvstore.changes.consequences._warnings", lambda *_: ())
     monkeypatch.setattr("kvstore.changes.consequences.notes_for", lambda *_: [])
-    monkeypatch.setattr("kvstore.cli.common.rollback.check_command", lambda *_: None)
     for name in CLIENT_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return Fake

@@ -28,13 +28,11 @@ from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.type_markers import RETYPED_MAX, markers_for
 from kvstore.errors import ConfigError, KvError
 from kvstore.rollouts.api import RolloutApi
-from kvstore.testing import MemoryServer
 from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import merged_keys
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import set_policy
-from tests.support.batches import without_batches
 from tests.support.documents import (
     as_bytes,
     built,
@@ -43,7 +41,6 @@ from tests.support.documents import (
     sourced,
     strings,
 )
-from tests.support.upgrades import created_at
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -170,21 +167,6 @@ def document(db, prefix="app/", schemas=None) -> Any:
     return json.loads(built({prefix: stored(db, prefix)}, schemas or {}, hints=relative))
 
 
-@pytest.fixture(params=[6, 7], ids=["markers", "hints"])
-def state_format(request) -> int:
-    return int(request.param)
-
-
-@pytest.fixture
-def kvstore_server(state_format):
-    with created_at(state_format), MemoryServer() as server:
-        yield server
-
-
-with_markers = pytest.mark.parametrize("state_format", [6])
-with_hints = pytest.mark.parametrize("state_format", [7])
-
-
 @pytest.fixture
 def apply(run, db, tmp_path):
     def apply(text: str, *options: str) -> str:
@@ -196,7 +178,7 @@ def apply(run, db, tmp_path):
     return apply
 
 
-def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path, state_format):
+def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path):
     set_policy(db, secret=True, prefix=b"app/db/")
     assert "5 added, revision" in apply(SHOP)
     revision = db.get("app/debug").revision
@@ -207,8 +189,7 @@ def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path, state_fo
     assert run("apply", "-y", "--prefix=copy/", str(tmp_path / "out"))[0] == 0
     assert document(db, "copy/") == yaml.safe_load(SHOP)
     apply("debug: 'false'\n", "--prune")
-    markers = {".types/debug=string/": ""} if state_format == 6 else {}
-    assert stored(db) == {"debug": "false"} | markers
+    assert stored(db) == {"debug": "false"}
     assert run("revert", "--prefix=app/", f"--to={revision}")[0] == 0
     assert document(db) == yaml.safe_load(SHOP)
 
@@ -266,6 +247,14 @@ def store_untyped(db, text: str) -> None:
         db.put(b"app/" + key, value)
 
 
+def store_marked(db, text: str) -> None:
+    """Replace the keys with a file's values and type markers, in one revision."""
+    layer = layer_of("a.yaml", text)
+    old = stored(db)
+    puts = [op.put(f"app/{key}", value) for key, value in layer.items() if old.get(key) != value]
+    db.txn(then=[*puts, *(op.delete(f"app/{key}") for key in old.keys() - layer.keys())])
+
+
 def numbered(count: int, value: object) -> str:
     return "".join(f"k{number}: {value}\n" for number in range(count))
 
@@ -297,10 +286,9 @@ def test_one_change_to_a_large_untyped_file_stays_small(db, apply):
     assert (document(db)["port"], document(db)["k0"]) == (80, "1")
 
 
-@with_markers
-def test_markers_do_not_count_toward_the_operation_limit(run, db, apply):
-    apply(numbered(128, 1))
-    apply(numbered(128, "true"))
+def test_markers_do_not_count_toward_the_operation_limit(run, db):
+    store_marked(db, numbered(128, 1))
+    store_marked(db, numbered(128, "true"))
     (revision,) = {item.revision for item in db.items("app/")}
     assert run("revert", str(revision))[1].endswith(b"128 changed, revision %d\n" % (revision + 1))
     assert document(db) == yaml.safe_load(numbered(128, 1))
@@ -312,19 +300,8 @@ def test_markers_do_not_count_toward_the_operation_limit(run, db, apply):
 
 
 @pytest.mark.long
-@with_markers
-def test_each_transaction_has_the_markers_of_its_keys(db, apply, monkeypatch):
-    without_batches(monkeypatch)
-    apply(numbered(129, 1))
-    revisions = {item.key: item.revision for item in db.items("app/")}
-    assert len(set(revisions.values())) == 2
-    assert all(revisions[f"app/k{n}"] == revisions[f"app/.types/k{n}=number/"] for n in range(129))
-
-
-@pytest.mark.long
-@with_markers
-def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path):
-    apply(numbered(128, 1))
+def test_only_canaries_see_the_types_of_a_full_rollout(run, db, tmp_path):
+    store_marked(db, numbered(128, 1))
     (file := tmp_path / "app.yaml").write_text(numbered(128, "'1'"))
     feed, seen = BaseConfigFeed(db.transport, ["app/"], instance="a"), []
     finish(feed.open())
@@ -347,23 +324,11 @@ def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path)
         thread.join()
     assert (seen[0], document(db)["k0"]) == (("1", 1), "1")
     listed = run("rollout", "list")[1].decode()
-    assert ("old type of app/k0: number" in listed, ".types" in listed) == (True, False)
-
-
-@pytest.mark.parametrize("supported", [5, 6, 7])
-@pytest.mark.parametrize("state_format", [5])
-def test_markers_wait_until_a_rollback_cannot_change_the_document(run, db, tmp_path, supported):
-    set_policy(db, prefix=b"app/db/", schema='{"type": "object"}')
-    (file := tmp_path / "app.yaml").write_text("port: 80\ndb: {size: 1}\n")
-    with created_at(supported):
-        code, _, errors = run("apply", "-y", "--prefix=app/", str(file))
-    assert (code, "upgrade finalize" in errors) == (0, True)
-    assert document(db) == {"port": "80", "db": {"size": "1"}}
-    assert run("diff", "--prefix=app/", str(file))[:2] == (0, b"")
+    assert ("new type of app/k0: string" in listed, ".types" in listed) == (True, False)
 
 
 def test_marker_of_a_deleted_key_is_no_difference(run, db, apply, tmp_path):
-    apply(SHOP)
+    store_marked(db, SHOP)
     db.delete("app/debug")
     run("export", "app/", folder := str(tmp_path / "out"))
     assert run("diff", folder)[:2] == (0, b"")
@@ -371,9 +336,8 @@ def test_marker_of_a_deleted_key_is_no_difference(run, db, apply, tmp_path):
     assert stored(db) == {"name": "shop"}
 
 
-@with_markers
-def test_prune_keeps_the_type_of_a_skipped_key(run, db, apply, tmp_path):
-    apply("a: 1\nb: 2\n.c: 3\n")
+def test_prune_keeps_the_type_of_a_skipped_key(run, db, tmp_path):
+    store_marked(db, "a: 1\nb: 2\n.c: 3\n")
     run("export", "app/", str(folder := tmp_path / "out"))
     (folder / "b").unlink()
     (folder / "%2Ec").rename(folder / ".c")
@@ -392,7 +356,6 @@ def test_export_does_not_undo_a_later_change_of_type(run, apply, tmp_path):
 
 
 @pytest.mark.parametrize("location", ["out", "out.yaml"])
-@with_hints
 def test_order_and_slashes_survive_an_export(run, db, apply, tmp_path, location):
     apply(text := "z: {/api/: '', x.io/y: 1}\na: [1]\n")
     run("export", "app/", path := str(tmp_path / location))
@@ -402,27 +365,16 @@ def test_order_and_slashes_survive_an_export(run, db, apply, tmp_path, location)
     assert apply("a: [1]\nz: {/api/: '', x.io/y: 1}\n").startswith("moved app/a\n1 moved")
 
 
-@with_markers
-def test_slashes_and_order_are_reported_until_the_upgrade_is_final(run, db, tmp_path):
-    (file := tmp_path / "a.properties").write_text("z=1\na/b=1")
-    errors = run("apply", "-y", "--prefix=app/", str(file))[2]
-    assert ("app/a/b: a slash" in errors, "sorted by name" in errors) == (True, True)
-
-
-@with_hints
 def test_change_keeps_the_markers_of_other_keys(db, apply):
-    for key, value in layer_of("a.yaml", SHOP).items():
-        db.put(f"app/{key}", value)
+    store_marked(db, SHOP)
     assert "1 changed, revision" in apply(text := SHOP.replace("5432", "1"))
     assert document(db) == yaml.safe_load(text)
     assert [db.get("app/debug").version, db.get("app/db/.types/port=number/")] == [1, None]
 
 
 @pytest.mark.parametrize("addition", ["", "name: shop\n"])
-@with_hints
 def test_force_replaces_markers_in_one_revision(run, db, apply, tmp_path, addition):
-    for key, value in layer_of("a.yaml", SHOP).items():
-        db.put(f"app/{key}", value)
+    store_marked(db, SHOP)
     run("export", "app/", folder := str(tmp_path / "out"))
     assert apply(SHOP) == "nothing to change\n"
     apply(SHOP + addition, "--force")
@@ -460,7 +412,6 @@ def test_forbidden_types_are_skipped_with_a_warning(run, db, kvstore_server, tmp
         assert stored(pipeline) == {"image": "v2", "replicas": "3"}
 
 
-@with_hints
 def test_python_client_stores_and_patches_a_document(db):
     first = db.apply("app/", SHOP, message="import")
     (change,) = db.apply("app/", {"db": {"port": 1}}, patch=True, if_match=first.etag).changes
@@ -468,12 +419,6 @@ def test_python_client_stores_and_patches_a_document(db):
     with pytest.raises(KvError, match="precondition failed"):
         db.apply("app/", SHOP, if_match=first.etag)
     assert db.history("app/debug")[0].message == "import"
-
-
-def test_gateway_documents_get_no_markers(run, db, tmp_path):
-    (file := tmp_path / "a.yaml").write_text("""shop: {a: '{"address": "127.0.0.1:1"}'}""")
-    assert run("apply", "-y", "--prefix=services/", str(file))[0] == 0
-    assert list(stored(db, "services/")) == ["shop/a"]
 
 
 @pytest.mark.parametrize("sources", [("db: {pool: 5}", "db: 5"), ("db: 5", "db: {pool: 5}")])
@@ -484,11 +429,10 @@ def test_change_of_shape_without_pruning_is_reported(run, apply, tmp_path, sourc
     assert (warning in run(*command)[2], warning in run(*command, "--prune")[2]) == (True, False)
 
 
-@with_markers
-def test_history_and_tree_put_values_first(run, apply):
-    apply("a: 1\nb: 2\n")
-    apply("a: 'x'\nb: true\n")
-    apply("a: 'x'\nb: 'true'\n")
+def test_history_and_tree_put_values_first(run, db):
+    store_marked(db, "a: 1\nb: 2\n")
+    store_marked(db, "a: 'x'\nb: true\n")
+    store_marked(db, "a: 'x'\nb: 'true'\n")
     lines = run("history", "--prefix", "app/", "--limit=4", "-w", "json")[1].splitlines()
     keys = [json.loads(line)["key"] for line in lines]
     assert sorted(keys[:2]) == ["app/a", "app/b"]
@@ -571,7 +515,6 @@ def test_logger_name_is_not_a_json_file():
     assert [each.split()[0] for each in syntax_warnings(values)] == ["limits.json"]
 
 
-@with_hints
 def test_hotfixed_key_in_another_position_is_reported(
     run: Callable[..., tuple[int, bytes, str]], db: Store, apply: Callable[..., str], tmp_path: Path
 ) -> None:

@@ -7,11 +7,8 @@ import sys
 import click
 import pytest
 
-from kvstore.cli.common import rollback
 from kvstore.cli.keys import kv
-from kvstore.errors import Code, KvError
 from kvstore.testing import MemoryServer
-from kvstore.types import calls
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import COMMANDS
 from tests.support.upgrades import created_at
@@ -141,17 +138,7 @@ def test_run_names_a_prefix_without_keys(db, run):
     assert (code, err.count("no key begins with"), "'shpo/'" in err) == (0, 1, True)
 
 
-def test_rollback_tables_name_existing_commands_and_options():
-    assert rollback.COMMAND_FORMATS.keys() <= COMMANDS.keys()
-    options = {each.name for command in COMMANDS.values() for each in command.params}
-    assert rollback.OPTION_FORMATS.keys() <= options
-
-
-@pytest.mark.parametrize(
-    "arguments",
-    [("put", "k", "v", "-m", "why"), ("policy", "set", "a/"), ("upgrade", "finalize")],
-)
-def test_ending_the_rollback_asks_at_a_terminal_and_warns_in_a_script(arguments, run, monkeypatch):
+def test_ending_the_rollback_asks_at_a_terminal_and_warns_in_a_script(run, monkeypatch):
     def decline(*_, **__):
         raise click.Abort
 
@@ -164,23 +151,8 @@ def test_ending_the_rollback_asks_at_a_terminal_and_warns_in_a_script(arguments,
             terminal.setattr(click, "confirm", decline)
             terminal.setattr(sys.stdin, "isatty", lambda: True)
             terminal.setattr(sys.stderr, "isatty", lambda: True)
-            assert run(*arguments)[0] == 130
-        code, _, err = run(*arguments)
+            assert run("upgrade", "finalize")[0] == 130
+        code, _, err = run("upgrade", "finalize")
         assert (code, "from 3 to" in err, "roll back" in err) == (0, True, True)
-        code, _, err = run(*arguments)
+        code, _, err = run("upgrade", "finalize")
         assert (code, "roll back" in err) == (0, False)
-
-
-@pytest.mark.parametrize("option", ["--message=why", "--rollout", "--bake=1s"])
-def test_nothing_is_written_while_the_state_format_is_unknown(option, db, run, monkeypatch):
-    invoke = db.transport.invoke
-
-    def fail_format_query(row, *arguments, **options):
-        if row is calls.UPGRADE:
-            assert options["seconds"] >= db.transport.timeout_seconds
-            raise KvError(Code.DEADLINE_EXCEEDED, "the format query timed out")
-        return invoke(row, *arguments, **options)
-
-    monkeypatch.setattr(db.transport, "invoke", fail_format_query)
-    code, _, err = run("put", "k", "v", option)
-    assert (code, "query timed out" in err, db.get("k")) == (1, True, None)

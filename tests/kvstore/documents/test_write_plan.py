@@ -20,7 +20,6 @@ from kvstore.documents.planning.planner import plan_changes
 from kvstore.errors import ConfigError
 from kvstore.member.rpc.documents.write_plan import plan_write
 from kvstore.types import (
-    FORMAT_WITH_HINTS,
     MASK,
     ConfigApplyRequest,
     Policy,
@@ -134,7 +133,7 @@ def test_retried_rollout_is_not_reported_as_a_direct_write():
 @pytest.mark.parametrize(("types", "named"), [(True, ["p/b, p/c/d"]), (False, [])])
 def test_plan_for_etcd_names_the_keys_that_read_back_differently(types, named):
     source = source_of(PREFIX, parse_body(b"a: '1'\nb: 1\nc/d: x", "yaml").leaves, [])
-    options = PlanOptions(prune=False, types=types, state_format=0)
+    options = PlanOptions(prune=False, types=types, stores_hints=False)
     result = plan_changes(source, Prefix().listing(), Policies(), options)
     assert [notice.split(": ")[1] for notice in result.notices] == named
 
@@ -146,7 +145,7 @@ MASKED_TEXT = json.dumps({"password": MASK.decode()})
 def plan_value(value: object, prefix: Prefix, *, secret: bool) -> list[bytes]:
     source = source_of(PREFIX, parse_body(json.dumps({"db": value}).encode(), "json").leaves, [])
     policies = Policies([Policy(PREFIX, secret=secret)])
-    options = PlanOptions(prune=False, types=True, state_format=FORMAT_WITH_HINTS)
+    options = PlanOptions(prune=False, types=True)
     return [each.key for each in plan_changes(source, prefix.listing(), policies, options).changes]
 
 

@@ -44,14 +44,13 @@ class ConfigExplanation(msgspec.Struct):
 
     revision: int
     warnings: list[str]
-    author_note: Maybe[str] = UNSET
     properties: Maybe[list[ConfigProperty]] = UNSET
     differences: Maybe[list[_Difference]] = UNSET
 
 
 def explanation_body(response: t.ConfigExplainResponse, *, is_comparison: bool) -> Iterator[bytes]:
     """Encode an explanation in bounded slices."""
-    head = ConfigExplanation(response.revision, response.warnings, response.author_note or UNSET)
+    head = ConfigExplanation(response.revision, response.warnings)
     if is_comparison:
         head.differences = []
         return sliced(head, map(_difference, response.differences))

@@ -37,7 +37,6 @@ class RecentRevision(msgspec.Struct, kw_only=True):
     message: Maybe[str] = UNSET
     commit: Maybe[str] = UNSET
     expired: Maybe[bool] = UNSET
-    author_note: Maybe[str] = UNSET
     rollout: Maybe[_RecentRollout] = UNSET
     keys: list[_RecentKey]
     omitted_keys: int
@@ -50,7 +49,6 @@ def revision_summary(summary: t.RevisionSummary) -> RecentRevision:
         revision=summary.revision,
         time=timestamp(summary.time),
         **attribution(summary),
-        author_note=summary.author_note or UNSET,
         rollout=UNSET if ending is None else _RecentRollout(**msgspec.structs.asdict(ending)),
         keys=list(map(_changed_key, summary.keys)),
         omitted_keys=summary.omitted_keys,

@@ -58,7 +58,6 @@ class Version(msgspec.Struct, kw_only=True):
     hint: Maybe[str] = UNSET
     type: Maybe[str] = UNSET
     expired: Maybe[bool] = UNSET
-    author_note: Maybe[str] = UNSET
 
 
 def revision_of(response: Any) -> int:
@@ -97,7 +96,6 @@ def key_version(item: KeyVersion) -> Version:
         masked=item.masked or UNSET,
         hint=item.hint or UNSET,
         type=item.type or UNSET,
-        author_note=item.author_note or UNSET,
         **({"deleted": True} if item.deleted else text_field("value", item.value)),
         **attribution(item),
     )

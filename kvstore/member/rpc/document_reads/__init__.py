@@ -34,11 +34,11 @@ A poll whose wait times out repeats step 2 before it reports that nothing has ch
     fails, after ``IDLE_SECONDS`` without polls, or if no poll waits and ``SNAPSHOTS_MAX`` is
     reached. Each lookup checks the tripwire first, so it includes every applied change.
 ``SharedView._values``
-    A snapshot's values for each set of rollouts, with hints or with type markers. They are cleared
-    when a policy that applies to them changes, or when any policy changes during their computation.
+    A snapshot's values for each set of rollouts. They are cleared when a policy that applies to
+    them changes, or when any policy changes during their computation.
 ``StoredLayers`` (``rpc/stored_layers.py``)
     A prefix's records and hints, for all snapshots that include it. Different records replace it.
-``StoredLayer.views``
+``StoredLayer.view``
     A layer's items without candidates, until any policy changes. Their ``LayerView.hashed`` is
     reused while the digest of the violations and the earlier layers is the same.
 ``LayerCache`` (``shared/policy/layer_cache.py``)

@@ -157,7 +157,7 @@ class ViewPoll:
         if active and reporter.name:
             instance = id_of(self._user, reporter)
             self._rollouts = [each for each in active if instance in each.canaries]
-        values = self._shared.values(self._rollouts, as_markers=not self._request.hints)
+        values = self._shared.values(self._rollouts)
         return self._after(values, self._respond)
 
     def _respond(self, values: Values) -> _Outcome:

@@ -6,9 +6,7 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from kvstore import types as t
-from kvstore.documents.hints import Hint
 from kvstore.documents.keys import is_lock_key
-from kvstore.documents.type_markers import view_markers
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.records.rollouts import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.member.rpc.stored_layers import LayerView, StoredLayer
@@ -195,9 +193,7 @@ class Snapshot:
         hints = {change.key: change.hint for change in rollout.changes if change.sets_hint}
         self.rollouts.append(ActiveRollout(rollout.id, canaries, changes, hints))
 
-    async def values(
-        self, rollouts: Sequence[ActiveRollout], check: FindViolations, *, as_markers: bool
-    ) -> Values:
+    async def values(self, rollouts: Sequence[ActiveRollout], check: FindViolations) -> Values:
         """Compute what an instance sees if it is a canary of these rollouts."""
         changes = {key: value for each in rollouts for key, value in each.changes.items()}
         hints = {key: hint for each in rollouts for key, hint in each.hints.items()}
@@ -206,15 +202,15 @@ class Snapshot:
         layers = []
         for stored in self._layers:
             own = {key: value for key, value in changes.items() if key.startswith(stored.prefix)}
-            build = partial(self._view, stored, own, hints, as_markers=as_markers)
+            build = partial(self._view, stored, own, hints)
             if own or any(key.startswith(stored.prefix) for key in hints):
                 view = await self._access.sliced(build)
             else:
                 async with stored.lock:
                     inputs = self._access.backend.machine.policies.revision
-                    if as_markers not in stored.views or stored.views[as_markers][0] != inputs:
-                        stored.views[as_markers] = inputs, await self._access.sliced(build)
-                    _, view = stored.views[as_markers]
+                    if stored.view is None or stored.view[0] != inputs:
+                        stored.view = inputs, await self._access.sliced(build)
+                    _, view = stored.view
             layers.append(view.layer)
             async with stored.lock:
                 if view.hashed is None or view.hashed[0] != digest.digest():
@@ -224,13 +220,7 @@ class Snapshot:
         return Values(digest.hexdigest(), layers, violations)
 
     def _view(
-        self,
-        stored: StoredLayer,
-        changes: Changes,
-        new_hints: dict[bytes, str],
-        budget: Budget,
-        *,
-        as_markers: bool,
+        self, stored: StoredLayer, changes: Changes, new_hints: dict[bytes, str], budget: Budget
     ) -> Sliced[LayerView]:
         """Apply changes to a layer."""
         assert stored.hints is not None, "the keys are loaded"
@@ -244,15 +234,11 @@ class Snapshot:
             or not checks_values(policies.match(record.key))
         }
         values |= changes
-        if as_markers and hints:
-            values |= yield from _markers(prefix, values, hints, budget)
         layer = t.ConfigLayer(prefix)
         for count, key in enumerate(sorted(values), 1):
             if (value := values[key]) is not None:
-                item = t.ConfigItem(key[len(prefix) :], value, policies.is_secret(key))
-                if not as_markers:
-                    item.hint = hints.get(key, "")
-                layer.items.append(item)
+                name, is_secret = key[len(prefix) :], policies.is_secret(key)
+                layer.items.append(t.ConfigItem(name, value, is_secret, hint=hints.get(key, "")))
             if not count % _STEP and budget.spent():
                 yield
         return LayerView(layer)
@@ -273,18 +259,3 @@ def _hashed(
         if (not count % _STEP or len(item.value) > _LARGE_BYTES) and budget.spent():
             yield
     return digest
-
-
-def _markers(
-    prefix: bytes, values: Changes, hints: Mapping[bytes, str], budget: Budget
-) -> Sliced[Changes]:
-    """Return the type markers that stand for a layer's hints, for clients that predate hints."""
-    markers: Changes = {}
-    for count, (key, value) in enumerate(values.items(), 1):
-        if value is not None and key in hints:
-            markers |= dict.fromkeys(
-                view_markers(prefix, key, Hint.decode(hints[key]), values), b""
-            )
-        if not count % _STEP and budget.spent():
-            yield
-    return markers

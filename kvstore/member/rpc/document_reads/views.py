@@ -87,7 +87,7 @@ class SharedView:
     def __init__(self, views: "ConfigViews", hub: WatchHub, prefixes: tuple[bytes, ...]) -> None:
         self._views = views
         self._prefixes = prefixes
-        self._values: dict[tuple[object, ...], SharedResult[Values]] = {}
+        self._values: dict[tuple[str, ...], SharedResult[Values]] = {}
         self._policy_revision = 0
         self._policies: list[t.Policy] | None = []
         """The policies that the values depend on, or None if they changed during the work."""
@@ -108,9 +108,7 @@ class SharedView:
         for stored in self.snapshot.conflicted:
             self._views.on_conflict(stored)
 
-    def values(
-        self, rollouts: list[ActiveRollout], *, as_markers: bool = False
-    ) -> SharedResult[Values]:
+    def values(self, rollouts: list[ActiveRollout]) -> SharedResult[Values]:
         """Return the values for the canaries of some rollouts, computing them only once."""
         policy_revision = self._views.access.backend.machine.policies.revision
         if policy_revision != self._policy_revision:
@@ -118,16 +116,16 @@ class SharedView:
             if policies != self._policies or not all(it.is_done for it in self._values.values()):
                 self._values.clear()
             self._policy_revision, self._policies = policy_revision, policies
-        ids = (as_markers, *[rollout.id for rollout in rollouts]) if rollouts else (as_markers,)
+        ids = tuple([rollout.id for rollout in rollouts])
         if ids not in self._values:
-            work = self._compute(rollouts, as_markers=as_markers)
+            work = self._compute(rollouts)
             self._values[ids] = SharedResult(self._views.tasks, work)
         return self._values[ids]
 
     @property
     def stable_digest(self) -> str:
-        """The digest of the values without candidates or markers, if they have been computed."""
-        values = self._values.get((False,))
+        """The digest of the values without candidates, if they have been computed."""
+        values = self._values.get(())
         if values is None or not values.is_done or isinstance(values.result, KvError):
             return ""
         return values.result.digest
@@ -138,11 +136,9 @@ class SharedView:
         spans = [each.prefix for each in policies_of(backend, self._prefixes, None) if each.schema]
         return policies_of(backend, (*self._prefixes, *spans), None)
 
-    async def _compute(self, rollouts: list[ActiveRollout], *, as_markers: bool) -> Values:
+    async def _compute(self, rollouts: list[ActiveRollout]) -> Values:
         try:
-            values = await self.snapshot.values(
-                rollouts, self._views.find_violations, as_markers=as_markers
-            )
+            values = await self.snapshot.values(rollouts, self._views.find_violations)
         except BaseException:
             self.tripwire.trip()
             raise

@@ -144,11 +144,6 @@ class DocumentEditor:
         _check_format(request.format, ("yaml", "json") if request.whole else formats)
         if request.patch and request.document.removeprefix(BOM_UTF8).lstrip().startswith(b"["):
             raise InvalidBodyError(_NOT_A_MERGE_PATCH, 1)
-        if self._backend.machine.state_format < t.FORMAT_WITH_HINTS:
-            raise DocumentConflictError(
-                f"writing a document needs state format {t.FORMAT_WITH_HINTS}; run "
-                "'kvstore upgrade finalize', or use 'kvstore apply' until then"
-            )
         parse = partial(parse_body, request.document, request.format, request.profile)
         async with self._exclusive(request.prefix):
             if self._backend.loop.time() >= deadline:

@@ -11,7 +11,6 @@ from kvstore.documents.explanation import Explanation
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.output import FORMATS
 from kvstore.errors import Code, KvError
-from kvstore.member.rpc.authors import author_note
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.document_reads.snapshot import FindViolations, Snapshot
@@ -89,14 +88,13 @@ class ExplainHandlers:
         # Permissions may have been revoked in the meantime.
         await access.admit(request, caller)
         response.header, response.revision = access.backend.header(), revision
-        response.author_note = author_note(access.backend.machine)
         return response
 
     async def _explain(
         self, snapshot: Snapshot, format_name: str, caller: CallContext
     ) -> Explanation:
         """Explain a document even if readers get an error instead, which becomes a warning."""
-        _, layers, violations = await snapshot.values([], self._find_violations, as_markers=False)
+        _, layers, violations = await snapshot.values([], self._find_violations)
         settings, warnings = await self._documents.explain(layers, format_name, caller.address)
         warnings += [f"{key_text(each.prefix)} has no keys" for each in layers if not each.items]
         view = t.ConfigViewResponse(layers=layers, violations=violations)

@@ -266,7 +266,7 @@ class ReaderCheck:
     ) -> Values:
         candidates = [ActiveRollout("", frozenset(), changes, hints)]
         find_violations = partial(self._find_violations, proposed=proposed)
-        return await snapshot.values(candidates, find_violations, as_markers=False)
+        return await snapshot.values(candidates, find_violations)
 
     async def _problem(
         self, reader: t.ConfigReader, values: Values, proposed: t.Policy | None = None

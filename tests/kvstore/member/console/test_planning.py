@@ -18,10 +18,9 @@ from kvstore.member.console import planning
 class PagedStore:
     """Serves one key per page."""
 
-    def __init__(self, values, state_format=t.FORMAT_WITH_HINTS, policies=()):
+    def __init__(self, values, policies=()):
         self.values = values
         self.policies = list(policies)
-        self.state_format = state_format
 
     def __call__(self, row, request):
         if isinstance(request, t.PolicyListRequest):
@@ -42,17 +41,15 @@ def changes(entries):
     return {b64decode(entry["key"]): entry["change"] for entry in entries}
 
 
-@pytest.mark.parametrize("state_format", [6, 7])
-def test_type_markers_go_with_their_key_and_are_written_only_at_format_6(state_format):
-    store = PagedStore({b"a/port": b"80", b"a/.types/port=number/": b""}, state_format)
+def test_type_markers_go_with_their_key():
+    store = PagedStore({b"a/port": b"80", b"a/.types/port=number/": b""})
     plan = plan_import(
         store, b"a/", [(b"port", b"80")], hints=[(b"port", "string")], has_types=True
     )
     assert changes(plan["entries"]) == {b"a/port": "retyped"}
     [entry] = plan["entries"]
-    added = {b"a/.types/port=string/": "added"} if state_format == 6 else {}
-    assert changes(entry["markers"]) == {b"a/.types/port=number/": "deleted", **added}
-    assert entry["hint"] == (None if added else "string")
+    assert changes(entry["markers"]) == {b"a/.types/port=number/": "deleted"}
+    assert entry["hint"] == "string"
 
 
 def test_unsent_values_and_skipped_files_keep_their_keys():
@@ -84,12 +81,12 @@ def test_stored_keys_are_read_up_to_the_limit(monkeypatch):
 
 
 def test_advice_does_not_assume_a_command_line():
-    store = PagedStore({b"app/db": b"1", b"app-dev/db": b"1"}, 6)
+    store = PagedStore({b"app/db": b"1", b"app-dev/db": b"1"})
     with pytest.raises(ConfigError) as raised:
         plan_import(store, b"app", [(b"/db", b"1")], prune=True)
     keys = [(b"db/port", b"1"), (b"pin", t.MASK), (b"a/b", b"x")]
     plan = plan_import(store, b"app/", keys, hints=[(b"a/b", "::0")], has_types=True, masked=True)
-    assert len(plan["warnings"]) == 3
+    assert len(plan["warnings"]) == 2
     for message in (str(raised.value), *plan["warnings"]):
         assert "--" not in re.sub(r"'kvstore [^']+'", "", message)
 

@@ -36,7 +36,6 @@ from tests.kvstore.store.apply.support import Rig, captured
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
-from tests.support.upgrades import run_upgraded
 
 KEYS = [b"a/1", b"a/2", b"a/secret/1", b"b/1", b"b/2", b"c"]
 ROLES = {
@@ -286,7 +285,7 @@ async def test_withdrawn_rollout_is_listed_only_for_readers_of_its_keys(cluster:
         await host.call("compact", t.CompactionRequest(written.header.revision), root)
 
 
-def test_history_explains_why_an_author_is_missing_until_the_upgrade_is_finalized() -> None:
+def test_history_names_the_author_of_a_write_but_not_of_an_expiry() -> None:
     async def check(cluster: Cluster) -> None:
         host = cluster[0]
         root = await enable(host)
@@ -299,15 +298,9 @@ def test_history_explains_why_an_author_is_missing_until_the_upgrade_is_finalize
                 (await client("GET", "/v1/history/?since=1h&all")).json["revisions"][0],
             ]
 
-        await client("PUT", "/v1/kv/k", b"v")
-        assert all("upgrade finalize" in each["author_note"] for each in await latest())
-        assert host.machine.state_format == 7
-        await host.call("upgrade", t.UpgradeRequest(finalize=True), root)
         await client("PUT", "/v1/kv/k?ttl=5", b"v")
-        assert {(each["user"], "author_note" in each) for each in await latest()} == {
-            ("root", False)
-        }
+        assert {each["user"] for each in await latest()} == {"root"}
         await cluster.wait(lambda: host.machine.store.get(b"k") is None)
         assert {(each["expired"], "user" in each) for each in await latest()} == {(True, False)}
 
-    run_upgraded(check, 7)
+    run_scenario(check, 1)

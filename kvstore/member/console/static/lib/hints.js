@@ -4,7 +4,6 @@ import { fromBase64, toBase64 } from "./bytes.js";
 import { convert } from "./files/document.js";
 import { fetchJson } from "./http.js";
 import { nameOf } from "./listing.js";
-import { session } from "./session.js";
 import { kvPath } from "./store.js";
 import { withoutMarkers } from "./type_markers.js";
 
@@ -25,7 +24,7 @@ export function hintChange(before, after, isSameValue) {
 }
 
 /** Return the hint that restores a version of a key's history, whose type may come from a type marker. */
-export const hintOf = ({ hint = "", type = "" }) => (session.current.has_hints ? withType(hint, type) : undefined);
+export const hintOf = ({ hint = "", type = "" }) => withType(hint, type);
 
 async function readVersion({ key, modRevision }) {
   const { versions } = await fetchJson("GET", kvPath(key, { history: true, revision: modRevision - 1, limit: 1 }));

@@ -20,9 +20,7 @@ export async function touchSession() {
   if (Date.now() < used + USE_MS) return;
   used = Infinity;
   try {
-    const [latest] = await Promise.all([fetchJson("GET", "/ui/session"), readMembers()]);
-    // An upgrade may be finalized while the page is open.
-    session.current.has_hints = latest.has_hints;
+    await Promise.all([fetchJson("GET", "/ui/session"), readMembers()]);
   } finally {
     used = Date.now();
   }

@@ -1,7 +1,6 @@
 // The only module of the console that interprets type markers; see kvstore/documents/type_markers.py.
 
 import { nameOf } from "./listing.js";
-import { session } from "./session.js";
 
 /** Return the key that a type marker describes, as a binary string, or null. */
 export function subjectOf(key) {
@@ -14,7 +13,6 @@ export function subjectOf(key) {
  * together with its key, and that of a whole properties file together with the last key.
  */
 export function withoutMarkers(entries) {
-  if (!session.current.has_hints) return entries;
   const hinted = entries.filter(({ key, after }) => after?.hint && subjectOf(key) === null);
   const owners = new Map(hinted.map((entry) => [nameOf(entry.key), entry]));
   return entries.filter(({ key, after, removes }) => {

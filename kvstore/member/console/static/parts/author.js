@@ -2,7 +2,6 @@
 
 import { printable } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
-import { sentence } from "../lib/format.js";
 
 /** Render the user, message and Git commit; null if none was recorded. */
 export function author({ user, message, commit, expired }) {
@@ -17,6 +16,3 @@ export function author({ user, message, commit, expired }) {
     commit ? [" ", h("code.quiet", { title: `Git commit ${printable(commit)}` }, shortCommit)] : null,
   );
 }
-
-/** Return the distinct sentences that explain why some entries have no author. */
-export const authorNotes = (entries) => Array.from(new Set(entries.map((entry) => entry.author_note).filter(Boolean)), sentence);

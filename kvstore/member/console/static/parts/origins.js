@@ -9,7 +9,7 @@ import { anyPrivateKey } from "../lib/private_keys.js";
 import { link } from "../lib/router.js";
 import { can } from "../lib/session.js";
 import { command, curl } from "../lib/snippets.js";
-import { author, authorNotes } from "./author.js";
+import { author } from "./author.js";
 import { copyAs } from "./copy_as.js";
 import { warningBox } from "./notice.js";
 import { relativeTime } from "./relative_time.js";
@@ -46,8 +46,7 @@ export async function origins(layers, signal) {
   show();
   const names = layers.map((layer, index) => [index ? " + " : "", h("a.mono", { href: link("document", bytesOf(layer)) }, printable(layer) || "all keys")]);
   const snippets = { curl: curl("GET", path), kvstore: command("explain", [], ...layers) };
-  const notes = authorNotes([explanation]).map((text) => h("p.quiet.notes", {}, text));
-  return h("div.origins", {}, h("div.toolbar", {}, h("p", {}, names), h("div.end", {}, filter, copyAs(snippets))), warningBox(warnings), rows.element, note, notes);
+  return h("div.origins", {}, h("div.toolbar", {}, h("p", {}, names), h("div.end", {}, filter, copyAs(snippets))), warningBox(warnings), rows.element, note);
 }
 
 function cellsOf(property) {

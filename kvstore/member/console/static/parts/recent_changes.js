@@ -4,7 +4,6 @@
 import { fill, fillOnChange, h, loading } from "../lib/dom.js";
 import { Policies } from "../lib/policies.js";
 import { RevisionFeed, emptyText } from "../lib/revision_feed.js";
-import { authorNotes } from "./author.js";
 import { revisionRow } from "./revision_row.js";
 
 const SHOWN = 5;
@@ -26,7 +25,7 @@ export function recentChanges(prefixes, signal) {
     fill(list, Array.from(rows.values()));
     const warning = (reason) => feeds.map(({ skipped }) => skipped.get(reason)).find(Boolean);
     const whyEmpty = rows.size ? [] : [emptyText(feeds), warning("compacted")];
-    const sentences = [...whyEmpty, warning("forbidden"), ...authorNotes(Array.from(rows.keys()))].filter(Boolean);
+    const sentences = [...whyEmpty, warning("forbidden")].filter(Boolean);
     fillOnChange(notes, sentences, () => sentences.map((text) => h("p", {}, text)));
   }
 

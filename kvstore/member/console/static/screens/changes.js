@@ -10,7 +10,6 @@ import { ALL_TIME, RevisionFeed, emptyText, historyPath } from "../lib/revision_
 import { revisions } from "../lib/revisions.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl } from "../lib/snippets.js";
-import { authorNotes } from "../parts/author.js";
 import { copyAs } from "../parts/copy_as.js";
 import { denied } from "../parts/denied.js";
 import { attempt } from "../parts/notice.js";
@@ -128,7 +127,7 @@ class RevisionList {
     this.older.hidden = !this.feed.next || Boolean(this.#frozen);
     this.state.dataset.live = !this.#frozen && !lateCalls.size;
     setText(this.state, this.#stateText());
-    const notes = [...authorNotes(entries), ...this.feed.skipped.values()];
+    const notes = [...this.feed.skipped.values()];
     if (text) notes.unshift(`${count(matching.length)} of the ${count(entries.length)} loaded revisions match.`);
     else if (!entries.length) notes.unshift(`${emptyText([this.feed])} New ones appear here as they happen.`);
     setText(this.notes, notes.join("\n"));

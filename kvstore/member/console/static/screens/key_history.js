@@ -6,7 +6,7 @@ import { count, formatTime, size } from "../lib/format.js";
 import { typeChange } from "../lib/hints.js";
 import { versionsBefore } from "../lib/history.js";
 import { revisions } from "../lib/revisions.js";
-import { author, authorNotes } from "../parts/author.js";
+import { author } from "../parts/author.js";
 import { keepHistoryAdvice } from "../parts/keep_history.js";
 import { attempt } from "../parts/notice.js";
 import { lazyDetails } from "../parts/disclosure.js";
@@ -33,10 +33,9 @@ export class KeyHistory {
     this.restore = restore;
     this.versions = [];
     this.list = h("ol.versions");
-    this.notes = h("p.quiet");
     this.end = h("div");
     this.problem = h("div");
-    this.element = h("section", { "aria-labelledby": "history", hidden: true }, h("h2", { id: "history" }, "History"), this.problem, this.list, this.notes, this.end);
+    this.element = h("section", { "aria-labelledby": "history", hidden: true }, h("h2", { id: "history" }, "History"), this.problem, this.list, this.end);
   }
 
   /** Load the newest versions. */
@@ -94,7 +93,6 @@ export class KeyHistory {
 
   /** Offer older versions, or explain where the history ends. */
   #renderFooter() {
-    fill(this.notes, authorNotes(this.versions).join(" "));
     const more = h("button", { type: "button", on: { click: () => this.#more() } }, "Show older versions");
     if (!this.isAll) {
       fill(this.end, more);

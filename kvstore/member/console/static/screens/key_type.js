@@ -2,7 +2,6 @@
 
 import { h } from "../lib/dom.js";
 import { readHint, typeChange, typeIn, typeName, withType } from "../lib/hints.js";
-import { session } from "../lib/session.js";
 
 const TYPES = ["string", "number", "boolean", "null", "json"];
 
@@ -14,13 +13,13 @@ export class TypeField {
   constructor(item, onChange) {
     const options = TYPES.map((type) => h("option", { value: type }, typeName(type)));
     this.select = h("select", { name: "type", "aria-label": "Type", disabled: Boolean(item), on: { change: onChange } }, h("option", { value: "" }, "not set"), options);
-    this.element = h("p", { hidden: !session.current.has_hints }, h("label.inline", {}, h("strong", {}, "Type"), this.select));
+    this.element = h("p", {}, h("label.inline", {}, h("strong", {}, "Type"), this.select));
     // Without the stored hint, the field stays disabled, and a save keeps the type.
     if (item) this.#load(item).catch(() => {});
   }
 
   async #load(item) {
-    this.#stored = (await readHint(item)) ?? "";
+    this.#stored = await readHint(item);
     this.select.value = typeIn(this.#stored);
     this.select.disabled = false;
   }

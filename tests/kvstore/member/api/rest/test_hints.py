@@ -58,14 +58,14 @@ def test_overrides_inherit_types_names_and_positions() -> None:
     run_scenario(work, 1)
 
 
-def test_markers_win_and_older_clients_get_them_for_hints() -> None:
+def test_markers_win_over_hints() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
         await write(client, {"a": ("1", "number"), "b": ("2", "string")})
         await client("PUT", "/v1/kv/shop/.types/b=number/")
         assert (await client("GET", SHOP)).json == {"a": 1, "b": 2}
         markers = [key for key, value in values_of(await view(host)).items() if not value]
-        assert markers == [b"shop/.types/a=number/", b"shop/.types/b=number/"]
+        assert markers == [b"shop/.types/b=number/"]
         assert b"a=number" not in (await client("GET", "/v1/config?prefix=shop/")).body
         history = await client("GET", "/v1/kv/shop/b?history")
         assert history.json["versions"][0]["type"] == "number"
