@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Final
 
+from kvstore.changes.send import Send
 from kvstore.client import Client, prefix_end
-from kvstore.client.lowlevel import Failover, KeyOperations, run
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import OPEN_END, DeleteRangeRequest, RequestOp
+from kvstore.types import OPEN_END, DeleteRangeRequest, RequestOp, TxnRequest, calls
 from kvstore.util.quoting import escape_bytes
 
 BATCH_MAX: Final = 128
@@ -22,18 +22,18 @@ _UNREACHED_REVISION: Final = (1 << 63) - 1
 _TOO_MANY: Final = ErrorKind.TOO_MANY_OPS.error()
 
 
-def check_writable(transport: Failover[Any], keys: Iterable[bytes]) -> None:
+async def check_writable(send: Send, keys: Iterable[bytes]) -> None:
     """Check that the user may write these keys. Writes and deletes need the same permission."""
-    check_deletable(transport, list(map(DeleteRangeRequest, keys)))
+    await check_deletable(send, list(map(DeleteRangeRequest, keys)))
 
 
-def forbidden_keys(transport: Failover[Any], keys: Sequence[bytes]) -> set[bytes]:
+async def forbidden_keys(send: Send, keys: Sequence[bytes]) -> set[bytes]:
     """Return the keys that the user may not write."""
     if not keys:
         return set()
     if len(keys) <= BATCH_MAX:
         try:
-            _probe(transport, list(map(DeleteRangeRequest, keys)))
+            await _probe(send, list(map(DeleteRangeRequest, keys)))
         except KvError as error:
             if error not in (DENIED, _TOO_MANY):
                 raise
@@ -42,10 +42,10 @@ def forbidden_keys(transport: Failover[Any], keys: Sequence[bytes]) -> set[bytes
         else:
             return set()
     half = len(keys) // 2
-    return forbidden_keys(transport, keys[:half]) | forbidden_keys(transport, keys[half:])
+    return await forbidden_keys(send, keys[:half]) | await forbidden_keys(send, keys[half:])
 
 
-def check_deletable(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
+async def check_deletable(send: Send, requests: Sequence[DeleteRangeRequest]) -> None:
     """Check that the user may perform these deletions, without deleting anything.
 
     The deletions go in the branch of a transaction that is never taken. The server authorizes that
@@ -55,22 +55,22 @@ def check_deletable(transport: Failover[Any], requests: Sequence[DeleteRangeRequ
         KvError: The store's error. If a permission is missing, the hint names it.
     """
     for start in range(0, len(requests), BATCH_MAX):
-        _check_batch(transport, requests[start : start + BATCH_MAX])
+        await _check_batch(send, requests[start : start + BATCH_MAX])
 
 
-def _probe(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
+async def _probe(send: Send, requests: Sequence[DeleteRangeRequest]) -> None:
     operations = [RequestOp(request_delete_range=request) for request in requests]
-    run(KeyOperations(transport).txn((), (), operations, idempotent=True))
+    await send(calls.TXN, TxnRequest(failure=operations), idempotent=True)
 
 
-def _check_batch(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
+async def _check_batch(send: Send, requests: Sequence[DeleteRangeRequest]) -> None:
     try:
-        _probe(transport, requests)
+        await _probe(send, requests)
     except KvError as error:
         if len(requests) > 1 and error in (DENIED, _TOO_MANY):
             half = len(requests) // 2
-            _check_batch(transport, requests[:half])
-            _check_batch(transport, requests[half:])
+            await _check_batch(send, requests[:half])
+            await _check_batch(send, requests[half:])
             return
         if error == DENIED:
             access = "read and write" if requests[0].prev_kv else "write"

@@ -6,12 +6,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING
 
-from kvstore.client import Client
 from kvstore.client.lowlevel import is_emergency, is_unknown_call
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import (
     SYSTEM_PREFIX,
     Policy,
+    PolicyListRequest,
+    calls,
     real_key,
     rollout_required,
     strictest_rollout_policy,
@@ -21,7 +22,7 @@ from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
-    from kvstore.client.lowlevel import Transport
+    from kvstore.changes.send import Send
     from kvstore.documents.schema_shape import Shape
 
 
@@ -43,19 +44,21 @@ class Policies:
         return iter(self._by_prefix.values())
 
     @classmethod
-    def read(cls, transport: Transport, prefix: bytes) -> Policies:
+    async def read(cls, send: Send, prefix: bytes) -> Policies:
         """Fetch the policies for the keys under a prefix. etcd has none."""
         try:
-            return cls(Client.of(transport).policy_list(real_key(prefix)).policies)
+            return cls(
+                (await send(calls.POLICY_LIST, PolicyListRequest(real_key(prefix)))).policies
+            )
         except KvError as error:
             if is_unknown_call(error):
                 return cls()
             raise
 
     @classmethod
-    def for_keys(cls, transport: Transport, keys: Sequence[bytes]) -> Policies:
+    async def for_keys(cls, send: Send, keys: Sequence[bytes]) -> Policies:
         """Fetch the policies for some keys."""
-        return cls.read(transport, common_prefix(keys))
+        return await cls.read(send, common_prefix(keys))
 
     @property
     def has_secrets(self) -> bool:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 import kvstore.types as t
-from kvstore.client.lowlevel import run
 from kvstore.client.recipes.config_view import is_unsupported
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
@@ -16,7 +15,7 @@ from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 if TYPE_CHECKING:
     from kvstore.changes.consequences import KeyChanges
-    from kvstore.client.lowlevel import Transport
+    from kvstore.changes.send import Send
 
 
 class PrefixActivity(NamedTuple):
@@ -33,10 +32,10 @@ class PrefixActivity(NamedTuple):
     file_layers: tuple[bytes, ...] = ()
 
     @classmethod
-    def read(cls, transport: Transport, prefix: bytes) -> PrefixActivity:
+    async def read(cls, send: Send, prefix: bytes) -> PrefixActivity:
         """Read what the caller may see. etcd and learners report nothing."""
         try:
-            status = run(transport.invoke(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(prefix)))
+            status = await send(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(prefix))
         except KvError as error:
             hidden = (ErrorKind.PERMISSION_DENIED, ErrorKind.NOT_SUPPORTED_FOR_LEARNER)
             if is_unsupported(error) or any(kind.matches(error) for kind in hidden):
@@ -100,14 +99,14 @@ def abort_warning(rollout: t.Rollout) -> str:
     return f"{_subject(rollout)} is {state_of(rollout)}, and a direct write of its keys aborts it"
 
 
-def write_warnings(transport: Transport, writes: KeyChanges) -> Iterator[str]:
+async def write_warnings(send: Send, writes: KeyChanges) -> AsyncIterator[str]:
     """Yield a warning for each rollout whose prefix the writes touch."""
     keys = [put.key for put in writes.puts]
     keys += [key for each in writes.deletes for key in (each.key, each.range_end) if key]
     if not keys:
         return
     request_prefix = common_prefix(keys)
-    for rollout in PrefixActivity.read(transport, request_prefix).rollouts:
+    for rollout in (await PrefixActivity.read(send, request_prefix)).rollouts:
         if any(_is_written(change, writes) for change in rollout.changes):
             yield abort_warning(rollout)
         elif not rollout.prefix or writes.touches(rollout.prefix):

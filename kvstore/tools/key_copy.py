@@ -69,7 +69,7 @@ def plan_copy(store: Store, source: bytes, target: bytes, options: CopyOptions) 
     targets = read(store, target)
     names = {key: _renamed(key, source, target) for key in sources.items}
     listed = {key: names[key] for key, it in sources.items.items() if not is_marker(key, it.value)}
-    policies = Policies.for_keys(store.transport, [source, target])
+    policies = run(Policies.for_keys(store.transport.invoke, [source, target]))
     _check(listed, targets, policies, options)
 
     changes = _writes(names, sources, targets)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from kvstore.changes.consequences import Reader, holders
 from kvstore.changes.consequences.coverage import suggested_prefix
 from kvstore.client import Client, prefix_end
+from kvstore.client.lowlevel import run
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType
@@ -73,8 +74,8 @@ def _reuse_or_clear(client: Client, name: str, permissions: list[Permission]) ->
             f"another name, or check it with 'kvstore role get {role}' and pass only --role {role}"
         )
     reader = Reader.of(client.transport)
-    labels = [f"user {escape_text(user)}" for user in holders.users_with(reader, name)]
-    labels += [holder.label for holder in holders.services_with(reader, name)]
+    labels = [f"user {escape_text(user)}" for user in run(holders.users_with(reader, name))]
+    labels += [holder.label for holder in run(holders.services_with(reader, name))]
     if labels:
         raise ToolError(
             f"nothing was created: the role {role} has the uncorrected prefix, and is in use by "

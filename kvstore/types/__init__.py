@@ -266,6 +266,7 @@ from kvstore.types.maintenance import (
     UpgradeRequest,
     UpgradeResponse,
 )
+from kvstore.types.notices import Notice, NoticeKind
 from kvstore.types.password_header import (
     NO_LOGIN_HINT,
     decode_password_header,
@@ -667,6 +668,8 @@ __all__ = [
     "MissingInstance",
     "MoveLeaderRequest",
     "MoveLeaderResponse",
+    "Notice",
+    "NoticeKind",
     "OwnPasswordRequest",
     "OwnPasswordResponse",
     "PastKey",

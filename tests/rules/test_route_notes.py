@@ -10,7 +10,7 @@ import pytest
 
 from kvstore.changes.consequences import KeyChanges, Reader, summary_of
 from kvstore.cli.keys.editor import Draft
-from kvstore.client import Client
+from kvstore.client import Client, lowlevel
 from tests.rules.callers import CHANGE_ROUTES
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -165,5 +165,5 @@ def test_added_group_gets_the_note_again(writer, db):
 @pytest.mark.usefixtures("writer")
 def test_console_summary_has_the_note_once(db):
     changes = KeyChanges.of([(KEY.encode(), CALLS.encode())])
-    summary = summary_of(Reader.of(db.transport), changes)
+    summary = lowlevel.run(summary_of(Reader.of(db.transport), changes))
     assert notes(summary) == [f"would change access: {NOTE}"]

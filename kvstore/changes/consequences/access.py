@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final
 
 from kvstore import types as t
@@ -20,26 +20,31 @@ _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
 _MISSING: Final = (ErrorKind.USER_NOT_FOUND, ErrorKind.ROLE_NOT_FOUND)
 
 
-def access_warnings(reader: Reader, action: t.Record) -> Iterator[str]:
-    """Yield the warnings about an action. Nobody loses access while authentication is disabled."""
+async def access_warnings(reader: Reader, action: t.Record) -> list[t.Notice]:
+    """Return the warnings about an action. Nobody loses access while authentication is disabled."""
+    notices = []
     if isinstance(action, t.AuthRoleGrantPermissionRequest) and action.perm is not None:
-        yield from grant_warnings(reader, action.perm)
-        yield from checked(
-            "the role's other permissions", _still_wider(reader, action.name, action.perm)
+        notices += await grant_warnings(reader, action.perm)
+        notices += await checked(
+            t.NoticeKind.NEIGHBOR,
+            "the role's other permissions",
+            _still_wider(reader, action.name, action.perm),
         )
-    yield from checked("who loses access", _warnings(reader, action))
+    return notices + await checked(
+        t.NoticeKind.ACCESS, "who loses access", _warnings(reader, action)
+    )
 
 
-def _still_wider(reader: Reader, role: str, new: t.Permission) -> Iterator[str]:
+async def _still_wider(reader: Reader, role: str, new: t.Permission) -> AsyncIterator[str]:
     """Warn if a folder is granted to a role that keeps its name as a prefix without the slash."""
     name = new.key.removesuffix(b"/")
     if (
         name == new.key
-        or role not in reader.read(t.AuthRoleListRequest(), t.AuthRoleListResponse).roles
+        or role not in (await reader.read(t.AuthRoleListRequest(), t.AuthRoleListResponse)).roles
     ):
         return
-    for old in holders.permissions_of(reader, role):
-        if old.key == name and any(grant_warnings(reader, old)):
+    for old in await holders.permissions_of(reader, role):
+        if old.key == name and await grant_warnings(reader, old):
             arguments = shlex.join([escape_text(role), "--prefix", escape_bytes(name)])
             yield (
                 f"the role keeps the wider prefix '{escape_bytes(name)}'; "
@@ -47,20 +52,21 @@ def _still_wider(reader: Reader, role: str, new: t.Permission) -> Iterator[str]:
             )
 
 
-def _warnings(reader: Reader, action: t.Record) -> Iterator[str]:
-    if not reader.read(t.AuthStatusRequest(), t.AuthStatusResponse).enabled:
+async def _warnings(reader: Reader, action: t.Record) -> AsyncIterator[str]:
+    if not (await reader.read(t.AuthStatusRequest(), t.AuthStatusResponse)).enabled:
         return
     # Like the action, this requires the root role.
-    reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)
+    await reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)
     if isinstance(action, t.AuthDisableRequest):
         yield "any client that can reach the cluster then has full access"
-        yield from _lost_rollout_rules(reader)
+        async for warning in _lost_rollout_rules(reader):
+            yield warning
         return
     labels_by_loss: dict[str, list[str]] = {}
     try:
-        replaced = _new_permissions(reader, action)
-        for holder, kept in _new_roles(reader, action, replaced):
-            for loss in _losses(reader, holder.roles, kept, replaced):
+        replaced = await _new_permissions(reader, action)
+        for holder, kept in await _new_roles(reader, action, replaced):
+            for loss in await _losses(reader, holder.roles, kept, replaced):
                 labels_by_loss.setdefault(loss, []).append(holder.label)
     except KvError as error:
         # The action reports a missing user or role itself.
@@ -70,15 +76,15 @@ def _warnings(reader: Reader, action: t.Record) -> Iterator[str]:
         yield f"{some_of(labels)} {'loses' if len(labels) == 1 else 'lose'} {loss}"
 
 
-def _lost_rollout_rules(reader: Reader) -> Iterator[str]:
-    policies = reader.read_extension(t.PolicyListRequest(), t.PolicyListResponse).policies
+async def _lost_rollout_rules(reader: Reader) -> AsyncIterator[str]:
+    policies = (await reader.read_extension(t.PolicyListRequest(), t.PolicyListResponse)).policies
     if names := [f"'{escape_bytes(each.prefix)}'" for each in policies if each.require_rollout]:
         yield f"any client can then remove or bypass the rollout requirement of {some_of(names)}"
     if names := [f"'{escape_bytes(each.prefix)}'" for each in policies if each.require_approval]:
         yield f"nobody can approve a rollout of {some_of(names)} until authentication is enabled"
 
 
-def _new_permissions(reader: Reader, action: t.Record) -> dict[str, list[t.Permission]]:
+async def _new_permissions(reader: Reader, action: t.Record) -> dict[str, list[t.Permission]]:
     """Return the new permissions of the role in which an action revokes or replaces one."""
     if isinstance(action, t.AuthRoleRevokePermissionRequest):
         role, keys, added = action.role, (action.key, action.range_end), []
@@ -86,42 +92,46 @@ def _new_permissions(reader: Reader, action: t.Record) -> dict[str, list[t.Permi
         role, keys, added = action.name, (action.perm.key, action.perm.range_end), [action.perm]
     else:
         return {}
-    before = holders.permissions_of(reader, role)
+    before = await holders.permissions_of(reader, role)
     others = [each for each in before if (each.key, each.range_end) != keys]
     return {role: [*others, *added]} if others != before else {}
 
 
-def _new_roles(
+async def _new_roles(
     reader: Reader, action: t.Record, replaced: Mapping[str, object]
 ) -> list[tuple[Holder, Sequence[str]]]:
     """Return the holders that an action concerns, each with the roles that it keeps."""
     match action:
         case t.AuthUserDeleteRequest(name) if name != ROOT:
-            return [(holders.user_holder(reader, name), [])]
+            return [(await holders.user_holder(reader, name), [])]
         case t.AuthUserRevokeRoleRequest(name, role) if (name, role) != (ROOT, ROOT):
-            return [_without(holders.user_holder(reader, name), role)]
+            return [_without(await holders.user_holder(reader, name), role)]
         case t.AuthRoleDeleteRequest(role) if role != ROOT:
-            return [_without(holder, role) for holder in _holders_of(reader, role)]
-        case t.TokenRevokeRequest(name) if token := holders.tokens(reader).get(name):
+            return [_without(holder, role) for holder in await _holders_of(reader, role)]
+        case t.TokenRevokeRequest(name) if token := (await holders.tokens(reader)).get(name):
             return [(holders.token_holder(token), [])]
         case t.IssuerDeleteRequest(name):
-            return _remapped(reader, t.TrustedIssuer(name))
+            return await _remapped(reader, t.TrustedIssuer(name))
         case t.IssuerSetRequest(issuer) if issuer is not None:
-            return _remapped(reader, issuer)
-    return [(holder, holder.roles) for role in replaced for holder in _holders_of(reader, role)]
+            return await _remapped(reader, issuer)
+    return [
+        (holder, holder.roles) for role in replaced for holder in await _holders_of(reader, role)
+    ]
 
 
-def _holders_of(reader: Reader, role: str) -> list[Holder]:
-    users = [holders.user_holder(reader, name) for name in holders.users_with(reader, role)]
-    return [*users, *holders.services_with(reader, role)]
+async def _holders_of(reader: Reader, role: str) -> list[Holder]:
+    users = [
+        await holders.user_holder(reader, name) for name in await holders.users_with(reader, role)
+    ]
+    return [*users, *await holders.services_with(reader, role)]
 
 
 def _without(holder: Holder, role: str) -> tuple[Holder, list[str]]:
     return holder, [other for other in holder.roles if other != role]
 
 
-def _remapped(reader: Reader, new: t.TrustedIssuer) -> list[tuple[Holder, Sequence[str]]]:
-    old = holders.issuers(reader).get(new.name, new)
+async def _remapped(reader: Reader, new: t.TrustedIssuer) -> list[tuple[Holder, Sequence[str]]]:
+    old = (await holders.issuers(reader)).get(new.name, new)
     kept = dict(holders.mapping_holder(new.name, mapping) for mapping in new.mappings)
     before = [holders.mapping_holder(new.name, mapping) for mapping in old.mappings]
     return [
@@ -129,7 +139,7 @@ def _remapped(reader: Reader, new: t.TrustedIssuer) -> list[tuple[Holder, Sequen
     ]
 
 
-def _losses(
+async def _losses(
     reader: Reader,
     roles: Sequence[str],
     kept_roles: Sequence[str],
@@ -143,7 +153,7 @@ def _losses(
     kept = [
         permission
         for role in kept_roles
-        for permission in replaced.get(role, holders.permissions_of(reader, role))
+        for permission in replaced.get(role, await holders.permissions_of(reader, role))
     ]
     coverage = {
         name: Coverage((each.key, each.range_end) for each in kept if _grants(each, kind))
@@ -151,7 +161,7 @@ def _losses(
     }
     losses: dict[str, None] = {}
     for role in roles:
-        for each in holders.permissions_of(reader, role):
+        for each in await holders.permissions_of(reader, role):
             kinds = [
                 name
                 for name, kind in _KINDS.items()

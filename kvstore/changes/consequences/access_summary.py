@@ -12,7 +12,7 @@ from kvstore.errors import ErrorKind
 from kvstore.util.quoting import escape_text
 
 
-def access_summary(reader: Reader, action: object) -> list[str]:
+async def access_summary(reader: Reader, action: object) -> list[str]:
     """Return lines that begin with "would"; none for an action of another kind.
 
     Raises:
@@ -20,29 +20,29 @@ def access_summary(reader: Reader, action: object) -> list[str]:
     """
     match action:
         case t.AuthUserDeleteRequest(name):
-            user = holders.user_holder(reader, name)
-            _protect_root(reader, name)
+            user = await holders.user_holder(reader, name)
+            await _protect_root(reader, name)
             return [f"would delete {user.label}, who {_has(user.roles)}"]
         case t.AuthUserRevokeRoleRequest(name, role):
-            return _role_revocation(reader, name, role)
+            return await _role_revocation(reader, name, role)
         case t.AuthRoleDeleteRequest(role):
-            holders.permissions_of(reader, role)
-            _protect_root(reader, role)
-            return _with_holders(reader, f"would delete role {escape_text(role)}", role)
+            await holders.permissions_of(reader, role)
+            await _protect_root(reader, role)
+            return await _with_holders(reader, f"would delete role {escape_text(role)}", role)
         case t.AuthRoleRevokePermissionRequest(role, key, range_end):
-            granted = holders.permissions_of(reader, role)
+            granted = await holders.permissions_of(reader, role)
             if not any((key, range_end) == (each.key, each.range_end) for each in granted):
                 raise ErrorKind.PERMISSION_NOT_GRANTED.error()
             keys = describe_range(key, range_end)
             line = f"would revoke access to {keys} from role {escape_text(role)}"
-            return _with_holders(reader, line, role)
+            return await _with_holders(reader, line, role)
         case t.TokenRevokeRequest(name):
-            token = holders.tokens(reader).get(name)
+            token = (await holders.tokens(reader)).get(name)
             if token is None:
                 raise ErrorKind.TOKEN_NOT_FOUND.error()
             return [f"would revoke token {escape_text(name)}, which {_has(token.roles)}"]
         case t.IssuerDeleteRequest(name):
-            issuer = holders.issuers(reader).get(name)
+            issuer = (await holders.issuers(reader)).get(name)
             if issuer is None:
                 raise ErrorKind.ISSUER_NOT_FOUND.error()
             mappings = [holders.mapping_holder(name, mapping) for mapping in issuer.mappings]
@@ -50,29 +50,29 @@ def access_summary(reader: Reader, action: object) -> list[str]:
     return []
 
 
-def _role_revocation(reader: Reader, name: str, role: str) -> list[str]:
+async def _role_revocation(reader: Reader, name: str, role: str) -> list[str]:
     if role == ROOT:
-        _protect_root(reader, name)
-    user = holders.user_holder(reader, name)
+        await _protect_root(reader, name)
+    user = await holders.user_holder(reader, name)
     if role not in user.roles:
         raise ErrorKind.ROLE_NOT_GRANTED.error()
     remaining = _names(other for other in user.roles if other != role) or "no role"
     return [f"would revoke role {escape_text(role)} from {user.label}, who keeps {remaining}"]
 
 
-def _with_holders(reader: Reader, line: str, role: str) -> list[str]:
-    users = holders.users_with(reader, role)
+async def _with_holders(reader: Reader, line: str, role: str) -> list[str]:
+    users = await holders.users_with(reader, role)
     have = f"{_names(users)} {'has' if len(users) == 1 else 'have'}" if users else "no user has"
-    return [f"{line}, which {have}", *_affected(holders.services_with(reader, role))]
+    return [f"{line}, which {have}", *_affected(await holders.services_with(reader, role))]
 
 
 def _affected(services: Iterable[holders.Holder]) -> list[str]:
     return [f"would affect {holder.label}" for holder in services]
 
 
-def _protect_root(reader: Reader, name: str) -> None:
+async def _protect_root(reader: Reader, name: str) -> None:
     """Reject the removal of root while authentication is enabled."""
-    if name == ROOT and reader.read(t.AuthStatusRequest(), t.AuthStatusResponse).enabled:
+    if name == ROOT and (await reader.read(t.AuthStatusRequest(), t.AuthStatusResponse)).enabled:
         raise ErrorKind.INVALID_AUTH_MANAGEMENT.error()
 
 

@@ -23,11 +23,11 @@ class Put(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     source: bytes = b""
     revision: int = 0
 
-    def resolve(self, reader: Reader) -> bytes:
+    async def resolve(self, reader: Reader) -> bytes:
         """Return the value that is written."""
         if not self.source:
             return self.value
-        return reader.values(self.source, revision=self.revision).get(self.source, b"")
+        return (await reader.values(self.source, revision=self.revision)).get(self.source, b"")
 
 
 class Delete(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -83,16 +83,22 @@ class KeyChanges(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         is_written = any(put.key.startswith(prefix) for put in self.puts)
         return is_written or any(self.deleted_under(prefix))
 
-    def under(
+    async def written(self, reader: Reader, prefix: bytes) -> dict[bytes, bytes]:
+        """Return the values that are written under a prefix."""
+        return {
+            put.key: await put.resolve(reader) for put in self.puts if put.key.startswith(prefix)
+        }
+
+    async def under(
         self, reader: Reader, prefix: bytes
     ) -> dict[bytes, tuple[bytes | None, bytes | None]]:
         """Return the old and new value of each key that changes under a prefix; None if absent."""
-        written = {put.key: put.resolve(reader) for put in self.puts if put.key.startswith(prefix)}
+        written = await self.written(reader, prefix)
         ranges = sorted(self.deleted_under(prefix))
         bounds = [*ranges, *((key, key + b"\0") for key in written)]
         if not bounds:
             return {}
-        stored = reader.values(min(low for low, _ in bounds), max(high for _, high in bounds))
+        stored = await reader.values(min(low for low, _ in bounds), max(high for _, high in bounds))
         changed: dict[bytes, tuple[bytes | None, bytes | None]] = {}
         position = 0
         for key, value in stored.items():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
@@ -16,17 +16,21 @@ CERTIFICATE_STAYS_VALID: Final = (
 )
 
 
-def cluster_warnings(
+async def cluster_warnings(
     reader: Reader, action: t.MemberRemoveRequest | t.AlarmRequest
-) -> Iterator[str]:
-    """Yield the warnings about a member's removal, or about clearing an active alarm."""
+) -> list[t.Notice]:
+    """Return the warnings about a member's removal, or about clearing an active alarm."""
     if isinstance(action, t.AlarmRequest):
-        return checked("whether the alarm's cause is fixed", _disarming(reader, action))
-    return checked("how this affects the quorum", _removal(reader, action.ID))
+        return await checked(
+            t.NoticeKind.CLUSTER, "whether the alarm's cause is fixed", _disarming(reader, action)
+        )
+    return await checked(
+        t.NoticeKind.CLUSTER, "how this affects the quorum", _removal(reader, action.ID)
+    )
 
 
-def _removal(reader: Reader, member_id: int) -> Iterator[str]:
-    members = reader.read(t.MemberListRequest(), t.MemberListResponse).members
+async def _removal(reader: Reader, member_id: int) -> AsyncIterator[str]:
+    members = (await reader.read(t.MemberListRequest(), t.MemberListResponse)).members
     voters = [member.ID for member in members if not member.isLearner]
     remaining = len(voters) - 1
     # An even number of voters tolerates as many failures as one fewer.
@@ -39,13 +43,13 @@ def _removal(reader: Reader, member_id: int) -> Iterator[str]:
         yield CERTIFICATE_STAYS_VALID
 
 
-def _disarming(reader: Reader, alarm: t.AlarmRequest) -> Iterator[str]:
+async def _disarming(reader: Reader, alarm: t.AlarmRequest) -> AsyncIterator[str]:
     if alarm.alarm == t.AlarmType.CORRUPT:
         yield (
             f"clearing CORRUPT does not repair member {alarm.memberID:x}: unless it was replaced, "
             "clients may read wrong data from it"
         )
     elif alarm.alarm == t.AlarmType.NOSPACE:
-        status = reader.read(t.StatusRequest(), t.StatusResponse)
+        status = await reader.read(t.StatusRequest(), t.StatusResponse)
         if 0 < status.dbSizeQuota <= status.dbSize:
             yield "the store still exceeds its quota, so NOSPACE will be raised again"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
@@ -18,24 +18,27 @@ SAMPLE_KEYS: Final = 100
 _QUESTION: Final = "which keys the prefix covers"
 
 
-def deletion_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    """Yield a warning for each deletion of a folder that also deletes its neighbors."""
+async def deletion_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
+    """Return a warning for each deletion of a folder that also deletes its neighbors."""
+    notices = []
     for each in changes.deletes:
         warnings = _neighbors(reader, each.key, each.range_end, needs_folder=True)
-        yield from checked(_QUESTION, warnings)
+        notices += await checked(t.NoticeKind.NEIGHBOR, _QUESTION, warnings)
+    return notices
 
 
-def grant_warnings(reader: Reader, permission: t.Permission) -> Iterator[str]:
-    """Yield the warnings about a permission's keys. Its folder need not exist yet."""
+async def grant_warnings(reader: Reader, permission: t.Permission) -> list[t.Notice]:
+    """Return the warnings about a permission's keys. Its folder need not exist yet."""
     key, end = permission.key, permission.range_end
     if b"*" in key:
         prefix = escape_bytes(suggested_prefix(key))
-        yield (
+        text = (
             f"the * in '{escape_bytes(key)}' is not a wildcard, and matches only a literal *; "
             f"to cover all keys under '{prefix}', grant that prefix"
         )
-    else:
-        yield from checked(_QUESTION, _neighbors(reader, key, end, needs_folder=False))
+        return [t.Notice.warning(t.NoticeKind.WILDCARD, text)]
+    warnings = _neighbors(reader, key, end, needs_folder=False)
+    return await checked(t.NoticeKind.NEIGHBOR, _QUESTION, warnings)
 
 
 def suggested_prefix(key: bytes) -> bytes:
@@ -43,17 +46,20 @@ def suggested_prefix(key: bytes) -> bytes:
     return completed_prefix(key.partition(b"*")[0])
 
 
-def _neighbors(reader: Reader, prefix: bytes, end: bytes, *, needs_folder: bool) -> Iterator[str]:
+async def _neighbors(
+    reader: Reader, prefix: bytes, end: bytes, *, needs_folder: bool
+) -> AsyncIterator[str]:
     folder = completed_prefix(prefix)
     if not end or folder == prefix or end != prefix_end(prefix):
         return
-    keys = _keys(reader, folder, prefix_end(folder), 1)
+    keys = await _keys(reader, folder, prefix_end(folder), 1)
     if keys or not needs_folder:
-        keys += _keys(reader, prefix, folder, SAMPLE_KEYS)
-        keys += _keys(reader, prefix_end(folder), end, SAMPLE_KEYS)
-        yield from neighbor_warnings(prefix, keys)
+        keys += await _keys(reader, prefix, folder, SAMPLE_KEYS)
+        keys += await _keys(reader, prefix_end(folder), end, SAMPLE_KEYS)
+        for warning in neighbor_warnings(prefix, keys):
+            yield warning
 
 
-def _keys(reader: Reader, start: bytes, end: bytes, limit: int) -> list[bytes]:
+async def _keys(reader: Reader, start: bytes, end: bytes, limit: int) -> list[bytes]:
     request = t.RangeRequest(start, end, limit, keys_only=True)
-    return [pair.key for pair in reader.read(request, t.RangeResponse).kvs]
+    return [pair.key for pair in (await reader.read(request, t.RangeResponse)).kvs]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from typing import Final, TypeAlias, TypeVar
 
 from kvstore import types as t
@@ -10,15 +10,12 @@ from kvstore.changes.consequences.auth_services import auth_service_plan, auth_s
 from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.reader import KEYS_MAX, Reader, checked
 from kvstore.client import Item, KvError, prefix_end
-from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.errors import ErrorKind
 from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.gateway.auth.headers import is_claim_header
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
-from kvstore.gateway.config import older_gateways
 from kvstore.gateway.config.document_types import GATEWAY, READERS, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value, search_history
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
@@ -39,89 +36,96 @@ from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_n
 D = TypeVar("D")
 _Credential: TypeAlias = tuple[str, object]
 
+_KIND: Final = t.NoticeKind.GATEWAY
 _TOKEN_SUBJECT: Final = "token subject"  # noqa: S105 - a label
 _STREAMS_STAY: Final = "WebSockets and streams that are already open stay open"
 
 
-def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    """Yield the warnings about changing keys under ``gateway/``."""
+async def document_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
+    """Return the warnings about changing keys under ``gateway/``."""
     conflicts = ", or whether the routes conflict with others" if changes.puts else ""
+    notices = []
     for question, warnings, needs in (
         (f"whether this exposes a service{conflicts}", _route_warnings, ROUTES),
         ("how this affects auth services", _auth_service_warnings, f"{ISSUERS} and {ROUTES}"),
         ("whether the auth services have instances", _unavailable_auth_services, SERVICES.decode()),
         ("whether the routes have instances", _instance_warnings, SERVICES.decode()),
-        ("whether all gateways support these fields", _older_gateway_warnings, GATEWAYS),
         ("whether the routes read claim headers", _unverified_claims, ROUTES),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
-        ("whether the documents are valid", _invalid_documents, "them"),
     ):
-        yield from checked(question, map(escape_text, warnings(reader, changes)), needs)
+        notices += await checked(_KIND, question, warnings(reader, changes), needs)
+    question, invalid = "whether the documents are valid", _invalid_documents(reader, changes)
+    notices += await checked(t.NoticeKind.INVALID_DOCUMENT, question, invalid, "them")
+    return [t.Notice(each.level, each.kind, escape_text(each.text)) for each in notices]
 
 
-def route_notes(reader: Reader, changes: KeyChanges) -> list[str]:
+async def route_notes(reader: Reader, changes: KeyChanges) -> list[str]:
     """Return the notes about ``by_name`` routes that newly open a protected path.
 
     Raises:
         KvError: The routes cannot be read.
     """
-    if not changes.under(reader, ROUTES.encode()):
+    if not await changes.under(reader, ROUTES.encode()):
         return []
     try:
-        return _reach_report(reader, changes).notes()
+        return (await _reach_report(reader, changes)).notes()
     except KvError as error:
         if not ErrorKind.PERMISSION_DENIED.matches(error):
             raise
-    before, after, changed = _own_routes(reader, changes)
+    before, after, changed = await _own_routes(reader, changes)
     return list(second_audience_notes(after, changed, before))
 
 
-def route_plan(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def route_plan(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     """Yield the intended effect of each changed route and auth service.
 
     Raises:
         KvError: The routes cannot be read.
     """
-    if changes.under(reader, ROUTES.encode()):
-        yield from map(escape_text, _reach_report(reader, changes).plan())
-    if _writes_auth_service(reader, changes):
-        yield from map(escape_text, auth_service_plan(*_tables(reader, changes)))
+    if await changes.under(reader, ROUTES.encode()):
+        for warning in map(escape_text, (await _reach_report(reader, changes)).plan()):
+            yield warning
+    if await _writes_auth_service(reader, changes):
+        for warning in map(escape_text, auth_service_plan(*await _tables(reader, changes))):
+            yield warning
 
 
-def compaction_warnings(reader: Reader, revision: int) -> Iterator[str]:
-    """Yield a warning for each invalid document whose last valid version a compaction discards."""
+async def compaction_warnings(reader: Reader, revision: int) -> list[t.Notice]:
+    """Return a warning for each invalid document whose last valid version a compaction discards."""
 
-    def warnings() -> Iterator[str]:
+    async def warnings() -> AsyncIterator[str]:
         history = _History(reader)
         for prefix in READERS:
-            for key, value in reader.under(prefix.encode()).items():
+            for key, value in (await reader.under(prefix.encode())).items():
                 if not validation_error(key, value):
                     continue
-                valid = run(search_history(history, key))
+                valid = await search_history(history, key)
                 if (
                     valid is None
                     or validation_error(key, valid.value)
                     or valid.revision >= revision
                 ):
                     continue
-                if reader.values(key, revision=revision).get(key) != valid.value:
+                if (await reader.values(key, revision=revision)).get(key) != valid.value:
                     yield (
                         f"this discards the last valid version of {escape_bytes(key)}: gateways "
                         "that start later reject the requests that depend on it; fix it first"
                     )
 
-    return checked("whether gateways need this history", warnings(), GATEWAY)
+    return await checked(_KIND, "whether gateways need this history", warnings(), GATEWAY)
 
 
-def routing_table(reader: Reader) -> RoutingTable:
+async def routing_table(reader: Reader) -> RoutingTable:
     """Return the routes that gateways have in effect."""
-    return reader.once(_build_table)
+    return await reader.once(_build_table)
 
 
-def _build_table(reader: Reader) -> RoutingTable:
-    stored = reader.under(ROUTES.encode())
-    return build_table({key: _valid(reader, key, value) or value for key, value in stored.items()})
+async def _build_table(reader: Reader) -> RoutingTable:
+    stored = await reader.under(ROUTES.encode())
+    return build_table(
+        {key: await _valid(reader, key, value) or value for key, value in stored.items()}
+    )
 
 
 class _History:
@@ -132,155 +136,165 @@ class _History:
 
     async def get(self, key: bytes, *, revision: int) -> Item | None:
         """Return a key's item at a revision; 0 means the latest."""
-        pairs = self._reader.read(t.RangeRequest(key, revision=revision), t.RangeResponse).kvs
+        pairs = (
+            await self._reader.read(t.RangeRequest(key, revision=revision), t.RangeResponse)
+        ).kvs
         return item_of(pairs[0]) if pairs else None
 
 
-def _valid(reader: Reader, key: bytes, stored: bytes) -> bytes | None:
+async def _valid(reader: Reader, key: bytes, stored: bytes) -> bytes | None:
     """Return the version of a stored document that is in effect, or None if it has none."""
-    return run(last_valid_value(_History(reader), key)) if validation_error(key, stored) else stored
+    if validation_error(key, stored):
+        return await last_valid_value(_History(reader), key)
+    return stored
 
 
 def _name(key: bytes, prefix: str) -> str:
     return key.decode(errors="replace").removeprefix(prefix)
 
 
-def _documents(
+async def _documents(
     reader: Reader, changes: KeyChanges, prefix: str, parse: Callable[[str, bytes], D]
 ) -> tuple[dict[str, D], dict[str, D | None]]:
     """Return the documents that stop being in effect, and the new ones (None if deleted)."""
     before: dict[str, D] = {}
     after: dict[str, D | None] = {}
-    for key, (old, new) in changes.under(reader, prefix.encode()).items():
+    for key, (old, new) in (await changes.under(reader, prefix.encode())).items():
         if new is not None and validation_error(key, new):
             continue
         name = _name(key, prefix)
         after[name] = None if new is None else parse(name, new)
-        if old is not None and (valid := _valid(reader, key, old)) is not None:
+        if old is not None and (valid := await _valid(reader, key, old)) is not None:
             before[name] = parse(name, valid)
     return before, after
 
 
-def _invalid_documents(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     for put in changes.puts:
         is_document = put.key.decode(errors="replace").startswith(tuple(READERS))
-        if is_document and (problem := validation_error(put.key, put.resolve(reader))):
+        if is_document and (problem := validation_error(put.key, await put.resolve(reader))):
             yield f"gateways keep the last valid version, if any, of an invalid document: {problem}"
 
 
-def _route_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _route_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     puts = [put for put in changes.puts if put.key.startswith(ROUTES.encode())]
-    if not (changes.under(reader, ROUTES.encode()) or puts):
+    if not (await changes.under(reader, ROUTES.encode()) or puts):
         return
     written = {_name(put.key, ROUTES) for put in puts}
     try:
-        report = _reach_report(reader, changes)
+        report = await _reach_report(reader, changes)
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
-            before, after, changed = _own_routes(reader, changes)
+            before, after, changed = await _own_routes(reader, changes)
             conflicts = (
                 *unused_routes(after, written, before),
                 *bypassing_routes(after, changed, before),
             )
-            yield from (each.message for each in conflicts)
+            for conflict in conflicts:
+                yield conflict.message
         raise
-    yield from report.warnings(written)
+    for warning in report.warnings(written):
+        yield warning
 
 
-def _own_routes(reader: Reader, changes: KeyChanges) -> tuple[Prober, Prober, list[str]]:
+async def _own_routes(reader: Reader, changes: KeyChanges) -> tuple[Prober, Prober, list[str]]:
     """Return the written routes before and after a change, and the names of those that differ.
 
     A team that may not read all routes still learns of conflicts among these.
     """
-    changed = changes.under(reader, ROUTES.encode())
+    changed = await changes.under(reader, ROUTES.encode())
     puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
-    table = build_table({put.key: put.resolve(reader) for put in puts if put.key not in changed})
-    earlier, routes = _documents(reader, changes, ROUTES, read_route)
+    table = build_table(
+        {put.key: await put.resolve(reader) for put in puts if put.key not in changed}
+    )
+    earlier, routes = await _documents(reader, changes, ROUTES, read_route)
     return Prober(table.with_routes(earlier)), Prober(table.with_routes(routes)), list(routes)
 
 
-def _reach_report(reader: Reader, changes: KeyChanges) -> ReachReport:
-    reports = reader.once(_new_report_cache)
-    key = tuple(changes.under(reader, ROUTES.encode()).items())
+async def _reach_report(reader: Reader, changes: KeyChanges) -> ReachReport:
+    reports = await reader.once(_new_report_cache)
+    key = tuple((await changes.under(reader, ROUTES.encode())).items())
     if key not in reports:
-        routes = _documents(reader, changes, ROUTES, read_route)[1]
-        table = routing_table(reader)
+        routes = (await _documents(reader, changes, ROUTES, read_route))[1]
+        table = await routing_table(reader)
         try:
-            table = table.with_auth_services(_auth_services(reader, changes)[1])
+            table = table.with_auth_services((await _auth_services(reader, changes))[1])
         except KvError as error:
             # The report is still true without the names of auth services.
             if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
-        reports[key] = ReachReport(table, routes, _registered_services(reader))
+        reports[key] = ReachReport(table, routes, await _registered_services(reader))
     return reports[key]
 
 
-def _auth_services(
+async def _auth_services(
     reader: Reader, changes: KeyChanges
 ) -> tuple[list[AuthService], list[AuthService]]:
     """Return all auth services before and after a change."""
-    stored = reader.under(ISSUERS.encode()).items()
-    before = valid_auth_services({key: _valid(reader, key, it) or it for key, it in stored})
-    changed = _documents(reader, changes, ISSUERS, read_issuer)[1]
+    stored = (await reader.under(ISSUERS.encode())).items()
+    before = valid_auth_services({key: await _valid(reader, key, it) or it for key, it in stored})
+    changed = (await _documents(reader, changes, ISSUERS, read_issuer))[1]
     after = [each for each in before if each.name not in changed]
     return before, after + [each for each in changed.values() if isinstance(each, AuthService)]
 
 
-def _tables(reader: Reader, changes: KeyChanges) -> tuple[RoutingTable, RoutingTable]:
+async def _tables(reader: Reader, changes: KeyChanges) -> tuple[RoutingTable, RoutingTable]:
     """Return the routes and auth services before and after a change."""
-    before, after = _auth_services(reader, changes)
-    table, routes = routing_table(reader), _documents(reader, changes, ROUTES, read_route)[1]
+    before, after = await _auth_services(reader, changes)
+    table, routes = (
+        await routing_table(reader),
+        (await _documents(reader, changes, ROUTES, read_route))[1],
+    )
     return table.with_auth_services(before), table.with_routes(routes).with_auth_services(after)
 
 
-def _writes_auth_service(reader: Reader, changes: KeyChanges) -> bool:
-    puts = (put for put in changes.puts if put.key.startswith(ISSUERS.encode()))
-    return bool(valid_auth_services({put.key: put.resolve(reader) for put in puts}))
+async def _writes_auth_service(reader: Reader, changes: KeyChanges) -> bool:
+    return bool(valid_auth_services(await changes.written(reader, ISSUERS.encode())))
 
 
-def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     if not (changes.touches(ROUTES.encode()) or changes.touches(ISSUERS.encode())):
         return
     try:
-        is_used = any(_auth_services(reader, changes))
+        is_used = any(await _auth_services(reader, changes))
     except KvError as error:
         # A team that may not read issuers gets a warning only if it writes a route with groups.
-        puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
-        routes = changed_routes({put.key: put.resolve(reader) for put in puts})[0].values()
+        routes = changed_routes(await changes.written(reader, ROUTES.encode()))[0].values()
         has_groups = any(it and it.policy.rules and it.policy.rules.groups for it in routes)
-        is_relevant = has_groups or _writes_auth_service(reader, changes)
+        is_relevant = has_groups or await _writes_auth_service(reader, changes)
         if is_relevant or not ErrorKind.PERMISSION_DENIED.matches(error):
             raise
         return
     if is_used:
-        yield from auth_service_warnings(*_tables(reader, changes))
+        for warning in auth_service_warnings(*await _tables(reader, changes)):
+            yield warning
 
 
-def _unavailable_auth_services(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    if not _writes_auth_service(reader, changes):
+async def _unavailable_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    if not await _writes_auth_service(reader, changes):
         return
-    before, after = _documents(reader, changes, ISSUERS, read_issuer)
+    before, after = await _documents(reader, changes, ISSUERS, read_issuer)
     for name, new in after.items():
         old = before.get(name)
         if not isinstance(new, AuthService) or (
             isinstance(old, AuthService) and old.service == new.service
         ):
             continue
-        services = _instances(reader, changes, [new.service])
+        services = await _instances(reader, changes, [new.service])
         if not services.instances(new.service):
             reason = unavailable_error(services, [RouteTarget(new.service)]).detail
             yield f"auth service {name} has no instance, so its routes respond with 503. {reason}"
 
 
-def _new_report_cache(_: Reader) -> dict[object, ReachReport]:
+async def _new_report_cache(_: Reader) -> dict[object, ReachReport]:
     return {}
 
 
-def _registered_services(reader: Reader) -> set[str] | None:
+async def _registered_services(reader: Reader) -> set[str] | None:
     """Return the names under ``services/``, or None if they cannot all be read."""
     request = t.RangeRequest(SERVICES, prefix_end(SERVICES), KEYS_MAX, keys_only=True)
     try:
-        page = reader.read(request, t.RangeResponse)
+        page = await reader.read(request, t.RangeResponse)
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
             return None
@@ -289,34 +303,36 @@ def _registered_services(reader: Reader) -> set[str] | None:
     return None if page.more else names - {""}
 
 
-def _written_routes(
+async def _written_routes(
     reader: Reader, changes: KeyChanges
-) -> Iterator[tuple[GatewayRoute | None, GatewayRoute]]:
+) -> AsyncIterator[tuple[GatewayRoute | None, GatewayRoute]]:
     """Yield the version in effect, if any, and the new version of each changed route."""
     if any(put.key.startswith(ROUTES.encode()) for put in changes.puts):
-        before, after = _documents(reader, changes, ROUTES, read_route)
-        yield from ((before.get(name), route) for name, route in after.items() if route)
+        before, after = await _documents(reader, changes, ROUTES, read_route)
+        for name, route in after.items():
+            if route:
+                yield before.get(name), route
 
 
-def _instances(reader: Reader, changes: KeyChanges, services: Iterable[str]) -> KnownServices:
+async def _instances(reader: Reader, changes: KeyChanges, services: Iterable[str]) -> KnownServices:
     """Return the instances that some services have after a change."""
     stored: dict[bytes, bytes | None] = {}
     for service in sorted(services):
         prefix = b"%b%b/" % (SERVICES, service.encode())
-        stored |= reader.under(prefix)
-        stored |= {key: new for key, (_, new) in changes.under(reader, prefix).items()}
+        stored |= await reader.under(prefix)
+        stored |= {key: new for key, (_, new) in (await changes.under(reader, prefix)).items()}
     return build_table({key: it for key, it in stored.items() if it is not None}).services
 
 
-def _instance_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _instance_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     unavailable: dict[str, list[str]] = {}
     unlimited = []
-    for old, route in _written_routes(reader, changes):
+    async for old, route in _written_routes(reader, changes):
         has_new_targets = old is None or old.targets != route.targets
         has_new_timeouts = _needs_total(route) and (has_new_targets or not _needs_total(old))
         if not (has_new_targets or has_new_timeouts):
             continue
-        services = _instances(reader, changes, route.services)
+        services = await _instances(reader, changes, route.services)
         if has_new_targets and not has_instance(services, route.targets):
             reason = unavailable_error(services, route.targets).detail
             unavailable.setdefault(reason, []).append(route.name)
@@ -341,16 +357,14 @@ def _needs_total(route: GatewayRoute | None) -> bool:
     return is_set and timeouts.total is None
 
 
-def _unverified_claims(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    # Such routes were valid before 0.9.0 reserved the prefix, so they cannot be rejected.
-    puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
-    routes = changed_routes({put.key: put.resolve(reader) for put in puts})[0]
+async def _unverified_claims(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    # Routes that were stored before 0.9.0 reserved the prefix must stay valid.
+    routes = changed_routes(await changes.written(reader, ROUTES.encode()))[0]
     for route in filter(None, routes.values()):
         headers = set(filter(is_claim_header, route.headers_read))
         if headers:
-            for old in changed_routes(_stored(reader, [(ROUTES + route.name).encode()]))[
-                0
-            ].values():
+            stored = await reader.values((ROUTES + route.name).encode())
+            for old in changed_routes(stored)[0].values():
                 headers -= old.headers_read if old else set()
         for header in sorted(headers):
             yield (
@@ -359,33 +373,8 @@ def _unverified_claims(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             )
 
 
-def _stored(reader: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
-    """Return the current values of some keys."""
-    return {key: value for each in keys for key, value in reader.values(each).items()}
-
-
-def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    # Only the new values are read at first, so that other writes need no further permission.
-    prefixes = ROUTES.encode(), ISSUERS.encode()
-    puts = (put for put in changes.puts if put.key.startswith(prefixes))
-    documents = {put.key: put.resolve(reader) for put in puts}
-    fields = older_gateways.new_fields(documents)
-    if not fields:
-        return
-    records = reader.under(GATEWAYS.encode()).items()
-    parsed = (Gateway.of(item_of(t.KeyValue(key, value=value))) for key, value in records)
-    running = [each for each in parsed if each is not None]
-    yield from older_gateways.rejection_warnings(documents, running)
-    if not running:
-        earlier = older_gateways.new_fields(_stored(reader, documents))
-        for field, names in fields.items():
-            if added := [name for name in names if name not in earlier.get(field, ())]:
-                effect = field.rejection_effect(added)
-                yield f"no gateway is running; if you start any older than {field.since}, {effect}"
-
-
-def _consumer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    before, after = _documents(reader, changes, CONSUMERS, read_consumer)
+async def _consumer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
+    before, after = await _documents(reader, changes, CONSUMERS, read_consumer)
     owners = {each: new for new in after.values() if new for each in _credentials(new)}
     for name, old in before.items():
         action = f"{'changing' if after[name] else 'deleting'} consumer {name}"
@@ -403,7 +392,8 @@ def _consumer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         new = after[name] or next(heirs, None)
         if new is None or new.consumer != old.consumer:
             question = f"which routes allow consumer {name}"
-            yield from checked(question, _lost_routes(reader, old, new), ROUTES)
+            for notice in await checked(_KIND, question, _lost_routes(reader, old, new), ROUTES):
+                yield notice
 
 
 def _credentials(document: ConsumerDocument) -> list[_Credential]:
@@ -415,12 +405,12 @@ def _credentials(document: ConsumerDocument) -> list[_Credential]:
     ]
 
 
-def _lost_routes(
+async def _lost_routes(
     reader: Reader, old: ConsumerDocument, new: ConsumerDocument | None
-) -> Iterator[str]:
+) -> AsyncIterator[str]:
     lost = [
         name
-        for name, route in routing_table(reader).routes.by_name.items()
+        for name, route in (await routing_table(reader)).routes.by_name.items()
         if (rules := route.policy.rules)
         and rules.allow(old.consumer.name, old.consumer.groups)
         and not (new and rules.allow(new.consumer.name, new.consumer.groups))
@@ -429,8 +419,8 @@ def _lost_routes(
         yield f"consumer {old.consumer.name} loses access to {noun_with_names('route', lost)}"
 
 
-def _issuer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    before, after = _documents(reader, changes, ISSUERS, read_issuer)
+async def _issuer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
+    before, after = await _documents(reader, changes, ISSUERS, read_issuer)
     trusted = {new.issuer for new in after.values() if isinstance(new, Issuer)}
     for name, old in before.items():
         action = f"{'changing' if after[name] else 'deleting'} issuer {name}"
@@ -438,8 +428,11 @@ def _issuer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             yield f"{action} revokes the tokens that it accepts from {old.issuer}; {_STREAMS_STAY}"
         if after[name] is None:
             question = f"which consumers and routes refer to issuer {name}"
-            yield from checked(question, _references(reader, name), f"{CONSUMERS} and {ROUTES}")
-    for key, (stored, written) in changes.under(reader, ISSUERS.encode()).items():
+            for notice in await checked(
+                _KIND, question, _references(reader, name), f"{CONSUMERS} and {ROUTES}"
+            ):
+                yield notice
+    for key, (stored, written) in (await changes.under(reader, ISSUERS.encode())).items():
         name = _name(key, ISSUERS)
         if (
             stored
@@ -454,10 +447,10 @@ def _issuer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             )
 
 
-def _references(reader: Reader, issuer: str) -> Iterator[str]:
+async def _references(reader: Reader, issuer: str) -> AsyncIterator[str]:
     consumers = [
         name
-        for name, document in reader.once(_consumers).items()
+        for name, document in (await reader.once(_consumers)).items()
         if any(source == issuer for source, _ in document.tokens)
     ]
     if consumers:
@@ -465,7 +458,7 @@ def _references(reader: Reader, issuer: str) -> Iterator[str]:
         yield f"the tokens of issuer {issuer} no longer identify {named}"
     routes = [
         name
-        for name, route in routing_table(reader).routes.by_name.items()
+        for name, route in (await routing_table(reader)).routes.by_name.items()
         if route.policy.rules
         and any(each.startswith(f"{issuer}:") for each in route.policy.rules.consumers)
     ]
@@ -473,9 +466,9 @@ def _references(reader: Reader, issuer: str) -> Iterator[str]:
         yield f"the subjects of issuer {issuer} lose access to {noun_with_names('route', routes)}"
 
 
-def _consumers(reader: Reader) -> Mapping[str, ConsumerDocument]:
+async def _consumers(reader: Reader) -> Mapping[str, ConsumerDocument]:
     return {
         _name(key, CONSUMERS): read_consumer(_name(key, CONSUMERS), valid)
-        for key, value in reader.under(CONSUMERS.encode()).items()
-        if (valid := _valid(reader, key, value)) is not None
+        for key, value in (await reader.under(CONSUMERS.encode())).items()
+        if (valid := await _valid(reader, key, value)) is not None
     }

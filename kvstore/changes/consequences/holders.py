@@ -16,35 +16,35 @@ class Holder(NamedTuple):
     roles: list[str]
 
 
-def user_holder(reader: Reader, name: str) -> Holder:
+async def user_holder(reader: Reader, name: str) -> Holder:
     """Return a user."""
-    roles = reader.read(t.AuthUserGetRequest(name), t.AuthUserGetResponse).roles
+    roles = (await reader.read(t.AuthUserGetRequest(name), t.AuthUserGetResponse)).roles
     return Holder(f"user {escape_text(name)}", roles)
 
 
-def users_with(reader: Reader, role: str) -> list[str]:
+async def users_with(reader: Reader, role: str) -> list[str]:
     """Return the names of the users who have a role."""
-    users = reader.read(t.AuthUserListRequest(), t.AuthUserListResponse).users
-    return [name for name in users if role in user_holder(reader, name).roles]
+    users = (await reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)).users
+    return [name for name in users if role in (await user_holder(reader, name)).roles]
 
 
-def services_with(reader: Reader, role: str) -> list[Holder]:
+async def services_with(reader: Reader, role: str) -> list[Holder]:
     """Return the tokens and issuer mappings that have a role."""
-    holders = [token_holder(token) for token in tokens(reader).values()]
-    for issuer in issuers(reader).values():
+    holders = [token_holder(token) for token in (await tokens(reader)).values()]
+    for issuer in (await issuers(reader)).values():
         holders += [mapping_holder(issuer.name, mapping) for mapping in issuer.mappings]
     return [holder for holder in holders if role in holder.roles]
 
 
-def tokens(reader: Reader) -> dict[str, t.TokenInfo]:
+async def tokens(reader: Reader) -> dict[str, t.TokenInfo]:
     """Return the service tokens by name."""
-    response = reader.read_extension(t.TokenListRequest(), t.TokenListResponse)
+    response = await reader.read_extension(t.TokenListRequest(), t.TokenListResponse)
     return {token.name: token for token in response.tokens}
 
 
-def issuers(reader: Reader) -> dict[str, t.TrustedIssuer]:
+async def issuers(reader: Reader) -> dict[str, t.TrustedIssuer]:
     """Return the trusted issuers by name."""
-    response = reader.read_extension(t.IssuerListRequest(), t.IssuerListResponse)
+    response = await reader.read_extension(t.IssuerListRequest(), t.IssuerListResponse)
     return {issuer.name: issuer for issuer in response.issuers}
 
 
@@ -61,6 +61,6 @@ def mapping_holder(issuer: str, mapping: t.RoleMapping) -> Holder:
     return Holder(escape_text(label), mapping.roles)
 
 
-def permissions_of(reader: Reader, role: str) -> list[t.Permission]:
+async def permissions_of(reader: Reader, role: str) -> list[t.Permission]:
     """Return a role's permissions."""
-    return reader.read(t.AuthRoleGetRequest(role), t.AuthRoleGetResponse).perm
+    return (await reader.read(t.AuthRoleGetRequest(role), t.AuthRoleGetResponse)).perm

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Final
 
 from kvstore import types as t
@@ -15,6 +15,7 @@ from kvstore.changes.permissions import BATCH_MAX
 from kvstore.changes.policies import Policies
 from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.keys import is_lock_key
+from kvstore.types import NoticeKind
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.private_keys import contains_private_key
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
@@ -26,80 +27,89 @@ _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
 """Only a key with such a name can be a lock, so other deletions need no read."""
 
 
-def key_warnings(
+async def key_warnings(
     reader: Reader, changes: KeyChanges, *, with_readers: bool = True
-) -> Iterator[str]:
-    """Yield the warnings about changing keys. Writing ordinary keys needs no request."""
-    yield from _subsystem_warnings(reader, changes)
-    yield from deletion_warnings(reader, changes)
-    yield from checked("which rules the keys lose", _lost_rules(reader, changes), "the policies")
-    yield from checked(
-        "whether a private key is secret", _private_keys(reader, changes), "the policies"
+) -> list[t.Notice]:
+    """Return the warnings about changing keys. Writing ordinary keys needs no request."""
+    notices = await _subsystem_warnings(reader, changes) + await deletion_warnings(reader, changes)
+    for kind, question, check, needs in (
+        (NoticeKind.LOST_RULE, "which rules the keys lose", _lost_rules, "the policies"),
+        (NoticeKind.UNMASKED, "whether a private key is secret", _private_keys, "the policies"),
+        (NoticeKind.REQUIRED_KEY, "whether this deletes a required key", _missing, ""),
+        (NoticeKind.READER, "whether this breaks a reader", _broken_readers, ""),
+        (NoticeKind.LOCK, "whether this releases a lock", _deleted_locks, "the key"),
+        (NoticeKind.RESERVED, "whether this deletes rollouts", _reserved, t.SYSTEM_PREFIX.decode()),
+    ):
+        if with_readers or kind != NoticeKind.READER:
+            notices += await checked(kind, question, check(reader, changes), needs)
+    return notices
+
+
+async def lease_warnings(reader: Reader, lease_id: int) -> list[t.Notice]:
+    """Return the warnings about deleting the keys of a lease."""
+    warnings = _revoked(reader, lease_id)
+    return await checked(
+        NoticeKind.LOCK, "which keys this deletes", warnings, "the keys of the lease"
     )
-    yield from checked("whether this deletes a required key", _missing(reader, changes))
-    if with_readers:
-        yield from checked("whether this breaks a reader", _broken_readers(reader, changes))
-    yield from checked("whether this releases a lock", _deleted_locks(reader, changes), "the key")
-    yield from checked(
-        "whether this deletes rollouts", _reserved(reader, changes), t.SYSTEM_PREFIX.decode()
-    )
 
 
-def lease_warnings(reader: Reader, lease_id: int) -> Iterator[str]:
-    """Yield the warnings about deleting the keys of a lease."""
-
-    def warnings() -> Iterator[str]:
-        keys = leased_keys(reader, lease_id)
-        yield from _subsystem_warnings(reader, KeyChanges.of((key, None) for key in keys))
-        yield from _released([key for key in keys if _is_lock(key, lease_id)])
-
-    return checked("which keys this deletes", warnings(), "the keys of the lease")
+async def _revoked(reader: Reader, lease_id: int) -> AsyncIterator[str | t.Notice]:
+    keys = await leased_keys(reader, lease_id)
+    for notice in await _subsystem_warnings(reader, KeyChanges.of((key, None) for key in keys)):
+        yield notice
+    for warning in _released([key for key in keys if _is_lock(key, lease_id)]):
+        yield warning
 
 
-def leased_keys(reader: Reader, lease_id: int) -> list[bytes]:
+async def leased_keys(reader: Reader, lease_id: int) -> list[bytes]:
     """Return the keys that revoking a lease deletes."""
     request = t.LeaseTimeToLiveRequest(lease_id, keys=True)
-    return sorted(reader.read(request, t.LeaseTimeToLiveResponse).keys)
+    return sorted((await reader.read(request, t.LeaseTimeToLiveResponse)).keys)
 
 
-def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
+    notices = []
     # The gateway's parsers are slow to import.
     if changes.touches(_GATEWAY):
         from kvstore.changes.consequences.gateway import document_warnings
 
-        yield from document_warnings(reader, changes)
+        notices += await document_warnings(reader, changes)
     if changes.touches(_SERVICES):
         from kvstore.changes.consequences.services import instance_warnings
 
-        yield from instance_warnings(reader, changes)
+        notices += await instance_warnings(reader, changes)
+    return notices
 
 
-def _lost_rules(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _lost_rules(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     copies = [put for put in changes.puts if put.source not in (b"", put.key)]
     if not copies:
         return
     keys = [t.real_key(key) for put in copies for key in (put.source, put.key)]
-    request = t.PolicyListRequest(common_prefix(keys))
-    policies = Policies(reader.read_extension(request, t.PolicyListResponse).policies)
-    yield from policies.rename_warnings((put.source, put.key) for put in copies)
+    policies = await Policies.for_keys(reader.send, keys)
+    for warning in policies.rename_warnings((put.source, put.key) for put in copies):
+        yield warning
 
 
-def _private_keys(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _private_keys(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     keys = [put.key for put in changes.puts if contains_private_key(put.value)]
     if not keys:
         return
     request = t.PolicyListRequest(common_prefix(keys))
-    listed = reader.read_extension(request, t.PolicyListResponse)
+    listed = await reader.read_extension(request, t.PolicyListResponse)
     # Without a header, the server is etcd, which has no policies to advise.
     if listed.header is not None:
-        yield from unmasked_warnings(keys, "has a private key", Policies(listed.policies))
+        for warning in unmasked_warnings(keys, "has a private key", Policies(listed.policies)):
+            yield warning
 
 
-def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     if not changes.deletes:
         return
     # The schema that requires a key may be that of another layer.
-    listed = reader.read_extension(t.PolicyListRequest(serializable=True), t.PolicyListResponse)
+    listed = await reader.read_extension(
+        t.PolicyListRequest(serializable=True), t.PolicyListResponse
+    )
     if not any(policy.schema for policy in listed.policies):
         return
     request = t.PolicyValidateRequest(
@@ -107,7 +117,7 @@ def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in changes.deletes],
         whole=True,
     )
-    for each in reader.read(request, t.PolicyValidateResponse).violations:
+    for each in (await reader.read(request, t.PolicyValidateResponse)).violations:
         if each.rule in _PRESENCE_RULES:
             place = escape_bytes(each.key) + escape_text(each.location)
             yield (
@@ -116,7 +126,7 @@ def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             )
 
 
-def _broken_readers(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _broken_readers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
     if not (changes.deletes or (changes.is_planned and changes.puts)):
         return
     request = t.PolicyValidateRequest(
@@ -127,22 +137,28 @@ def _broken_readers(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     )
     # Most prefixes have no readers, and then the values need not be sent.
     listing = t.ConfigReadersRequest(request.common_prefix, with_instances=True)
-    readers = reader.read_extension(listing, t.ConfigReadersResponse).readers
+    readers = (await reader.read_extension(listing, t.ConfigReadersResponse)).readers
     if not readers:
         return
-    request.puts = [t.PutRequest(put.key, put.resolve(reader)) for put in changes.puts]
-    yield from map(escape_text, reader.read(request, t.PolicyValidateResponse).warnings)
-    yield from _deleted_files(reader, changes, readers)
+    request.puts = [t.PutRequest(put.key, await put.resolve(reader)) for put in changes.puts]
+    for warning in map(
+        escape_text, (await reader.read(request, t.PolicyValidateResponse)).warnings
+    ):
+        yield warning
+    async for text in _deleted_files(reader, changes, readers):
+        yield t.Notice.warning(NoticeKind.DELETED_FILE, text)
 
 
-def _deleted_files(
+async def _deleted_files(
     reader: Reader, changes: KeyChanges, readers: list[t.ConfigReader]
-) -> Iterator[str]:
+) -> AsyncIterator[str]:
     """Explain a deletion beforehand, since a direct write does not wait for instances' reports."""
     layers = {layer for each in readers if each.format == t.FILES_FORMAT for layer in each.prefixes}
     deletions = KeyChanges(deletes=changes.deletes)
     for layer in sorted(layers):
-        if names := [escape_bytes(key[len(layer) :]) for key in deletions.under(reader, layer)]:
+        if names := [
+            escape_bytes(key[len(layer) :]) for key in await deletions.under(reader, layer)
+        ]:
             yield (
                 f"'kvstore run --dir' delivers {some_of(names)}: a file leaves with its last key, "
                 "even if it was there before the import, but links and files that differed or "
@@ -151,7 +167,7 @@ def _deleted_files(
             )
 
 
-def _deleted_locks(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+async def _deleted_locks(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     reads = [
         t.RequestOp(request_range=t.RangeRequest(delete.key))
         for delete in changes.deletes
@@ -160,10 +176,11 @@ def _deleted_locks(reader: Reader, changes: KeyChanges) -> Iterator[str]:
     locks = []
     for start in range(0, len(reads), BATCH_MAX):
         batch = t.TxnRequest(success=reads[start : start + BATCH_MAX])
-        for response in reader.read(batch, t.TxnResponse).responses:
+        for response in (await reader.read(batch, t.TxnResponse)).responses:
             pairs = response.response_range.kvs if response.response_range else []
             locks += [pair.key for pair in pairs if _is_lock(pair.key, pair.lease)]
-    yield from _released(locks)
+    for warning in _released(locks):
+        yield warning
 
 
 def _may_be_lock(key: bytes) -> bool:
@@ -183,12 +200,12 @@ def _released(locks: list[bytes]) -> Iterator[str]:
         )
 
 
-def _reserved(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    number = sum(
-        reader.read(t.RangeRequest(low, high, count_only=True), t.RangeResponse).count
+async def _reserved(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    counts = [
+        (await reader.read(t.RangeRequest(low, high, count_only=True), t.RangeResponse)).count
         for low, high in changes.deleted_under(t.SYSTEM_PREFIX)
-    )
-    if number:
+    ]
+    if number := sum(counts):
         yield (
             f"this deletes {counted(number, 'key')} under {t.SYSTEM_PREFIX.decode()}, "
             "which holds rollouts and instance reports"

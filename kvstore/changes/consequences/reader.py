@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvstore import types as t
 from kvstore.client import UnreachableError, prefix_end
-from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types.calls import CALLS
-from kvstore.types.rows import Row
 from kvstore.util.quoting import escape_text
 
 if TYPE_CHECKING:
-    from kvstore.client.lowlevel import Transport
+    from kvstore.changes.send import Send
+    from kvstore.client.lowlevel import Failover
 
 R = TypeVar("R", bound=t.Record)
 T = TypeVar("T")
@@ -30,20 +30,19 @@ _LOGIN_ERRORS: Final = (ErrorKind.AUTH_FAILED, ErrorKind.USER_EMPTY, ErrorKind.N
 
 
 class Reader:
-    """Sends each distinct read once. ``send`` makes a call and blocks until its response."""
+    """Sends each distinct read once."""
 
-    def __init__(self, send: Callable[[Row, t.Record], Any]) -> None:
-        self._send = send
+    def __init__(self, send: Send) -> None:
+        self.send = send
         self._responses: dict[str, Any] = {}
         self._results: dict[object, Any] = {}
 
     @classmethod
-    def of(cls, transport: Transport) -> Reader:
+    def of(cls, transport: Failover[Any]) -> Reader:
         """Return a reader that uses a client's connection and credentials."""
-        # Its transactions only read.
-        return cls(lambda row, request: run(transport.invoke(row, request, idempotent=True)))
+        return cls(transport.invoke)
 
-    def read(self, request: t.Record, response: type[R]) -> R:
+    async def read(self, request: t.Record, response: type[R]) -> R:
         """Return the response to a read.
 
         Raises:
@@ -53,21 +52,24 @@ class Reader:
         if name not in self._responses:
             if len(self._responses) >= READS_MAX:
                 raise KvError(Code.RESOURCE_EXHAUSTED, f"it takes over {READS_MAX:,} requests")
-            self._responses[name] = self._send(_ROWS[type(request)], request)
+            # Its transactions only read.
+            self._responses[name] = await self.send(_ROWS[type(request)], request, idempotent=True)
         result = self._responses[name]
         assert isinstance(result, response)
         return result
 
-    def read_extension(self, request: t.Record, response: type[R]) -> R:
+    async def read_extension(self, request: t.Record, response: type[R]) -> R:
         """Like ``read``, but return an empty response if etcd or an older member lacks the RPC."""
         try:
-            return self.read(request, response)
+            return await self.read(request, response)
         except KvError as error:
             if is_unknown_call(error):
                 return response()
             raise
 
-    def values(self, key: bytes, range_end: bytes = b"", revision: int = 0) -> dict[bytes, bytes]:
+    async def values(
+        self, key: bytes, range_end: bytes = b"", revision: int = 0
+    ) -> dict[bytes, bytes]:
         """Return the values in a range, at one revision.
 
         Raises:
@@ -75,7 +77,8 @@ class Reader:
         """
         values: dict[bytes, bytes] = {}
         while True:
-            page = self.read(t.RangeRequest(key, range_end, PAGE_KEYS, revision), t.RangeResponse)
+            request = t.RangeRequest(key, range_end, PAGE_KEYS, revision)
+            page = await self.read(request, t.RangeResponse)
             if page.count > KEYS_MAX:
                 raise KvError(Code.RESOURCE_EXHAUSTED, f"it involves over {KEYS_MAX:,} keys")
             values.update((pair.key, pair.value) for pair in page.kvs)
@@ -83,39 +86,49 @@ class Reader:
                 return values
             key, revision = page.kvs[-1].key + b"\0", revision or page.header.revision
 
-    def under(self, prefix: bytes) -> dict[bytes, bytes]:
+    async def under(self, prefix: bytes) -> dict[bytes, bytes]:
         """Return the values under a prefix."""
-        return self.values(prefix, prefix_end(prefix))
+        return await self.values(prefix, prefix_end(prefix))
 
-    def once(self, compute: Callable[[Reader], T]) -> T:
+    async def once(self, compute: Callable[[Reader], Awaitable[T]]) -> T:
         """Return ``compute(self)``, which runs only the first time."""
         if compute not in self._results:
-            self._results[compute] = compute(self)
+            self._results[compute] = await compute(self)
         result: T = self._results[compute]
         return result
 
 
-def checked(question: str, warnings: Iterable[str], needs: str = "") -> Iterator[str]:
-    """Yield a check's warnings, and one more if it fails. A failed check never blocks an action.
+async def checked(
+    kind: str, question: str, warnings: AsyncIterator[str | t.Notice], needs: str = ""
+) -> list[t.Notice]:
+    """Return a check's warnings, and one more if it fails. A failed check never blocks an action.
 
     Args:
+        kind: The ``NoticeKind`` of the warnings that the check yields as text.
         question: The subject of the check, to follow "cannot check".
-        warnings: The check, which must not have started.
+        warnings: The check.
         needs: The keys that it reads. If empty, the action needs the same permissions as the
             check, and reports their absence itself.
 
     Raises:
         KvError: The action cannot be sent either.
     """
+    notices = []
     try:
-        yield from warnings
+        async for each in warnings:
+            notice = t.Notice.warning(kind, each) if isinstance(each, str) else each
+            notices.append(notice)
     except KvError as error:
         if isinstance(error, UnreachableError) or _is_login_error(error):
             raise
         if not ErrorKind.PERMISSION_DENIED.matches(error):
-            yield f"cannot check {question}: {escape_text(error.message)}"
+            text = f"cannot check {question}: {escape_text(error.message)}"
         elif needs:
-            yield f"cannot check {question} without permission to read {needs}"
+            text = f"cannot check {question} without permission to read {needs}"
+        else:
+            return notices
+        notices.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
+    return notices
 
 
 def _is_login_error(error: KvError) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 
 from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.gateway import routing_table
@@ -16,36 +16,39 @@ from kvstore.gateway.discovery.instances import (
     is_available,
     read_instance,
 )
-from kvstore.types import LookupRequest, LookupResponse
+from kvstore.types import LookupRequest, LookupResponse, Notice, NoticeKind
 from kvstore.types.service_health import FAILING
 from kvstore.util.quoting import escape_bytes, escape_text
 from kvstore.util.version_order import version_order
 
 
-def instance_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    """Yield a warning for each service, or route to one version, that loses its last instance."""
+async def instance_warnings(reader: Reader, changes: KeyChanges) -> list[Notice]:
+    """Return a warning for each service, or route to one version, that loses its last instance."""
     question = "whether this leaves a service without instances"
-    return checked(
-        question, _warnings(reader, changes), f"all its instances under {SERVICES.decode()}"
+    return await checked(
+        NoticeKind.LAST_INSTANCE,
+        question,
+        _warnings(reader, changes),
+        f"all its instances under {SERVICES.decode()}",
     )
 
 
-def _warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    written = (
-        (put.key, put.resolve(reader)) for put in changes.puts if put.key.startswith(SERVICES)
-    )
-    is_registration = all(is_available(read_instance(*each)) for each in written)
+async def _warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | Notice]:
+    written = await changes.written(reader, SERVICES)
+    is_registration = all(is_available(read_instance(*each)) for each in written.items())
     if is_registration and not any(changes.deleted_under(SERVICES)):
         # A program may have permission to register without permission to read.
         return
     by_service: dict[bytes, dict[bytes, bytes | None]] = {}
-    for key, (_, new) in changes.under(reader, SERVICES).items():
+    for key, (_, new) in (await changes.under(reader, SERVICES)).items():
         by_service.setdefault(key.split(b"/")[1], {})[key] = new
     for name, changed in by_service.items():
-        stored = reader.under(SERVICES + name + b"/")
+        stored = await reader.under(SERVICES + name + b"/")
         before, after = _available(stored), _available({**stored, **changed})
         if after and any(each.health for each in after):
-            failing = {key: None for key in _failing(reader, name) if changed.get(key) is None}
+            failing = {
+                key: None async for key in _failing(reader, name) if changed.get(key) is None
+            }
             if _available({**stored, **failing}) and not _available(
                 {**stored, **changed, **failing}
             ):
@@ -61,18 +64,20 @@ def _warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             yield f"service {escape_bytes(name)} loses its last available instance: {effect}"
         elif lost := _versions(before) - _versions(after):
             service = before[0].service
-            yield from checked(
+            for notice in await checked(
+                NoticeKind.LAST_INSTANCE,
                 f"whether a route needs the last instance of a version of {escape_text(service)}",
                 _stranded_routes(reader, service, lost, _versions(after)),
                 ROUTES,
-            )
+            ):
+                yield notice
 
 
-def _failing(reader: Reader, service: bytes) -> Iterator[bytes]:
+async def _failing(reader: Reader, service: bytes) -> AsyncIterator[bytes]:
     start = SERVICES + service + b"/"
     end = prefix_end(start)
     while True:
-        page = reader.read_extension(LookupRequest(start, end), LookupResponse)
+        page = await reader.read_extension(LookupRequest(start, end), LookupResponse)
         for item, status in zip(page.kvs, page.statuses, strict=True):
             if status == FAILING:
                 yield item.key
@@ -90,8 +95,10 @@ def _versions(instances: Iterable[ServiceInstance]) -> set[str]:
     return {each.version for each in instances if each.version and accepts_requests(each)}
 
 
-def _stranded_routes(reader: Reader, service: str, lost: set[str], kept: set[str]) -> Iterator[str]:
-    for route in routing_table(reader).routes.by_name.values():
+async def _stranded_routes(
+    reader: Reader, service: str, lost: set[str], kept: set[str]
+) -> AsyncIterator[str]:
+    for route in (await routing_table(reader)).routes.by_name.values():
         versions = {target.version for target in route.targets}
         if route.services == {service} and versions & lost and not versions & {"", *kept}:
             yield escape_text(

@@ -12,6 +12,7 @@ from kvstore.changes.consequences.coverage import grant_warnings
 from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
+from kvstore.client.lowlevel import run
 from kvstore.types import Permission
 
 
@@ -37,7 +38,7 @@ def access_options(function: Callable[..., Any]) -> Callable[..., Any]:
 def warn_about_grants(client: Client, permissions: Iterable[Permission], undo: str) -> None:
     """Warn about prefixes that cover other keys than they appear to, and say how to ``undo`` it."""
     reader = Reader.of(client.transport)
-    if warnings := [line for each in permissions for line in grant_warnings(reader, each)]:
+    if warnings := [it.text for each in permissions for it in run(grant_warnings(reader, each))]:
         print_warnings(
             [*warnings, f"to correct it, {undo}, and repeat this command with that prefix"]
         )

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable
 from typing import TYPE_CHECKING
 
 from kvstore.changes.consequences import Action, KeyChanges, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
 from kvstore.cli.common.escaping import escape_text, write_lines
+from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
-from kvstore.types import PolicyValidateRequest, PutRequest
+from kvstore.types import NoticeKind, PolicyValidateRequest, PutRequest
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -> None:
     """Print an action's warnings and notes. The warnings about ``rollouts`` cost one request."""
-    write_lines(*notices_for(Reader.of(transport), action), stream=sys.stderr)
+    write_lines(*map(str, run(notices_for(Reader.of(transport), action))), stream=sys.stderr)
     if rollouts and isinstance(action, KeyChanges):
         warn_about_rollouts(transport, action)
 
@@ -37,13 +38,17 @@ def warn_about_rollouts(transport: Transport, subject: KeyChanges | bytes) -> No
     # Imported lazily for startup time.
     from kvstore.changes.rollouts import PrefixActivity, write_warnings
 
-    def warnings() -> Iterator[str]:
-        if isinstance(subject, KeyChanges):
-            yield from write_warnings(transport, subject)
-        else:
-            yield from PrefixActivity.read(transport, subject).warnings()
+    async def of_prefix(prefix: bytes) -> AsyncIterator[str]:
+        for warning in (await PrefixActivity.read(transport.invoke, prefix)).warnings():
+            yield warning
 
-    print_warnings(list(checked("whether a rollout is in progress", warnings())))
+    warnings = (
+        write_warnings(transport.invoke, subject)
+        if isinstance(subject, KeyChanges)
+        else of_prefix(subject)
+    )
+    notices = run(checked(NoticeKind.ROLLOUT, "whether a rollout is in progress", warnings))
+    write_lines(*map(str, notices), stream=sys.stderr)
 
 
 def print_warnings(warnings: list[str]) -> None:

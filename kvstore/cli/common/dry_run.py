@@ -23,6 +23,7 @@ from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.output import counted, show
 from kvstore.client import Client, KvError, Store
+from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind
 from kvstore.types import (
     AuthRoleDeleteRequest,
@@ -45,14 +46,14 @@ dry_run_option: Final = click.option(
 def check_message(client: Client, keys: Sequence[bytes], message: str) -> None:
     """Fail as a write to these keys would if a policy requires a rollout or a message."""
     if keys:
-        policies = Policies.for_keys(client.transport, keys)
+        policies = run(Policies.for_keys(client.transport.invoke, keys))
         policies.check_direct(keys)
         policies.check_message(keys, message)
 
 
 def preview_deletion(client: Client, request: DeleteRangeRequest, reason: str = "") -> None:
     """Print which keys ``del`` would delete, given the ``reason`` from ``--message``."""
-    check_deletable(client.transport, [request])
+    run(check_deletable(client.transport.invoke, [request]))
     try:
         response = client.get(request.key, request.range_end, limit=KEYS_LISTED_MAX, keys_only=True)
     except KvError as error:
@@ -74,7 +75,7 @@ def preview_revocation(client: Client, lease_id: int) -> None:
     response = client.lease_time_to_live(lease_id, keys=True)
     if response.TTL < 0:
         raise ErrorKind.LEASE_NOT_FOUND.error()
-    check_writable(client.transport, response.keys)
+    run(check_writable(client.transport.invoke, response.keys))
     count = len(response.keys)
     message = f"would revoke lease {lease_id:016x}, and delete {counted(count, 'key')}"
     show(response, lambda: write_lines(message, *_listed(sorted(response.keys), count)))
@@ -103,7 +104,7 @@ def review_access_change(client: Client, request: Record, *, dry_run: bool) -> N
     if not dry_run:
         return
     check_root(client)
-    lines = summary_of(Reader.of(client.transport), request)
+    lines = run(summary_of(Reader.of(client.transport), request))
     response: Record
     match request:
         case AuthUserDeleteRequest(name) | AuthUserRevokeRoleRequest(name):

@@ -43,7 +43,7 @@ from kvstore.gateway.config.document_types import (
 from kvstore.gateway.config.older_gateways import NewField, new_fields
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.tools.common.terminal import print_escaped
-from kvstore.types import Compare, RequestOp
+from kvstore.types import Compare, NoticeKind, RequestOp
 from kvstore.util.quoting import counted, escape_text
 
 SIMPLE: Final = ("simple",)
@@ -163,7 +163,7 @@ def delete(
     keys = {_key_of(name): name for name in names}
     if dry_run:
         _require_existing(store, keys)
-        check_writable(store.transport, map(str.encode, keys))
+        run(check_writable(store.transport.invoke, map(str.encode, keys)))
         check_message(client, [key.encode() for key in keys], message)
     _print_consequences(store, dict.fromkeys(keys))
     if dry_run:
@@ -182,11 +182,11 @@ def delete(
 def _print_consequences(store: Store, documents: Mapping[str, bytes | None]) -> None:
     changes = KeyChanges.of((encoded(key), data) for key, data in documents.items())
     reader = Reader.of(store.transport)
-    write_lines(*notices_for(reader, changes), stream=sys.stderr)
+    write_lines(*map(str, run(notices_for(reader, changes))), stream=sys.stderr)
     warn_about_rollouts(store.transport, changes)
     question = "whether this makes a service public" if changes.puts else "who loses access"
-    for note in checked(question, route_plan(reader, changes), ROUTES):
-        print(f"note: {note}", file=sys.stderr)
+    for note in run(checked(NoticeKind.GATEWAY, question, route_plan(reader, changes), ROUTES)):
+        print(f"note: {note.text}", file=sys.stderr)
 
 
 def _require_existing(store: Store, keys: Mapping[str, str]) -> None:

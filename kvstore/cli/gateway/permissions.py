@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from kvstore.changes.permissions import DENIED, check_writable
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Item, KvError, Store
+from kvstore.client.lowlevel import run
 from kvstore.gateway.config.document_types import READERS
 from kvstore.util.quoting import escape_text
 
@@ -33,7 +34,7 @@ def writing(store: Store, keys: Collection[str]) -> Iterator[None]:
         yield
     except KvError as error:
         if error == DENIED:
-            check_writable(store.transport, map(encoded, keys))
+            run(check_writable(store.transport.invoke, map(encoded, keys)))
             read_documents(store, keys)
         raise
 

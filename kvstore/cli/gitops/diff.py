@@ -20,6 +20,7 @@ from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.cli.gitops.common import keys_only_option, no_types_option, read_source, source_options
 from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store
+from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.errors import KvError, KvstoreError
 from kvstore.tools.common.hints import describe_error, print_error
@@ -93,7 +94,7 @@ def _compare_source(
 
 
 def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
-    activity = PrefixActivity.read(store.transport, prefix)
+    activity = run(PrefixActivity.read(store.transport.invoke, prefix))
     then, now = read_listing(store, prefix, at), read_listing(store, prefix)
     values = {key: item.value for key, item in now.items.items()}
     before = {
@@ -101,7 +102,10 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
         for key, item in then.items.items()
     }
     notices = [f"warning: {each}" for each in (*then.warnings, *activity.warnings())]
-    changes, policies = changes_of(values, before), Policies.read(store.transport, prefix)
+    changes, policies = (
+        changes_of(values, before),
+        run(Policies.read(store.transport.invoke, prefix)),
+    )
     for key, item in before.items():
         hint, old_hint = now.hints.get(key, ""), then.hints.get(key, "")
         if values.get(key) == item.value and hint != old_hint:
@@ -111,7 +115,7 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
 
 def _check_applicable(store: Store, plan: Plan) -> None:
     try:
-        check_writable(store.transport, [change.key for change in plan.changes])
+        run(check_writable(store.transport.invoke, [change.key for change in plan.changes]))
         for warning in check_plan(store, plan):
             print_status(f"warning: {warning}")
     except (KvError, PolicyViolationError) as error:

@@ -23,6 +23,7 @@ from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client, Store
+from kvstore.client.lowlevel import run
 from kvstore.documents.file_names import printable
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.parsing.key_file import Document, write_document
@@ -96,7 +97,7 @@ def export(
     is_current = backup is None and not at
     if backup is None:
         listing = read_listing(store, start, at)
-        policies = Policies.read(client.transport, start)
+        policies = run(Policies.read(client.transport.invoke, start))
     elif at:
         raise click.UsageError("--from-backup cannot be combined with --revision or --time")
     else:

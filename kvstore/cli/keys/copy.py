@@ -18,6 +18,7 @@ from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client, Store
+from kvstore.client.lowlevel import run
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.validation import check_values
 from kvstore.tools.key_copy import CopyOptions, plan_copy, write_copy
@@ -74,7 +75,7 @@ def _copy(client: Client, options: dict[str, Any], *, move: bool) -> None:
     plan = copy.plan
     plan.check_direct(_ROLLOUT_ADVICE)
     plan.check_message(options["message"])
-    check_writable(client.transport, [change.key for change in plan.changes])
+    run(check_writable(client.transport.invoke, [change.key for change in plan.changes]))
     # As with 'del', a required key that is missing afterward gets only a warning.
     check_values(store, plan)
     for notice in plan.notices:

@@ -26,6 +26,7 @@ from kvstore.cli.keys.edit_session import (
 )
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import Client, Item, Store
+from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError
 
 _HEX_LINE_BYTES: Final = 16
@@ -143,9 +144,9 @@ class Editing:
     def _show_both(self, value: bytes, newer: Item | None) -> None:
         what = f"changed at revision {newer.revision}" if newer is not None else "deleted"
         old = self._item.value if self._item is not None else None
-        masked = not self._reveal and Policies.read(self._store.transport, self._key).is_secret(
-            self._key
-        )
+        masked = not self._reveal and run(
+            Policies.read(self._store.transport.invoke, self._key)
+        ).is_secret(self._key)
         theirs = newer.value if newer is not None else None
         self._session.show_conflict(what, old, value, theirs, masked=masked, reveal=self._reveal)
 

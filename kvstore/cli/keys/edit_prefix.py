@@ -26,6 +26,7 @@ from kvstore.cli.keys.edit_session import (
 from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.plan_output import show_plan
 from kvstore.client import Client, Store
+from kvstore.client.lowlevel import run
 from kvstore.documents.editing.body import parse_body
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.parsing.nested import FormatError
@@ -80,7 +81,7 @@ class PrefixEditing:
 
     def _read(self) -> _Stored:
         listing = read_listing(self._store, self._prefix)
-        policies = Policies.read(self._client.transport, self._prefix)
+        policies = run(Policies.read(self._client.transport.invoke, self._prefix))
         text = document_text(self._prefix, listing, policies)
         # Nothing can be appended to {}.
         return _Stored(listing, policies, b"" if text.strip() == b"{}" else text)
@@ -139,7 +140,7 @@ class PrefixEditing:
     def _plan(self, request: t.ConfigApplyRequest, stored: _Stored) -> WritePlan:
         """Plan as a member does, to show the changes or roll them out."""
         body = parse_body(request.document, request.format)
-        activity = PrefixActivity.read(self._client.transport, self._prefix)
+        activity = run(PrefixActivity.read(self._client.transport.invoke, self._prefix))
         return plan_write(request, body, stored.listing, stored.policies, activity, lambda _: False)
 
     def _write(self, request: t.ConfigApplyRequest, write: WritePlan) -> None:
@@ -154,7 +155,8 @@ class PrefixEditing:
         else:
             # The member's response has only the warnings.
             changes = KeyChanges.of_plan(plan.value_changes)
-            notes = notes_for(Reader.of(self._client.transport), changes)
+            reader = Reader.of(self._client.transport)
+            notes = [each.text for each in run(notes_for(reader, changes))]
             response = self._client.call(calls.CONFIG_APPLY, request)
             # The member skips the types and positions that the user may not write.
             written = {change.key for change in response.changes}

@@ -226,7 +226,7 @@ def _shows_diffs(store: Store, prefix: bytes, versions: Sequence[tuple[bytes, Ke
     if not authored or sys.stdout.isatty() or current_options().write_out == "json":
         return bool(authored)
     # Every authenticated write has an author, so a script gets diffs only under a policy.
-    policies = Policies.read(store.transport, prefix)
+    policies = run(Policies.read(store.transport.invoke, prefix))
     return any(policies.match(key) != t.Policy() for key in authored)
 
 

@@ -19,6 +19,7 @@ from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Hits, SearchResult
+from kvstore.client.lowlevel import run
 from kvstore.tools.common.retry import print_status
 from kvstore.types import SKIPPED_SECRET, SearchPlace
 
@@ -86,7 +87,7 @@ def search(
     note_skipped(hits.skipped)
     # Older members do not report what they skipped.
     may_miss = not (hits.skipped or reveal or place == "keys")
-    if may_miss and Policies.read(client.transport, encoded(prefix)).has_secrets:
+    if may_miss and run(Policies.read(client.transport.invoke, encoded(prefix))).has_secrets:
         note_skipped([SKIPPED_SECRET])
 
 

@@ -31,6 +31,7 @@ from kvstore.cli.keys import kv
 from kvstore.cli.keys.get import get, range_request
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.client import Client
+from kvstore.client.lowlevel import run
 from kvstore.util.text_encoding import decode_text
 
 _RESULTS: Final = {
@@ -116,11 +117,11 @@ def _warn(client: Client, request: t.TxnRequest) -> None:
     """Print the warnings about the branch that would run now."""
     reader = Reader.of(client.transport)
     success, failure = (
-        notices_for(reader, _changes(branch)) for branch in (request.success, request.failure)
+        run(notices_for(reader, _changes(branch))) for branch in (request.success, request.failure)
     )
     if success or failure:
         notices = success if client.txn(request.compare, []).succeeded else failure
-        write_lines(*notices, stream=sys.stderr)
+        write_lines(*map(str, notices), stream=sys.stderr)
 
 
 def _changes(branch: list[t.RequestOp]) -> KeyChanges:

@@ -19,6 +19,7 @@ from kvstore.cli.common.output import counted
 from kvstore.cli.keys.lock import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
 from kvstore.client import Client
+from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.undo import undo_advice
@@ -123,7 +124,7 @@ def _import_live(etcd: Client, destination: Client, revision: int, *, dry_run: b
     source.revision()
     live.begin(f"{ids[0]:x}", revision)
     if dry_run:
-        check_deletable(destination.transport, [DeleteRangeRequest(b"\0", OPEN_END)])
+        run(check_deletable(destination.transport.invoke, [DeleteRangeRequest(b"\0", OPEN_END)]))
         _preview(source, target)
         return
     if not revision:

@@ -18,6 +18,7 @@ from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.lock import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
 from kvstore.client import Client, WatchCanceledError, prefix_end
+from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.undo import undo_advice
@@ -134,7 +135,7 @@ def _check_no_loop(source: Client, destination: Client, prefix: bytes, new_prefi
 def preview_mirror(source: Client, destination: Client, prefix: bytes, new_prefix: bytes) -> None:
     """Print how many keys would be copied and overwritten."""
     written = DeleteRangeRequest(new_prefix or b"\0", prefix_end(new_prefix))
-    check_deletable(destination.transport, [written])
+    run(check_deletable(destination.transport.invoke, [written]))
     one = SourcePrefix(source, prefix, print_status)
     other = SourcePrefix(destination, new_prefix, print_status)
     counts = Counter(sides for _, sides in compare_keys(one, other))

@@ -18,6 +18,7 @@ from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client, Item, Store
+from kvstore.client.lowlevel import run
 
 
 @click.command()
@@ -74,7 +75,7 @@ def roll_out_key(
     from kvstore.documents.planning.changes import PlannedChange
 
     if before is not None and before.value == value:
-        for each in PrefixActivity.read(client.transport, key).rollouts:
+        for each in run(PrefixActivity.read(client.transport.invoke, key)).rollouts:
             if any(change.key == key for change in each.changes):
                 raise click.ClickException(f"nothing was written: {describe(each)}")
         print("nothing to change")

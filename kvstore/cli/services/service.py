@@ -249,7 +249,7 @@ def deregister(client: Client, name: str, instance: str, *, dry_run: bool) -> No
     if item is None or item.lease:
         print_warnings([_return_warning(item)])
     if dry_run:
-        check_writable(transport, [key])
+        run(check_writable(transport.invoke, [key]))
         write_lines(f"would deregister {escape_bytes(key)}")
         return
     if item is not None and has_leased_drain(item.value, item.lease):
@@ -300,7 +300,7 @@ def _drain(
     warn_about(client.transport, KeyChanges.of([(key, None)]))
     if dry_run:
         if run(plan_expired_drain(client.transport, key, change)):
-            check_writable(client.transport, [key])
+            run(check_writable(client.transport.invoke, [key]))
         else:
             _change(client, key, change, dry_run=True)
         write_lines(f"would stop new gateway requests to {escape_bytes(key)}")
@@ -334,7 +334,7 @@ def _change(client: Client, key: bytes, change: Callable[[bytes], bytes], *, dry
                 f"{escape_bytes(key)} is not a valid instance: {error}"
             ) from error
         if dry_run:
-            check_writable(client.transport, [key])
+            run(check_writable(client.transport.invoke, [key]))
         if dry_run or value == item.value:
             return item.revision
         revision, item = save(store, key, value, item)

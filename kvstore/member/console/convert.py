@@ -16,15 +16,12 @@ import msgspec
 from kvstore.errors import Code, ConfigError
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
-from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.member.console.static_files import GUARDS
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum size of a file to parse. ``static/lib/files/document.js`` has the same limit."""
 PENDING_MAX: Final = 4
 """Maximum number of conversions that are running or queued."""
-READ_SECONDS_MAX: Final = 60.0
-"""A plan makes no read after this long, including its time in the queue."""
 
 
 class _Keys(msgspec.Struct, forbid_unknown_fields=True):
@@ -83,13 +80,13 @@ class Converter:
         """
         return await self._run(lambda: _render(body), b"application/yaml")
 
-    async def apply_rule(self, name: str, body: bytes, calls: LoopCalls) -> HttpResponse:
-        """Return the result of one of ``folder_rules.RULES`` or ``planning.STORE_RULES``.
+    async def apply_rule(self, name: str, body: bytes) -> HttpResponse:
+        """Return the result of one of ``folder_rules.RULES``.
 
         Raises:
             KvError: The request or a file is invalid, or too many conversions are pending.
         """
-        return await self._run(lambda: _apply_rule(name, body, calls), b"application/json")
+        return await self._run(lambda: _apply_rule(name, body), b"application/json")
 
     async def _run(self, convert: Callable[[], bytes], media_type: bytes) -> HttpResponse:
         if not self._slots.acquire(blocking=False):
@@ -148,17 +145,12 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     return msgspec.json.encode(keys)
 
 
-def _apply_rule(name: str, body: bytes, calls: LoopCalls) -> bytes:
+def _apply_rule(name: str, body: bytes) -> bytes:
     from kvstore.member.console.folder_rules import RULES
-    from kvstore.member.console.planning import STORE_RULES
 
-    if name in RULES:
-        request_type, rule = RULES[name]
-    elif name in STORE_RULES:
-        request_type, store_rule = STORE_RULES[name]
-        rule = partial(store_rule, calls)
-    else:
+    if name not in RULES:
         raise HttpStatusError(404, Code.NOT_FOUND, f"unknown conversion {name!r}")
+    request_type, rule = RULES[name]
     try:
         return msgspec.json.encode(rule(msgspec.json.decode(body, type=request_type)))
     except ValueError as error:

@@ -4,7 +4,7 @@ Nothing is written here: the page shows a plan, and writes the entries that the 
 Bytes are base64, and no response has a value.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -17,6 +17,7 @@ from kvstore.changes.folders.file_warnings import (
 )
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
+from kvstore.changes.send import Send
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing, stored_hints
@@ -27,7 +28,7 @@ from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ConfigError
 from kvstore.health.models import Problem
 from kvstore.health.rollout_checks import check_rejections
-from kvstore.member.console.loop_calls import LoopCalls
+from kvstore.member.api.rest.request import bad_request
 from kvstore.types import calls
 from kvstore.util.prefixes import common_folder
 
@@ -75,15 +76,15 @@ class _Version(msgspec.Struct):
     changes: bool = False
 
 
-def _plan_import(store: LoopCalls, request: _Import) -> dict[str, object]:
+async def _plan_import(send: Send, request: _Import) -> dict[str, object]:
     """Return the changes that ``kvstore apply`` would make, and the keys that it would skip."""
     prefix = request.prefix
-    listing = Listing.of(_read(store, t.PrefixStateRequest(_scope(request), reveal=True)))
-    policies = Policies(store(calls.POLICY_LIST, t.PolicyListRequest(prefix)).policies)
+    listing = Listing.of(await _read(send, t.PrefixStateRequest(_scope(request), reveal=True)))
+    policies = await Policies.read(send, prefix)
     options = PlanOptions(request.prune, FirstHints.IF_DIFFERENT)
     source = _source(request, listing)
     plan = plan_changes(source, listing, policies, options)
-    file_layers = _file_layers(store, source)
+    file_layers = await _file_layers(send, source)
     warnings = [each.removeprefix(_WARNING) for each in plan.notices if each.startswith(_WARNING)]
     warnings += folder_warnings(source, plan.changes, policies, file_layers)
     if missed := missed_file_key(source, listing.items, file_layers):
@@ -98,11 +99,11 @@ def _plan_import(store: LoopCalls, request: _Import) -> dict[str, object]:
     }
 
 
-def _file_layers(store: LoopCalls, source: SourceKeys) -> tuple[bytes, ...]:
+async def _file_layers(send: Send, source: SourceKeys) -> tuple[bytes, ...]:
     """Return the prefixes that instances read as files, if that matters for a source."""
     if not (source.split_file or source.normalized):
         return ()
-    status = store(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(source.prefix))
+    status = await send(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(source.prefix))
     return PrefixActivity.of(status, source.prefix).file_layers
 
 
@@ -161,10 +162,10 @@ def _entry(change: PlannedChange) -> _Entry:
     return _Entry(change.key, change.kind, revision, str(lease or 0), change.hint, change.old_hint)
 
 
-def _describe(store: LoopCalls, request: _Version) -> list[tuple[bytes, int, str, str]]:
+async def _describe(send: Send, request: _Version) -> list[tuple[bytes, int, str, str]]:
     """Return each key with the size and hint of its value, and its current hint if that differs."""
     read = t.PrefixStateRequest(**msgspec.structs.asdict(request), reveal=True)
-    state = _read(store, read)
+    state = await _read(send, read)
     listing = Listing.of(state)
     hints = {key: hint.encode() for key, hint in stored_hints(listing).items()}
     current = {each.key: each.current.hint for each in state.keys if each.current}
@@ -174,28 +175,42 @@ def _describe(store: LoopCalls, request: _Version) -> list[tuple[bytes, int, str
     ]
 
 
-def _read(store: LoopCalls, request: t.PrefixStateRequest) -> t.PrefixStateResponse:
-    state: t.PrefixStateResponse = store(calls.PREFIX_STATE, request)
+async def _read(send: Send, request: t.PrefixStateRequest) -> t.PrefixStateResponse:
+    state: t.PrefixStateResponse = await send(calls.PREFIX_STATE, request)
     while state.next_key:
         if len(state.keys) >= KEYS_MAX:
             raise ConfigError(f"more than {KEYS_MAX:,} keys are stored: choose a longer prefix")
         request = msgspec.structs.replace(
             request, revision=state.revision, time=0, from_key=state.next_key
         )
-        page = store(calls.PREFIX_STATE, request)
+        page = await send(calls.PREFIX_STATE, request)
         state.keys += page.keys
         state.next_key = page.next_key
     return state
 
 
-def _rejections(store: LoopCalls, _: object) -> list[Problem]:
+async def _rejections(send: Send, _: object) -> list[Problem]:
     """Return ``doctor``'s finding about the instances that reject their values, if there is one."""
-    return list(check_rejections(store(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())))
+    return list(check_rejections(await send(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())))
 
 
-STORE_RULES: Final[dict[str, tuple[Any, Callable[[LoopCalls, Any], object]]]] = {
+_RULES: Final[dict[str, tuple[Any, Callable[[Send, Any], Awaitable[object]]]]] = {
     "import": (_Import, _plan_import),
     "hints": (_Version, _describe),
     "rejections": (dict, _rejections),
 }
 """The request type and function of each ``/ui/convert/NAME`` that reads the store."""
+
+
+async def answer(name: str, body: bytes, send: Send) -> object:
+    """Return the result of a rule.
+
+    Raises:
+        KvError: The request is invalid, or a read failed.
+    """
+    request_type, rule = _RULES[name]
+    try:
+        request = msgspec.json.decode(body, type=request_type)
+    except ValueError as error:
+        raise bad_request(str(error)) from None
+    return await rule(send, request)

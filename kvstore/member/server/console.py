@@ -1,16 +1,18 @@
 """The web console's routes under ``/ui/``."""
 
 import asyncio
+from functools import partial
 from typing import Final
 
 from aiohttp import web
 
+from kvstore.changes.send import Send
 from kvstore.errors import Code
 from kvstore.member.api.response import HttpResponse, HttpStatusError
-from kvstore.member.console.consequences import Consequences
-from kvstore.member.console.convert import READ_SECONDS_MAX, Converter
+from kvstore.member.console.consequences import CHECK_SECONDS_MAX, describe
+from kvstore.member.console.convert import Converter
 from kvstore.member.console.csrf import CsrfPolicy
-from kvstore.member.console.loop_calls import LoopCalls
+from kvstore.member.console.queries import Queries
 from kvstore.member.console.session import Browser, ConsoleSession, ConsoleSettings
 from kvstore.member.console.sign_in import PATH as SIGN_IN_PATH
 from kvstore.member.console.sign_in import ConsoleSignIn
@@ -22,6 +24,8 @@ from kvstore.shared.http.peer import peer_of
 
 UI: Final = "/ui"
 CONVERT_PATH: Final = UI + "/convert/"
+READ_SECONDS_MAX: Final = 60.0
+"""A listing makes no read after this long, including its time in the queue."""
 _DISABLED: Final = "the web console is disabled on this node (--enable-ui=false)"
 
 
@@ -36,10 +40,9 @@ class Console:
         callers: RequestCallers,
     ) -> None:
         self._is_enabled = settings.is_enabled
-        self._service = service
         self._files = Files()
         self._converter = Converter()
-        self._consequences = Consequences(service)
+        self._queries = Queries(service)
         self._session = ConsoleSession(service, settings)
         self._sign_in = ConsoleSignIn(service, self._session)
         self._browsers = browsers
@@ -111,21 +114,31 @@ class Console:
             )
         elif action == "render":
             response = await self._converter.render(body)
+        elif action in ("import", "hints", "rejections"):
+            query = partial(_read_store, action, body)
+            response = await self._queries.run(query, self._callers.of(request), READ_SECONDS_MAX)
         else:
-            calls = LoopCalls(self._service, self._callers.of(request), READ_SECONDS_MAX)
-            response = await self._converter.apply_rule(action, body, calls)
+            response = await self._converter.apply_rule(action, body)
         return Whole(response)
 
     async def _describe(self, request: web.Request) -> web.StreamResponse:
         caller = self._callers.of(request)
         self._session.require_user(self._browser(request), caller)
         body = await _body(request)
-        return Whole(await self._consequences.describe(request.match_info["action"], body, caller))
+        query = partial(describe, request.match_info["action"], body)
+        return Whole(await self._queries.run(query, caller, CHECK_SECONDS_MAX))
 
     def _browser(self, request: web.Request) -> Browser:
         is_tls = request.transport is not None and peer_of(request.transport).is_tls
         claim = self._browsers.claim(request.method, request.headers)
         return Browser(request.headers, is_tls, claim)
+
+
+async def _read_store(name: str, body: bytes, send: Send) -> object:
+    # Imported on first use, off the event loop.
+    from kvstore.member.console.planning import answer
+
+    return await answer(name, body, send)
 
 
 async def _body(request: web.Request) -> bytes:

@@ -8,6 +8,7 @@ from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.client import Store
+from kvstore.client.lowlevel import run
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import neighbor_warnings
 from kvstore.documents.planning.changes import PlannedChange
@@ -32,9 +33,9 @@ def plan_backup_revert(
             f"the backup has only leased keys under '{escape_bytes(prefix)}', which are not "
             "restored; 'kvstore export --from-backup' reads them"
         )
-    activity = PrefixActivity.read(store.transport, prefix)
+    activity = run(PrefixActivity.read(store.transport.invoke, prefix))
     current = read_listing(store, prefix)
-    policies = Policies.read(store.transport, prefix)
+    policies = run(Policies.read(store.transport.invoke, prefix))
     notices = ["leased and reserved keys, users, tokens and policies stay as they are"]
     notices += [f"warning: {each}" for each in current.warnings]
     if stores_hints(store):

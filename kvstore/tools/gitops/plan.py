@@ -17,7 +17,7 @@ from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.client import Client, Store
-from kvstore.client.lowlevel import is_unknown_call
+from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing
@@ -64,16 +64,18 @@ def plan_for(
     """
     prefix = source.prefix
     # Read first, so that a rollout that commits in the meantime is in one of the two results.
-    activity = PrefixActivity() if past else PrefixActivity.read(store.transport, prefix)
+    activity = (
+        PrefixActivity() if past else run(PrefixActivity.read(store.transport.invoke, prefix))
+    )
     listing = past or read_listing(store, prefix)
-    policies = Policies.read(store.transport, prefix)
+    policies = run(Policies.read(store.transport.invoke, prefix))
     # An export had the stored types, so any other type in it is an edit.
     first_hints = FirstHints.IF_DIFFERENT if source.baseline else FirstHints.WITH_CHANGES
     has_hints = bool(listing.hints) or stores_hints(store)
     options = PlanOptions(prune, FirstHints.ALWAYS if force else first_hints, types, has_hints)
     result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
-    if skip_forbidden and (forbidden := forbidden_keys(store.transport, optional)):
+    if skip_forbidden and (forbidden := run(forbidden_keys(store.transport.invoke, optional))):
         options = options._replace(is_forbidden=forbidden.__contains__)
         result = plan_changes(source, listing, policies, options)
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
@@ -131,7 +133,8 @@ def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
 
 def consequences_of(store: Store, changes: Sequence[PlannedChange]) -> list[str]:
     """Return the notices about what some changes break or expose."""
-    return notices_for(Reader.of(store.transport), KeyChanges.of_plan(changes))
+    notices = run(notices_for(Reader.of(store.transport), KeyChanges.of_plan(changes)))
+    return list(map(str, notices))
 
 
 class EmptySourceError(KvstoreError):

@@ -69,7 +69,7 @@ class PlanWriter:
         """
         # Check all keys first, so that a later transaction cannot fail with the plan half applied.
         keys = [change.key for change in changes]
-        self._retry(lambda: check_writable(self._store.transport, keys))
+        self._retry(lambda: run(check_writable(self._store.transport.invoke, keys)))
         if self._size_error(changes) is None:
             return [changes]
         operations_max, bytes_max = OPERATIONS_MAX, BYTES_MAX

@@ -24,7 +24,7 @@ def plan_prefix_revert(store: Store, prefix: bytes, to: int | datetime) -> tuple
     Raises:
         KvError: The retained history does not cover all keys, or the prefix had none.
     """
-    activity = PrefixActivity.read(store.transport, prefix)
+    activity = run(PrefixActivity.read(store.transport.invoke, prefix))
     with requiring_prefix_history():
         state = run(plan_revert(store.transport, prefix, to))
     changes = [
@@ -37,7 +37,7 @@ def plan_prefix_revert(store: Store, prefix: bytes, to: int | datetime) -> tuple
         notices.append(f"skipping keys that came or went with a lease: {some_of(leased)}")
     notices += consequences_of(store, changes)
     assert state.header is not None, "response has no header"
-    policies = Policies.read(store.transport, prefix)
+    policies = run(Policies.read(store.transport.invoke, prefix))
     plan = Plan(prefix, state.header.revision, changes, (), False, notices, policies)
     return plan.accounting_for(activity), state.revision
 

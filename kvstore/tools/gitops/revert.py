@@ -76,13 +76,13 @@ def plan_revert(client: Client, revision: int) -> Revert:
     ]
     if conflicts:
         raise _conflict(revision, conflicts)
-    check_writable(client.transport, keys)
+    run(check_writable(client.transport.invoke, keys))
     leases = {c.key: c.previous.lease for c in history if c.previous and c.previous.lease}
     for key, lease in leases.items():
         if client.lease_time_to_live(lease).TTL < 0:
             raise RevertError(revision, f"{escape_bytes(key)} had a lease that has expired")
     changes = [restoring(each.key, item, each.written, each.previous) for each, item in pairs]
-    policies = Policies.for_keys(client.transport, keys)
+    policies = run(Policies.for_keys(client.transport.invoke, keys))
     return Revert(revision, Plan(b"", current.revision, changes, (), False, (), policies), leases)
 
 

@@ -8,6 +8,7 @@ from typing import Final
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.client import Client, Store
+from kvstore.client.lowlevel import run
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.planning.changes import PlannedChange, validation_of
 from kvstore.errors import ErrorKind, KvError, KvstoreError
@@ -91,7 +92,10 @@ def _check_locally(
     }
     values |= {change.key: change.value for change in changes}
     hints = {**listing.hints, **{each.key: each.hint for each in changes if each.hint is not None}}
-    scope, policies = PrefixValues(policy), Policies.read(store.transport, policy.prefix)
+    scope, policies = (
+        PrefixValues(policy),
+        run(Policies.read(store.transport.invoke, policy.prefix)),
+    )
     for key, value in values.items():
         if (
             value is not None

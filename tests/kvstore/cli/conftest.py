@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from typing import Any, ClassVar
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -79,8 +80,8 @@ def fake(monkeypatch):
 
     monkeypatch.setattr(global_options, "Client", Fake)
     # Canned responses have no state from which to compute warnings.
-    monkeypatch.setattr("kvstore.changes.consequences._warnings", lambda *_: ())
-    monkeypatch.setattr("kvstore.changes.consequences.notes_for", lambda *_: [])
+    monkeypatch.setattr("kvstore.changes.consequences._warnings", AsyncMock(return_value=[]))
+    monkeypatch.setattr("kvstore.changes.consequences.notes_for", AsyncMock(return_value=[]))
     for name in CLIENT_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return Fake

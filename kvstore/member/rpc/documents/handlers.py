@@ -34,7 +34,7 @@ class DocumentHandlers:
         self._reports = reports
         self._access = access
         self._merged = merged
-        self._workers = workers
+        self.workers = workers
         self._tasks = tasks
         self._editor: DocumentEditor | None = None
 
@@ -64,13 +64,13 @@ class DocumentHandlers:
         editor = self._editor
         if editor is None:
             # On the thread, because the import would stall the event loop.
-            (editor,) = await self._workers.advance("", [lambda _: self._load()])
+            (editor,) = await self.workers.advance("", [lambda _: self._load()])
         return await work(editor)
 
     def _load(self) -> DocumentEditor:
         from kvstore.member.rpc.documents.editor import DocumentEditor
 
         self._editor = self._editor or DocumentEditor(
-            self._access, self._merged, self._workers, self._reports
+            self._access, self._merged, self.workers, self._reports
         )
         return self._editor

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import TypeVar
 
 from msgspec.structs import asdict
 
@@ -19,27 +19,13 @@ from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.context import CallContext, PlannedContext
 from kvstore.member.rpc.documents.calls import DocumentCalls
-from kvstore.member.rpc.documents.worker import compute
+from kvstore.member.rpc.documents.worker import compute, drive, sender
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.workers import Workers
-from kvstore.types.rows import Row
-from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_text
 
 T = TypeVar("T")
-
-CHECK_READS_MAX: Final = 32
-"""How many reads the warnings about a change's consequences may make."""
-
-
-class _UnreadError(Exception):
-    """A check needs the response to a request, which only the event loop can make."""
-
-    def __init__(self, row: Row, request: t.Record) -> None:
-        super().__init__(row.method)
-        self.row = row
-        self.request = request
 
 
 class PrefixReader:
@@ -122,34 +108,13 @@ class PrefixReader:
         return list(map(escape_text, warnings))
 
     async def consequences(self, changes: Sequence[PlannedChange]) -> list[str]:
-        """Return the CLI's warnings about what some changes break or expose, except readers.
+        """Return the CLI's warnings about what some changes break or expose, except readers."""
 
-        The checks make blocking reads, which the thread must not wait for. They are therefore run
-        again after each read, with the responses so far.
-        """
-        responses: dict[str, Any] = {}
+        async def check() -> list[t.Notice]:
+            reader = Reader(sender(self.rpc, self.caller))
+            return await warnings_for(reader, _value_changes(changes), with_readers=False)
 
-        def send(row: Row, request: t.Record) -> Any:
-            if (response := responses.get(repr(request))) is None:
-                raise _UnreadError(row, request)
-            if isinstance(response, KvError):
-                raise copy_of(response)
-            return response
-
-        def check() -> list[str]:
-            return warnings_for(Reader(send), _value_changes(changes), with_readers=False)
-
-        while True:
-            try:
-                return await self.compute(check)
-            except _UnreadError as unread:
-                method, request = getattr(self.rpc, unread.row.method), unread.request
-            if len(responses) == CHECK_READS_MAX:
-                return ["cannot check all consequences of this change; 'kvstore diff' can"]
-            try:
-                responses[repr(request)] = await call_async(method, request, self.caller)
-            except KvError as error:
-                responses[repr(request)] = error
+        return [each.text for each in await drive(self._workers, self.caller.address, check)]
 
 
 def _value_changes(changes: Sequence[PlannedChange]) -> KeyChanges:

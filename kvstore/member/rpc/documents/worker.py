@@ -1,15 +1,26 @@
-"""The thread that parses and plans documents, so that they never stall the event loop."""
+"""The thread that parses and plans documents, so that they never stall the event loop.
+
+``compute`` runs a function there. ``drive`` runs a coroutine of ``kvstore/changes``: its steps on
+the thread, and the calls between them on the event loop. The thread thus never waits for a call,
+and serves other clients meanwhile.
+"""
 
 import sys
-from collections.abc import Callable, Hashable
-from typing import TypeVar
+import types
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable
+from functools import partial
+from typing import Any, Generic, TypeVar
 
+from kvstore.changes.send import Send
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.errors import ConfigError, KvError
+from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError, InvalidBodyError
+from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
+from kvstore.types.rows import RequestT, ResponseT, Rpc
 from kvstore.util.cycles import copy_of
 
 T = TypeVar("T")
@@ -45,3 +56,66 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
     if isinstance(result, KvError):
         raise copy_of(result)
     return result
+
+
+async def drive(
+    workers: Workers, client: Hashable, work: Callable[[], Coroutine[Any, Any, T]]
+) -> T:
+    """Run a coroutine in a client's queue. It may await only ``on_loop`` and a ``sender``.
+
+    Raises:
+        KvError: The coroutine failed, as in ``compute``.
+    """
+    steps = _Steps(work)
+    outcome: object = None
+    while call := await compute(workers, client, partial(steps.resume, outcome)):
+        try:
+            outcome = await call()
+        except KvError as error:
+            outcome = copy_of(error)
+    return steps.result
+
+
+class _Steps(Generic[T]):
+    """A coroutine that is created by its first step, because a queued step can be dropped."""
+
+    result: T
+
+    def __init__(self, work: Callable[[], Coroutine[Any, Any, T]]) -> None:
+        self._work = work
+        self._coroutine: Coroutine[Any, Any, T] | None = None
+
+    def resume(self, outcome: object) -> Callable[[], Awaitable[object]] | None:
+        """Pass on the last call's outcome. Return the next call, or None once there is a result."""
+        self._coroutine = self._coroutine or self._work()
+        try:
+            call: Callable[[], Awaitable[object]] = self._coroutine.send(outcome)
+        except StopIteration as done:
+            self.result = done.value
+            return None
+        return call
+
+
+@types.coroutine
+def on_loop(call: Callable[[], Awaitable[T]]) -> Generator[Any, T | KvError, T]:
+    """Suspend a coroutine that ``drive`` runs, while the event loop awaits ``call()``."""
+    outcome = yield call
+    if isinstance(outcome, KvError):
+        raise copy_of(outcome)
+    return outcome
+
+
+def sender(rpc: object, caller: CallContext) -> Send:
+    """Return the means for a driven coroutine to call a member's handlers as the caller."""
+
+    async def send(
+        row: Rpc[RequestT, ResponseT],
+        request: RequestT,
+        *,
+        idempotent: bool = False,  # noqa: ARG001 - a member never repeats its own calls
+    ) -> ResponseT:
+        call = partial(call_async, getattr(rpc, row.method), request, caller)
+        response: ResponseT = await on_loop(call)
+        return response
+
+    return send

@@ -6,14 +6,15 @@ import io
 import json
 import shlex
 import sys
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kvstore import types as t
 from kvstore.changes import consequences
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, warnings_for
+from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader
 from kvstore.changes.consequences import reader as limits
-from kvstore.client import Client, UnreachableError, op
+from kvstore.client import Client, UnreachableError, lowlevel, op
 from kvstore.errors import Code, ErrorKind, KvError
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.member.rpc.credentials.support import key_set
@@ -50,6 +51,14 @@ def warned(run):
         return [line.removeprefix("warning: ") for line in lines if line.startswith("warning: ")]
 
     return warned
+
+
+def warnings_for(reader, action):
+    return [each.text for each in lowlevel.run(consequences.warnings_for(reader, action))]
+
+
+def responding(response):
+    return Reader(AsyncMock(return_value=response))
 
 
 def rename(db, old, new):
@@ -127,7 +136,7 @@ def test_commands_and_the_console_share_the_plan(db, run):
     )
     assert run("gateway", "delete", "invoices", "--dry-run")[2] == f"note: {line}\n"
     deletion = KeyChanges(deletes=[Delete(ROUTE.encode())])
-    assert consequences.summary_of(Reader.of(db.transport), deletion) == [
+    assert lowlevel.run(consequences.summary_of(Reader.of(db.transport), deletion)) == [
         f"would change access: {line}"
     ]
 
@@ -451,7 +460,7 @@ def test_checks_reveal_nothing_that_the_user_cannot_read(warned, log_in):
 
 
 def failing(error):
-    def send(row, request):
+    async def send(row, request, **_):
         raise error
 
     return Reader(send)
@@ -463,14 +472,14 @@ def failing(error):
 )
 def test_member_removal_warns_if_fewer_failures_are_tolerated(voters, removed, expected):
     members = [*map(t.Member, range(1, voters + 1)), t.Member(9, isLearner=True)]
-    reader = Reader(lambda *_: t.MemberListResponse(members=members))
+    reader = responding(t.MemberListResponse(members=members))
     warning = f"with {voters - 1} voting members, the cluster tolerates {expected}; add another"
     assert warnings_for(reader, t.MemberRemoveRequest(removed)) == [warning] * bool(expected)
 
 
 @pytest.mark.parametrize(("size", "quota", "count"), [(9, 8, 1), (7, 8, 0), (9, 0, 0)])
 def test_clearing_nospace_warns_while_the_quota_is_exceeded(size, quota, count):
-    reader = Reader(lambda *_: t.StatusResponse(dbSize=size, dbSizeQuota=quota))
+    reader = responding(t.StatusResponse(dbSize=size, dbSizeQuota=quota))
     request = t.AlarmRequest(t.AlarmAction.DEACTIVATE, 1, t.AlarmType.NOSPACE)
     assert len(warnings_for(reader, request)) == count
 
@@ -490,7 +499,7 @@ def test_ordinary_keys_need_at_most_the_lists_of_policies_and_readers():
     assert warnings_for(failing(AssertionError()), KeyChanges([Put(b"app/a", b"x")])) == []
     sent = []
 
-    def send(row, request):
+    async def send(row, request, **_):
         sent.append(request)
         return row.response()
 
@@ -520,13 +529,24 @@ def test_failed_check_is_reported_unless_the_action_must_fail_too():
         assert raised.value is error
 
 
+def test_notices_have_a_level_and_a_kind(db):
+    db.put("services/web/a", "a:80")
+    deletion = KeyChanges(deletes=[Delete(b"services/web/a")])
+    (lost,) = lowlevel.run(consequences.notices_for(Reader.of(db.transport), deletion))
+    assert (lost.level, lost.kind) == ("warning", t.NoticeKind.LAST_INSTANCE)
+    unchecked = lowlevel.run(
+        consequences.notices_for(failing(ErrorKind.NO_LEADER.error()), deletion)
+    )
+    assert {each.kind for each in unchecked} == {t.NoticeKind.UNCHECKED}
+
+
 def test_servers_without_tokens_and_issuers_are_checked(log_in):
     real = Reader.of(log_in("root").transport)
 
-    def send(row, request):
+    async def send(row, request, **_):
         if row.service.startswith("kvstorepb."):
             raise KvError(Code.NOT_FOUND, "Not Found")
-        return real.read(request, row.response)
+        return await real.read(request, row.response)
 
     assert warnings_for(Reader(send), t.AuthRoleDeleteRequest("app")) == [
         APP_LOST[0],

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from kvstore.changes.consequences import KeyChanges, Put, Reader, summary_of
+from kvstore.client import lowlevel
 from kvstore.gateway.auth.auth_service import AuthServices
 from kvstore.tools.doctor.auth_service_checks import check_auth_services
 from kvstore.types import ServiceHealth, ServiceHealthResponse
@@ -103,7 +104,7 @@ def test_older_gateways_warn_and_fail_the_wait(run, db, tmp_path):
 def test_plan_names_the_auth_service(db):
     def summary(key, value):
         changes = KeyChanges([Put(key.encode(), value.encode())])
-        return "".join(summary_of(Reader.of(db.transport), changes))
+        return "".join(lowlevel.run(summary_of(Reader.of(db.transport), changes)))
 
     other = SITE.replace("a.test", "b.test") % "ops, staff"
     expected = "lets groups ops, staff (the gateway asks auth service sso) reach"

@@ -7,6 +7,7 @@ import json
 import re
 import sys
 import threading
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -170,7 +171,7 @@ def test_search_shows_progress_on_a_terminal(fake, run, monkeypatch):
 
     terminal = Terminal()
     monkeypatch.setattr(searching, "REPORT_SECONDS", 0.001)
-    monkeypatch.setattr(Policies, "read", lambda *_: Policies())
+    monkeypatch.setattr(Policies, "read", AsyncMock(return_value=Policies()))
     monkeypatch.setattr(sys, "stderr", terminal)
     fake.responses["search"] = Hits()
     assert run("search", "a")[:2] == (0, b"a\n")

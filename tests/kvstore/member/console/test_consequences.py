@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -9,18 +10,27 @@ import pytest
 
 from kvstore.errors import Code, KvError
 from kvstore.member.console import consequences
-from kvstore.member.console.consequences import PENDING_MAX, Consequences
+from kvstore.member.console.queries import PENDING_MAX, Queries
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.types import LeaseTimeToLiveResponse
 
 
-async def describe(checks: Consequences, path: str = "lease/revoke", body: bytes = b'{"ID": "1"}'):
-    return json.loads((await checks.describe(path, body, ANONYMOUS_CALLER)).body)
+async def describe(
+    checks: Queries, path: str = "lease/revoke", body: bytes = b'{"ID": "1"}', seconds: float = 600
+):
+    query = partial(consequences.describe, path, body)
+    return json.loads((await checks.run(query, ANONYMOUS_CALLER, seconds)).body)
 
 
-def with_handler(handler: Any) -> Consequences:
-    service: Any = SimpleNamespace(lease_time_to_live=handler)
-    return Consequences(service)
+class InlineWorkers:
+    async def advance(self, client, steps):
+        return [step(None) for step in steps]
+
+
+def with_handler(handler: Any) -> Queries:
+    handlers = SimpleNamespace(document_edits=SimpleNamespace(workers=InlineWorkers()))
+    service: Any = SimpleNamespace(lease_time_to_live=handler, handlers=handlers)
+    return Queries(service)
 
 
 @pytest.mark.parametrize(
@@ -38,16 +48,13 @@ def test_malformed_action_is_rejected(path, body, code):
     assert raised.value.code is code
 
 
-def test_read_without_a_response_becomes_a_warning(monkeypatch):
-    monkeypatch.setattr(consequences, "CHECK_SECONDS_MAX", 0.01)
-    assert asyncio.run(describe(with_handler(lambda *_: None)))["warnings"] == [
+def test_read_without_a_response_becomes_a_warning():
+    assert asyncio.run(describe(with_handler(lambda *_: None), seconds=0.01))["warnings"] == [
         "cannot check which keys this deletes: it takes over 0.01 seconds"
     ]
 
 
-def test_pending_checks_are_bounded(monkeypatch):
-    monkeypatch.setattr(consequences, "CHECK_SECONDS_MAX", 600)
-
+def test_pending_checks_are_bounded():
     async def main():
         released = asyncio.get_running_loop().create_future()
         checks = with_handler(

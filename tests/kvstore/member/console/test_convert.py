@@ -5,7 +5,6 @@ import json
 import subprocess
 import sys
 import threading
-from unittest.mock import Mock
 
 import pytest
 
@@ -66,7 +65,7 @@ def test_folder_rules_are_imported_lazily():
 
 def apply_rule(name, request):
     body = json.dumps(request).encode()
-    return json.loads(asyncio.run(Converter().apply_rule(name, body, Mock())).body)
+    return json.loads(asyncio.run(Converter().apply_rule(name, body)).body)
 
 
 def test_folder_rules_are_those_of_the_command_line():

@@ -9,8 +9,7 @@ from kvstore.documents.editing.body import KEYS_BYTES_MAX, parse_body
 from kvstore.errors import KvError
 from kvstore.member.rpc.documents import prefix
 from kvstore.member.rpc.documents.editor import ATTEMPTS_MAX
-from kvstore.member.rpc.documents.prefix import CHECK_READS_MAX, PrefixReader
-from kvstore.types import calls
+from kvstore.member.rpc.documents.prefix import PrefixReader
 from tests.kvstore.member.api.rest.document_writes import JSON, URL, shop
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
@@ -71,20 +70,22 @@ def test_attempts(conflicts: int, status: int, port: int) -> None:
     run_scenario(work, 1)
 
 
-@pytest.mark.parametrize(
-    ("reads", "start"), [(CHECK_READS_MAX, "checked"), (CHECK_READS_MAX + 1, "cannot check all")]
-)
-def test_reads_for_consequences(reads: int, start: str) -> None:
-    def check(send, _, **__) -> list[str]:
-        for number in range(reads):
-            send(calls.RANGE, t.RangeRequest(b"%d" % number))
-        return ["checked"]
+def test_checks_run_once_however_many_reads_they_make() -> None:
+    runs = []
+
+    async def check(reader, _, **__) -> list[t.Notice]:
+        runs.append(reader)
+        for number in range(40):
+            await reader.values(b"%d" % number)
+        with pytest.raises(KvError, match="future revision"):
+            await reader.values(b"a", revision=1 << 40)
+        return [t.Notice.warning(t.NoticeKind.GATEWAY, "checked")]
 
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        with mock.patch.multiple(prefix, warnings_for=check, Reader=lambda send: send):
-            (warning,) = (await client("PATCH", URL, b'{"port": 1}')).json["warnings"]
-        assert warning.startswith(start)
+        with mock.patch.object(prefix, "warnings_for", check):
+            assert (await client("PATCH", URL, b'{"port": 1}')).json["warnings"] == ["checked"]
+        assert len(runs) == 1
         assert (await client("GET", JSON)).json["port"] == 1
 
     run_scenario(work, 1)

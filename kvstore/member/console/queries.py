@@ -1,0 +1,72 @@
+"""Runs the console's requests that read the store, as the caller and off the event loop."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from kvstore.changes.send import Send
+from kvstore.errors import Code, KvError
+from kvstore.member.api.await_reply import response_to
+from kvstore.member.api.response import HttpResponse, HttpStatusError
+from kvstore.member.console.static_files import GUARDS
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.service import Service
+from kvstore.types import Record
+from kvstore.types.rows import Row
+
+PENDING_MAX: Final = 16
+"""Maximum number of queries that are running or queued."""
+
+_HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
+
+
+class Queries:
+    """Drives coroutines on the member's document thread, since they parse routes or list keys."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._pending = 0
+
+    async def run(
+        self, query: Callable[[Send], Awaitable[object]], caller: CallContext, seconds: float
+    ) -> HttpResponse:
+        """Return a query's result as JSON. Its calls fail once ``seconds`` have passed.
+
+        Raises:
+            KvError: The query failed, or too many are pending.
+        """
+        # Imported on first use: most members never serve the console.
+        from kvstore.member.rpc.documents.worker import drive, on_loop
+
+        if self._pending >= PENDING_MAX:
+            message = "too many checks are in progress; retry shortly"
+            raise HttpStatusError(429, Code.RESOURCE_EXHAUSTED, message)
+        deadline = asyncio.get_running_loop().time() + seconds
+
+        async def call(row: Row, request: Record) -> Any:
+            if asyncio.get_running_loop().time() < deadline:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(deadline):
+                        return await response_to(
+                            getattr(self._service, row.method), request, caller
+                        )
+            raise KvError(Code.DEADLINE_EXCEEDED, f"it takes over {seconds:g} seconds")
+
+        async def send(row: Row, request: Record, **_: bool) -> Any:
+            return await on_loop(partial(call, row, request))
+
+        async def encoded() -> bytes:
+            return msgspec.json.encode(await query(send))
+
+        self._pending += 1
+        try:
+            body = await drive(
+                self._service.handlers.document_edits.workers, caller.address, encoded
+            )
+        finally:
+            self._pending -= 1
+        return HttpResponse(body, None, 200, _HEAD)
