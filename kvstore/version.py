@@ -3,6 +3,8 @@
 from typing import Final
 
 KVSTORE_VERSION: Final = "0.14.0"
+PREVIOUS_VERSION: Final = "0.13.0"
+"""The oldest release that can run beside this one."""
 VERSION: Final = "3.7.1"
 """The etcd API version reported to clients.
 

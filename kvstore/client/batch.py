@@ -1,4 +1,4 @@
-"""Batch writes that work with a member of any version, and with etcd."""
+"""Batch writes that also work with etcd."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from kvstore.types import calls
 
 
 async def write_batch(transport: Failover[Any], request: t.BatchRequest) -> t.TxnResponse:
-    """Run a batch. On etcd and members before 0.5.0, one without hints runs as a transaction."""
+    """Run a batch. On etcd, one without hints runs as a transaction."""
     try:
         return await transport.invoke(calls.BATCH, request)
     except KvError as error:

@@ -189,11 +189,9 @@ async def start_revert(
     rollout = t.reverting_rollout(name, keys, rollout_id, list(steps), round(bake * 1000))
     rollout.no_health = no_health
     rollout.ignore, rollout.require_traffic = list(ignore), require_traffic
-    # A member before 0.3.0 would store it for a driver that never comes.
     preview = await transport.invoke(
         calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run=True)
     )
-    t.check_supported(rollout, preview.rollout)
     await transport.invoke(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
     # The preview's warnings are used, because a start that was retried returns none.
     for warning in preview.warnings:

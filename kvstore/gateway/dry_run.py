@@ -23,7 +23,6 @@ from kvstore.gateway.auth.passwords import PasswordCache, PasswordCheck
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
-from kvstore.gateway.config.older_gateways import rejection_warnings
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
 from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.gateway.discovery.instances import SERVICES, read_instance
@@ -141,7 +140,7 @@ def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[byte
 def fallback_notes(stored: Stored, running: Sequence[Gateway]) -> list[str]:
     """Describe the documents of which running gateways use another version than a dry run."""
     counts = Counter(name for gateway in running for name in gateway.fallbacks)
-    return rejection_warnings(stored, running) + [
+    return [
         f"{name}: {count} of {len(running)} gateway processes still use its last valid version, "
         "which is no longer in the store's history; this result applies to gateways without it"
         for name, count in sorted(counts.items())

@@ -64,6 +64,7 @@ from kvstore.shared.runtime.first_process import started_pid
 from kvstore.shared.runtime.gc_tuning import tune_gc
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
+from kvstore.version import KVSTORE_VERSION
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
@@ -261,6 +262,7 @@ class Worker:
             counts_traffic=traffic.is_supported,
             kept=sorted(key.decode() for key in self._expired.kept)[:REPORTED_INSTANCES_MAX],
             expired=self._expired.passing(),
+            version=KVSTORE_VERSION,
         )
 
     def _why_stale(self) -> str:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
-from msgspec.structs import replace
-
 import kvstore.types as t
 from kvstore.client import is_transient
 from kvstore.client.lowlevel import Failover
@@ -105,35 +103,11 @@ class RolloutApi:
 
         It is sent as a write, so that it carries the message, and is not retried automatically.
         """
-        request = t.RolloutStartRequest(rollout, dry_run)
-        try:
-            response = await self._call(calls.ROLLOUT_START, request)
-        except KvError as error:
-            is_invalid = rollout.steps == [t.NO_STEPS] and error.code is Code.INVALID_ARGUMENT
-            if is_invalid and await self._ignores_leader(rollout):
-                raise t.leader_unsupported() from error
-            raise
-        t.check_supported(rollout, response.rollout)
-        return response
-
-    async def _ignores_leader(self, rollout: t.Rollout) -> bool:
-        """Return whether the member is too old, from a dry run with the default steps."""
-        request = t.RolloutStartRequest(replace(rollout, steps=list(t.DEFAULT_STEPS)), dry_run=True)
-        try:
-            return (await self._call(calls.ROLLOUT_START, request)).rollout is None
-        except KvError:
-            return False
+        return await self._call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run))
 
     async def update(self, request: t.RolloutUpdateRequest) -> t.Rollout:
         """Act on a rollout, and return it."""
-        try:
-            response = await self._call(calls.ROLLOUT_UPDATE, request)
-        except KvError as error:
-            # A member before 0.3.0 reads an unknown action as DRIVE, which needs a driver.
-            is_new = request.action in (t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
-            if is_new and error.code is Code.INVALID_ARGUMENT:
-                raise t.leader_unsupported() from error
-            raise
+        response = await self._call(calls.ROLLOUT_UPDATE, request)
         assert response.rollout is not None, "response has no rollout"
         return response.rollout
 
@@ -143,5 +117,5 @@ class RolloutApi:
         except KvError as error:
             if not is_unsupported(error) or error.code is Code.FAILED_PRECONDITION:
                 raise
-            message = "this server has no instance reports or rollouts: it is etcd or kvstore 0.1.0"
+            message = "this server has no instance reports or rollouts: it is etcd"
             raise KvError(Code.UNIMPLEMENTED, message) from error

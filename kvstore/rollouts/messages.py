@@ -66,7 +66,7 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
     Doubt.NO_REGISTRATION: "no registration is known",
     Doubt.NO_GATEWAY: "no gateway is running",
     Doubt.LOST_GATEWAYS: "the gateways stopped reporting",
-    Doubt.OLD_GATEWAYS: "gateways or members need an upgrade",
+    Doubt.UNCOUNTED: "a gateway does not count its traffic",
 }
 """A canary with several doubts is listed under the first."""
 LINK_ADVICE: Final = (
@@ -145,11 +145,6 @@ def warnings(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[str]:
         is_unlinked = any(each.cause is Doubt.NO_REGISTRATION for each in doubts)
         advice = f"; {LINK_ADVICE}" if is_unlinked else ""
         lines.append(f"will not be judged by traffic: {_doubts(doubts)}{advice}")
-    if forecast.misses_health_checks(rollout, status):
-        lines.append(
-            "health checks will not be judged: this member is too old to report them without a "
-            "gateway; upgrade it, start a gateway, or use --check"
-        )
     return lines
 
 

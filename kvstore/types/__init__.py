@@ -394,8 +394,6 @@ from kvstore.types.rollout import (
     RolloutStatusResponse,
     RolloutUpdateRequest,
     RolloutUpdateResponse,
-    check_supported,
-    leader_unsupported,
     steps_problem,
 )
 from kvstore.types.traffic import (
@@ -781,13 +779,11 @@ __all__ = [
     "WatchProgressRequest",
     "WatchRequest",
     "WatchResponse",
-    "check_supported",
     "common_prefix",
     "decode_password_header",
     "down_max",
     "encode_password_header",
     "history_limit_text",
-    "leader_unsupported",
     "masked",
     "max_down_problem",
     "numbered",

@@ -47,7 +47,6 @@ class CheckResults(msgspec.Struct, frozen=True):
     unhealthy: frozenset[str] = frozenset()
     starting: frozenset[str] = frozenset()
     expired: dict[str, str] | None = None
-    counts_errors: bool = False
     stale: str = ""
     is_truncated: bool = False
 
@@ -56,14 +55,9 @@ class CheckResults(msgspec.Struct, frozen=True):
         """The revision up to which the process knows the instances."""
         return self.revisions.get(SERVICES, 0)
 
-    @property
-    def failing(self) -> frozenset[str]:
-        """The failing instances. Before version 0.4.0, they were listed with the ejected ones."""
-        return self.unhealthy if self.counts_errors else self.unhealthy or self.aside
-
     def passes(self, key: str, created: int) -> bool:
         """Return whether the process has checked an instance successfully."""
-        is_listed = key in self.failing or key in self.starting
+        is_listed = key in self.unhealthy or key in self.starting
         return created <= self.applied and not is_listed and not self.is_truncated
 
 
@@ -157,10 +151,10 @@ def combine(processes: Mapping[bytes, CheckResults], created: Callable[[bytes], 
     if not groups:
         return Verdicts(last_failing=failed_by_most(list(processes.values())))
     failing, starting, tied = set[bytes](), set[bytes](), set[bytes]()
-    for name in _union(each.failing | each.starting for group in groups for each in group):
+    for name in _union(each.unhealthy | each.starting for group in groups for each in group):
         key = name.encode()
         revision = created(key)
-        fails = sum(any(name in each.failing for each in group) for group in groups)
+        fails = sum(any(name in each.unhealthy for each in group) for group in groups)
         passes = sum(all(each.passes(name, revision) for each in group) for group in groups)
         if fails > passes:
             failing.add(key)
@@ -181,7 +175,7 @@ def ejections(processes: Mapping[bytes, CheckResults]) -> frozenset[bytes]:
     """
     groups, ejected = _by_gateway(processes), set[bytes]()
     for name in _union(each.aside for group in groups for each in group):
-        voters = [group for group in groups if not any(name in each.failing for each in group)]
+        voters = [group for group in groups if not any(name in each.unhealthy for each in group)]
         votes = sum(any(name in each.aside for each in group) for group in voters)
         if 2 * len(voters) < len(groups) or 2 * votes >= len(voters):
             ejected.add(name.encode())
@@ -210,8 +204,8 @@ def failed_by_most(processes: Sequence[CheckResults]) -> frozenset[bytes]:
     """Return the keys of the instances that more than half of the processes fail."""
     return frozenset(
         name.encode()
-        for name in _union(each.failing for each in processes)
-        if 2 * sum(name in each.failing for each in processes) > len(processes)
+        for name in _union(each.unhealthy for each in processes)
+        if 2 * sum(name in each.unhealthy for each in processes) > len(processes)
     )
 
 

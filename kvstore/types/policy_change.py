@@ -1,7 +1,4 @@
-"""Plans a policy change: the policy that results, and the rules that keys lose.
-
-Members plan every change. The client does so only for members that are too old for that.
-"""
+"""Plans a policy change: the policy that results, and the rules that keys lose."""
 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,7 +4,6 @@ import enum
 import re
 from typing import Final
 
-from kvstore.errors import Code, KvError
 from kvstore.types.base import Int64, Record, ResponseEnum, ResponseHeader, Uint64, masked
 from kvstore.types.policy import SYSTEM_PREFIX
 from kvstore.types.reports import InstanceHealth, InstanceReport, StoredRecord, with_registration
@@ -43,15 +42,6 @@ def steps_problem(steps: list[str]) -> str:
         if sizes != sorted(set(sizes)):
             return "steps must increase, because each includes the instances of those before it"
     return "100% must be the last step" if "100%" in steps[:-1] else ""
-
-
-def leader_unsupported() -> KvError:
-    """Return the error for a member whose version cannot let the leader drive a rollout."""
-    return KvError(
-        Code.UNIMPLEMENTED,
-        "this member is too old for approvals and for rollouts that the leader drives (--detach, "
-        "--steps none); upgrade all members, and run 'kvstore upgrade finalize'",
-    )
 
 
 class RolloutState(ResponseEnum):
@@ -254,20 +244,6 @@ class Rollout(StoredRecord):
             "canaries": [{"id": canary.id, "name": canary.name} for canary in self.canaries],
             "rejection": None if self.rejection is None else self.rejection.described(),
         }
-
-
-def check_supported(requested: Rollout, returned: Rollout | None) -> None:
-    """Raise ``KvError`` if a member before 0.5.0 has ignored an option of a new rollout."""
-    # Members of version 0.2.0 return no rollout for a dry run.
-    returned = returned or Rollout()
-    if requested.by_leader and not returned.by_leader:
-        raise leader_unsupported()
-    if requested.has_traffic_options and not returned.has_traffic_options:
-        raise KvError(
-            Code.UNIMPLEMENTED,
-            "this member is too old for --ignore and --require-traffic; upgrade all members, and "
-            "run 'kvstore upgrade finalize'",
-        )
 
 
 class RolloutStatusRequest(Record):

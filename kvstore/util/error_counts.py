@@ -34,12 +34,12 @@ class ErrorCount(NamedTuple):
         apart = _log_likelihood(self) + _log_likelihood(other)
         return 2 * (apart - _log_likelihood(total((self, other)))) >= evidence_min
 
-    def is_clearly_above(self, other: "ErrorCount", evidence_min: float = EVIDENCE_MIN) -> bool:
+    def is_clearly_above(self, other: "ErrorCount") -> bool:
         """Like ``exceeds``, with the minimums for the counts of a single gateway process."""
         if not other.failures:
             # Without this, an instance that gets nearly all the traffic could never be judged.
             other = ErrorCount(max(other.requests, 2 * REQUESTS_MIN))
-        return self.requests >= REQUESTS_MIN and self.exceeds(other, MARGIN, evidence_min)
+        return self.requests >= REQUESTS_MIN and self.exceeds(other, MARGIN, EVIDENCE_MIN)
 
 
 def total(counts: Iterable[ErrorCount]) -> ErrorCount:

@@ -136,7 +136,6 @@ class ConfigEndpoints:
             reply = await self._keeper.fetch(read, read.waiting(0))
             if reply.status != 304:
                 return reply
-            # Members before 0.12.0 do not give one.
             if revision := revision_of(reply):
                 read.start_after(revision)
         while True:

@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kvstore.agent.cluster import ANONYMOUS
 from kvstore.agent.config_url.copies import COPIES_MAX, Copies, Copy, Source, Subject
-from kvstore.agent.config_url.document import EMPTY_PREFIX, WARNING, Document
-from kvstore.agent.config_url.errors import error_body, message_of
+from kvstore.agent.config_url.document import WARNING, Document
+from kvstore.agent.config_url.errors import message_of
 from kvstore.agent.config_url.members import (
     AUTH_STATUS,
     Members,
@@ -25,11 +25,9 @@ from kvstore.agent.config_url.members import (
     Wait,
 )
 from kvstore.agent.config_url.position import read_position
-from kvstore.agent.config_url.read import Read, refresh_request, without_parameter
+from kvstore.agent.config_url.read import Read, refresh_request
 from kvstore.agent.default_token import DefaultToken
 from kvstore.agent.last_known import LastKnown
-from kvstore.documents.keys import describe_empty_layers
-from kvstore.errors import Code
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -142,7 +140,7 @@ class CopyKeeper:
         Raises:
             UnavailableError: No member can serve the request.
         """
-        reply = await self._send(request, wait, is_required=read.is_required)
+        reply = await self._send(request, wait)
         subject = read.subject
         if subject is not None and reply.status == 401:
             await self.on_invalid_token(subject.token)
@@ -193,13 +191,9 @@ class CopyKeeper:
             name = "denial", token, *keys
             await self._wait_for(self._start(name, partial(self._refresh_all, sources)))
 
-    async def _send(self, request: Request, wait: Wait | None, *, is_required: bool) -> Reply:
+    async def _send(self, request: Request, wait: Wait | None) -> Reply:
         try:
             reply = await self._members.send(request, wait)
-            if is_required and reply.status == 400:
-                # Members of version 0.6.0 do not know the parameter, but name the empty layers.
-                wait = wait and wait._replace(request=_not_required(wait.request))
-                reply = _as_required(await self._members.send(_not_required(request), wait))
         except UnavailableError as error:
             self.note_outage(str(error))
             raise
@@ -342,7 +336,7 @@ class CopyKeeper:
         if self._last_known.is_outage and not sources:
             # After a restart, no copy may be in use whose refresh would notice the outage's end.
             with suppress(UnavailableError):
-                await self._send(AUTH_STATUS, None, is_required=False)
+                await self._send(AUTH_STATUS, None)
 
     async def _refresh_all(self, sources: Sequence[Source]) -> None:
         """Refresh copies one at a time, so that an agent never causes a burst of requests."""
@@ -360,7 +354,7 @@ class CopyKeeper:
     async def _refresh(self, source: Source) -> None:
         subject, sent_at = source.subject, time.monotonic()
         request = refresh_request(source, is_idle=subject.file_name() not in self._in_use)
-        reply = await self._send(request, None, is_required=source.is_required)
+        reply = await self._send(request, None)
         if reply.status in (401, 403):
             denied = subject if reply.status == 403 else None
             await asyncio.wait([self._check_rejection(subject.token, denied)])
@@ -417,19 +411,3 @@ def _bearer(token: str) -> dict[str, str]:
 
 def _overlap(first: str, second: str) -> bool:
     return first.startswith(second) or second.startswith(first)
-
-
-def _not_required(request: Request) -> Request:
-    return request._replace(target=without_parameter(request.target, "required"))
-
-
-def _as_required(reply: Reply) -> Reply:
-    """Turn a document with an empty layer into the error that ``required`` asks for."""
-    empty = Document(reply.headers, b"").header_values(EMPTY_PREFIX)
-    if not empty or reply.status not in (200, 304):
-        return reply
-    message = describe_empty_layers(empty)
-    body = error_body(Code.FAILED_PRECONDITION, message, message, "The configuration is invalid")
-    headers = [each for each in reply.headers if each[0].lower() not in ("etag", "content-type")]
-    headers.append(("Content-Type", "application/json"))
-    return reply._replace(status=409, headers=headers, body=body)

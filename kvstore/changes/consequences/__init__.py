@@ -2,7 +2,7 @@
 
 An action is the API request that would be sent, or ``KeyChanges``. Each check reads the cluster
 through the ordinary API as the caller, so it reveals nothing that the caller cannot read, and it
-works with etcd and older members. A check that cannot read what it needs reports it as a warning.
+works with etcd. A check that cannot read what it needs reports it as a warning.
 """
 
 from __future__ import annotations

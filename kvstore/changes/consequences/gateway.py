@@ -12,13 +12,11 @@ from kvstore.changes.consequences.reader import KEYS_MAX, Reader, checked
 from kvstore.client import Item, KvError, prefix_end
 from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.errors import ErrorKind
 from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.gateway.auth.headers import is_claim_header
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
-from kvstore.gateway.config import older_gateways
 from kvstore.gateway.config.document_types import GATEWAY, READERS, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value, search_history
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
@@ -51,7 +49,6 @@ def document_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
         ("how this affects auth services", _auth_service_warnings, f"{ISSUERS} and {ROUTES}"),
         ("whether the auth services have instances", _unavailable_auth_services, SERVICES.decode()),
         ("whether the routes have instances", _instance_warnings, SERVICES.decode()),
-        ("whether all gateways support these fields", _older_gateway_warnings, GATEWAYS),
         ("whether the routes read claim headers", _unverified_claims, ROUTES),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
@@ -342,7 +339,7 @@ def _needs_total(route: GatewayRoute | None) -> bool:
 
 
 def _unverified_claims(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    # Such routes were valid before 0.9.0 reserved the prefix, so they cannot be rejected.
+    # Routes that were stored before 0.9.0 reserved the prefix must stay valid.
     puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
     routes = changed_routes({put.key: put.resolve(reader) for put in puts})[0]
     for route in filter(None, routes.values()):
@@ -362,26 +359,6 @@ def _unverified_claims(reader: Reader, changes: KeyChanges) -> Iterator[str]:
 def _stored(reader: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
     """Return the current values of some keys."""
     return {key: value for each in keys for key, value in reader.values(each).items()}
-
-
-def _older_gateway_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    # Only the new values are read at first, so that other writes need no further permission.
-    prefixes = ROUTES.encode(), ISSUERS.encode()
-    puts = (put for put in changes.puts if put.key.startswith(prefixes))
-    documents = {put.key: put.resolve(reader) for put in puts}
-    fields = older_gateways.new_fields(documents)
-    if not fields:
-        return
-    records = reader.under(GATEWAYS.encode()).items()
-    parsed = (Gateway.of(item_of(t.KeyValue(key, value=value))) for key, value in records)
-    running = [each for each in parsed if each is not None]
-    yield from older_gateways.rejection_warnings(documents, running)
-    if not running:
-        earlier = older_gateways.new_fields(_stored(reader, documents))
-        for field, names in fields.items():
-            if added := [name for name in names if name not in earlier.get(field, ())]:
-                effect = field.rejection_effect(added)
-                yield f"no gateway is running; if you start any older than {field.since}, {effect}"
 
 
 def _consumer_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

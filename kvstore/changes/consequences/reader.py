@@ -59,7 +59,7 @@ class Reader:
         return result
 
     def read_extension(self, request: t.Record, response: type[R]) -> R:
-        """Like ``read``, but return an empty response if etcd or an older member lacks the RPC."""
+        """Like ``read``, but return an empty response if the server lacks the RPC."""
         try:
             return self.read(request, response)
         except KvError as error:

@@ -127,7 +127,7 @@ def _reason(error: KvError) -> str:
     if error.code == Code.PERMISSION_DENIED:
         return "this requires the root role"
     if is_unknown_call(error):
-        return "etcd and kvstore 0.1.0 do not report usage; upgrade the member"
+        return "etcd does not report usage"
     return error.message
 
 
@@ -199,7 +199,7 @@ def _space_table(space: list[Space]) -> UsageTable:
 
 
 def _estimates_table(usage: Usage) -> UsageTable:
-    """Return the sizes from an older member, which does not measure the space."""
+    """Return the sizes from a member that has not measured the space yet."""
     about = "~" if usage.sampled else ""
     rows = [
         [_cell(row.name) or "(no prefix)", about + size_text(row.bytes), f"{about}{row.keys}"]

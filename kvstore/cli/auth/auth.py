@@ -195,7 +195,7 @@ def user_passwd(
         click.echo("Enter the new password.", err=True)
     secret = new_password(name, from_stdin=password_stdin or not interactive)
     response: t.AuthUserChangePasswordResponse | t.OwnPasswordResponse
-    # Root uses etcd's call, which members before 0.3.0 have too.
+    # Root uses etcd's call, so that this also works with etcd.
     if own and name == own and not _is_root(client, own):
         response = client.change_own_password(current, secret)
     else:

@@ -263,12 +263,6 @@ def _store(client: Client, new: TrustedIssuer, message: str) -> None:
     response = client.issuer_set(new)
     if response.warning:
         click.echo(f"warning: {cell(response.warning)}", err=True)
-    wants_sign_in = new.sign_in is not None and new.sign_in.client_id
-    if wants_sign_in and _find(client.issuer_list(), new.name).sign_in is None:
-        raise click.ClickException(
-            "the issuer was stored without its sign-in settings; upgrade all members to 0.3.0, "
-            "and run this again"
-        )
     show_lines(response, message)
 
 

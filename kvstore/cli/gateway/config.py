@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import sys
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -40,7 +40,6 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
-from kvstore.gateway.config.older_gateways import NewField, new_fields
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types import Compare, RequestOp
@@ -93,10 +92,7 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     store = Store(client.transport)
     _print_consequences(store, documents)
     revisions = write(store, documents)
-    if not wait:
-        return 0
-    fields = new_fields({key.encode(): data for key, data in documents.items()})
-    return wait_until_applied(store, revisions, fields=fields)
+    return wait_until_applied(store, revisions) if wait else 0
 
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
@@ -273,14 +269,11 @@ def _transact(store: Store, conditions: Sequence[Compare], operations: Sequence[
     return done.revision if done else 0
 
 
-def wait_until_applied(
-    store: Store, revisions: Mapping[str, int], *, fields: Collection[NewField] = ()
-) -> int:
+def wait_until_applied(store: Store, revisions: Mapping[str, int]) -> int:
     """Wait for the listed gateways to confirm the given revisions, and return the exit code.
 
     A gateway that loses the store keeps serving, but its record expires, so the list may be
-    incomplete. Older gateways reject a document with one of the ``fields``, but still report its
-    revision.
+    incomplete.
     """
     transport = store.transport
     with reading(f"{GATEWAYS}, which --wait needs"):
@@ -288,10 +281,6 @@ def wait_until_applied(
     if not running:
         print("no gateways are running, or none is connected to the store", file=sys.stderr)
         return 0
-    older = [str(each) for each in running if not all(field.is_known_to(each) for field in fields)]
-    if older:
-        print_escaped(f"stored, but rejected by older gateways: {', '.join(older)}", is_error=True)
-        return 1
     seen = {each.name: each for each in running}
 
     def has_confirmed(process: Gateway) -> bool:

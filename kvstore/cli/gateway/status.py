@@ -28,7 +28,6 @@ from kvstore.client.recipes.gateway_status import (
 from kvstore.client.recipes.registry import Lookup
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
-from kvstore.gateway.config.older_gateways import rejection_warnings
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -39,7 +38,8 @@ from kvstore.gateway.discovery.instances import (
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
-from kvstore.util.quoting import escape_text
+from kvstore.util.quoting import escape_text, some_of
+from kvstore.version import PREVIOUS_VERSION
 
 LATE_SECONDS: Final = 2.0
 """Gateways report most changes once per second; one that takes longer than this is behind."""
@@ -54,7 +54,7 @@ class Status(msgspec.Struct, frozen=True):
         gateways: The name, address, revision and state of each worker process.
         wrong_documents: Invalid documents, each with its error and the version in effect.
         stale: Why the state, read from a single member, may be outdated; empty if it is current.
-        warnings: Valid documents that older gateways reject.
+        warnings: A warning about the gateways whose release is too old, if there are any.
         health: The members' verdict on each service, or None if it is unknown.
     """
 
@@ -191,9 +191,18 @@ def _status(
         for item in stored[prefix]
         if (problem := validation_error(item.key_bytes, item.value))
     ]
-    documents = {item.key_bytes: item.value for prefix in READERS for item in stored[prefix]}
-    services, warnings = _services(instances, running), rejection_warnings(documents, running)
-    return Status(revision, services, instances, rows, invalid, warnings=warnings)
+    services = _services(instances, running)
+    return Status(revision, services, instances, rows, invalid, warnings=_unsupported(running))
+
+
+def _unsupported(running: Sequence[Gateway]) -> list[str]:
+    names = sorted({each.gateway for each in running if not each.is_supported})
+    if not names:
+        return []
+    return [
+        f"gateways older than {PREVIOUS_VERSION} are running ({some_of(names)}); they may drop a "
+        "route with its allow, or forward forged headers; upgrade them"
+    ]
 
 
 def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:

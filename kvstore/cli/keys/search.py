@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import click
 
-from kvstore.changes.policies import Policies
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import counted, note_skipped, write_line
@@ -20,7 +19,7 @@ from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Hits, SearchResult
 from kvstore.tools.common.retry import print_status
-from kvstore.types import SKIPPED_SECRET, SearchPlace
+from kvstore.types import SearchPlace
 
 FOUND_MAX: Final = 1000
 REPORT_SECONDS: Final = 1.0
@@ -84,10 +83,6 @@ def search(
         f"{count:,} found in {counted(hits.total, 'key')}, at revision {hits.revision}{more}"
     )
     note_skipped(hits.skipped)
-    # Older members do not report what they skipped.
-    may_miss = not (hits.skipped or reveal or place == "keys")
-    if may_miss and Policies.read(client.transport, encoded(prefix)).has_secrets:
-        note_skipped([SKIPPED_SECRET])
 
 
 @contextmanager

@@ -25,7 +25,7 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 def read_health(client: Client, prefix: bytes) -> list[Verdict] | None:
-    """Return the verdicts under a prefix, or None if unknown, as with etcd and older members."""
+    """Return the verdicts under a prefix, or None if unknown, as with etcd."""
     try:
         response = client.call(calls.SERVICE_HEALTH, ServiceHealthRequest(prefix))
     except KvError as error:

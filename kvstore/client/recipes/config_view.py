@@ -29,9 +29,7 @@ WAIT_SECONDS: Final = 10
 SLACK_SECONDS: Final = 4
 """How much longer than its wait a long poll may take before the member counts as frozen."""
 PROBE_SECONDS: Final = 30
-"""How often to check whether a cluster without views has been upgraded."""
-RULES_SECONDS: Final = 45
-"""How often to reread the rules from a member before 0.10.0, which sends no policy stamp."""
+"""How often to check whether a cluster without views, such as etcd, has been replaced."""
 
 _DENIED_CODES: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT)
 """As in etcd, a wrong password or a missing user is an invalid argument."""
@@ -81,9 +79,8 @@ class ConfigView(msgspec.Struct, frozen=True):
 
 
 def is_unsupported(error: KvError) -> bool:
-    """Return whether the cluster lacks views and reports: it is etcd, or has a 0.1.0 member."""
-    is_unknown_path = is_unknown_call(error)
-    return is_unknown_path or ErrorKind.UPGRADE_REQUIRED.matches(error)
+    """Return whether the cluster lacks views and reports: it is etcd, or its format is too old."""
+    return is_unknown_call(error) or ErrorKind.UPGRADE_REQUIRED.matches(error)
 
 
 def is_access_denied(error: KvError) -> bool:
@@ -117,7 +114,6 @@ class ViewReader:
         self._closed = False
         self._is_supported = True
         self._with_rules = with_rules
-        self._rules_due_at = 0.0
         self._rules_stamp = 0, 0
         """The cluster ID and the policy stamp from just before the rules were read."""
 
@@ -220,15 +216,13 @@ class ViewReader:
             )
         else:
             view = _view_of(response)
-        clock = self._transport.call_clock
         stamp = response.header.cluster_id if response.header else 0, response.policy_stamp
-        is_due = response.policy_stamp or view.rules is None or clock() >= self._rules_due_at
-        if response.policy_stamp and stamp == self._rules_stamp:
+        if stamp == self._rules_stamp:
             view = msgspec.structs.replace(view, rules=self._view.rules)
-        elif self._with_rules and is_due:
+        elif self._with_rules:
             rules = await read_rules(self._transport, self._reporter.prefixes, seconds)
             view = msgspec.structs.replace(view, rules=rules)
-            self._rules_due_at, self._rules_stamp = clock() + RULES_SECONDS, stamp
+            self._rules_stamp = stamp
         self._view, self._digest = view, response.digest
         return view
 

@@ -86,7 +86,7 @@ async def plan_expired_drain(
     except KvError as error:
         if is_transient(error):
             raise
-        # The caller may read only this one key, or the member is older than version 0.5.0.
+        # The caller may read only this one key, or the store is etcd.
         return None
     return last_write(key, gone, drain)
 
@@ -190,7 +190,7 @@ class _StatusReader:
             except KvError as error:
                 if is_transient(error):
                     return None
-                # etcd and members of version 0.2.0 do not know DrainStatus.
+                # etcd does not know DrainStatus.
                 if error.code not in (Code.PERMISSION_DENIED, Code.NOT_FOUND, Code.UNIMPLEMENTED):
                     raise
                 del self._sources[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from kvstore.client.watch.wait import wait_event
 from kvstore.types import KeyValue, Traffic, WatchCreateRequest
 from kvstore.types.health_rule import CheckResults, combine, ejections, state_of
 from kvstore.types.service_health import UNCHECKED
+from kvstore.version import PREVIOUS_VERSION
 
 GATEWAYS: Final = "gateway/members/"
 
@@ -36,21 +38,19 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         unhealthy: The keys in ``aside`` of the instances that fail their health checks.
         errors: For services with a clearly failing instance, each instance's requests and failures,
             and the same from before that, by key.
-        counts_errors: Whether it publishes ``unhealthy`` and ``errors``, as from version 0.4.0.
         kept: The keys of instances that it still uses, although they are no longer registered.
         expired: The values of the expired instances that pass their checks, by key, whether or not
-            it needs them. None before version 0.5.0.
+            it needs them.
         traffic: For services that have canaries, each instance's traffic during the rollout and
             before it, by key.
         sticky: Those of these services that have sticky clients.
-        counts_traffic: Whether it publishes ``traffic``, as from version 0.5.0.
-        knows_buffer: Whether it accepts the route field ``buffer``, as from version 0.7.0.
+        counts_traffic: Whether it publishes ``traffic``. It cannot if it fails to list rollouts.
         last_traffic: For the instances in ``traffic``, the requests and failures in the last 10,
-            20, 40 and 80 seconds before the rollout. None before version 0.7.0.
-        knows_by_name: Whether it accepts the route field ``by_name``, as from version 0.9.0.
-        knows_claims: Whether it sets and strips claim headers, as from version 0.9.0.
-        knows_auth_services: Whether it asks auth services and strips the headers that they pass, as
-            from version 0.12.0.
+            20, 40 and 80 seconds before the rollout.
+        version: Its kvstore release. It is empty for releases up to 0.13.0.
+
+    ``counts_errors`` and the ``knows_`` fields are always set, because the members and commands of
+    0.13.0 read them.
     """
 
     name: str = ""
@@ -78,6 +78,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     knows_by_name: bool = False
     knows_claims: bool = False
     knows_auth_services: bool = False
+    version: str = ""
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:
@@ -93,6 +94,14 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         """The gateway name, which all of its processes share."""
         return self.name.partition("/")[0]
 
+    @property
+    def is_supported(self) -> bool:
+        """Whether its release can run beside this one, as far as its status shows."""
+        if not self.version:
+            # 0.12.0 and 0.13.0 publish the same fields, and accept the same documents.
+            return self.knows_auth_services
+        return _numbers(self.version) >= _numbers(PREVIOUS_VERSION)
+
     def has_applied(self, key: str, revision: int) -> bool:
         """Return whether this process has applied the write to ``key`` at ``revision``."""
         return any(
@@ -106,6 +115,10 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         return f"{self.name} ({self.address})" if self.address else self.name
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)]
 
 
 async def gateways(transport: Failover[Any]) -> tuple[list[Gateway], int]:

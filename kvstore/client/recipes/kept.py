@@ -156,7 +156,7 @@ async def ask_departures(
     """Ask a member why instances are gone.
 
     Returns:
-        None if the caller may not read them, or the store is etcd or older than version 0.5.0.
+        None if the caller may not read them, or the store is etcd.
 
     Raises:
         KvError: The store is unavailable.

@@ -75,7 +75,7 @@ class OwnCheck:
         except KvError as error:
             if is_transient(error):
                 raise
-            # etcd and members before version 0.5.0 do not know ReportHealth.
+            # etcd does not know ReportHealth.
             if not is_unknown_call(error) and error != self._rejection:
                 log.warning("cannot publish the health of %s: %s", self._key, error)
             self._rejection = error

@@ -194,7 +194,7 @@ class Lookup(Pages):
         try:
             response = await self._transport.invoke(calls.LOOKUP, lookup, seconds=self._seconds)
         except KvError as error:
-            # etcd and members before version 0.4.0 do not know Lookup.
+            # etcd does not know Lookup.
             if not is_unknown_call(error):
                 raise
             page = await super()._read(request)

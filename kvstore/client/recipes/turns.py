@@ -125,7 +125,6 @@ class Turns:
             if self._must_release:
                 return 0
             if response.turn != t.TURN_WAITING:
-                # A member before 0.3.0 ignores the request, and so never makes it wait.
                 self._turn = t.TURN_DOWN
                 return math.inf
             waited = self._heard_at - self._requested_at

@@ -28,7 +28,7 @@ class ClusterMethods(ClientMethods):
         Raises:
             KvError: UPGRADE_REQUIRED if some member does not support replicas.
         """
-        # etcd and version 0.1.0 ignore isReplica, and must not add a voter instead.
+        # etcd ignores isReplica, and must not add a voter instead.
         request = t.MemberAddRequest(list(peer_urls), learner or replica, replica)
         response = self.call(calls.MEMBER_ADD, request)
         if replica and response.member is not None and not response.member.isReplica:

@@ -660,15 +660,14 @@ class Failover(ABC, Generic[A]):
         return response
 
     async def _warn_if_message_ignored(self, endpoint: A, token: str) -> None:
-        """Warn once about etcd or version 0.1.0, which ignore the header without an error."""
+        """Warn once about etcd, which ignores the header without an error."""
         endpoint.is_message_checked = True
         try:
             await self._attempt(endpoint, *POLICY_PROBE, token, PROBE_SECONDS, safe=True)
         except KvError as error:
             if is_unknown_call(error):
                 logging.getLogger("kvstore.client").warning(
-                    "the write succeeded, but its message was not recorded: %s is etcd or an "
-                    "older version of kvstore",
+                    "the write succeeded, but its message was not recorded: %s is etcd",
                     endpoint.url,
                 )
 

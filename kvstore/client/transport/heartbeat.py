@@ -1,8 +1,8 @@
 """The link between a client's reports and its registration, which then share one periodic call.
 
 Each works without the other. A registration that the reports do not *carry* sends its own
-keep-alives and health results, and watches its key. That is so without reports, with etcd or a
-member before 0.10.0, and while reports are rejected.
+keep-alives and health results, and watches its key. That is so without reports, with etcd, and
+while reports are rejected.
 """
 
 from __future__ import annotations

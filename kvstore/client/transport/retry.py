@@ -132,7 +132,7 @@ def is_repeatable(row: Row, request: Any) -> bool:
 
 
 def is_unknown_call(error: KvError) -> bool:
-    """Check whether the server lacks a call, as etcd and older members may."""
+    """Check whether the server lacks a call, as etcd and the previous release may."""
     return error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
 
 

@@ -1,7 +1,7 @@
 """The instances that are clearly failing, whether or not a rollout is in progress.
 
-Listings show these counts, and rollouts avoid such instances as their first canaries. Drivers of
-version 0.4.0 also judge by them, and newer ones by ``instance_traffic.py``.
+Listings show these counts, and rollouts avoid such instances as their first canaries. Rollouts
+judge by the counts of ``instance_traffic.py``.
 
 A service is published only while one of its instances is clearly failing. Its counts then cover
 the time since an instance's share of failures last shifted, so they all describe the same period.

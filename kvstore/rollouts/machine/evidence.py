@@ -20,7 +20,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 import kvstore.types as t
-from kvstore.rollouts.machine import old_gateways, timing
+from kvstore.rollouts.machine import timing
 from kvstore.rollouts.machine.baselines import Baselines
 from kvstore.rollouts.machine.canary import CanaryState, Ejection, Peers, Phase, Tick
 from kvstore.rollouts.machine.comparison import HEALTHY_REQUESTS_MIN, Comparison, Roles
@@ -124,7 +124,7 @@ class ServiceEvidence:
             canary.has_backlog |= is_outage and tick.now <= canary.serving_since
         self._count(canaries, tick)
         ejections = self._explain_ejections(canaries, tick)
-        counted, uncounted = [], []
+        counted = []
         for canary in canaries:
             ejection = ejections.get(canary.record.id, Ejection.UNEXPLAINED)
             if finding := canary.judge_health(peers, ejection, tick):
@@ -138,10 +138,9 @@ class ServiceEvidence:
             elif not _is_counted(canary) and self._awaits_gateways(tick.now):
                 yield Finding(Doubt.LOST_GATEWAYS, [canary.display_name])
             elif not _is_counted(canary):
-                uncounted.append(canary)
+                yield Finding(Doubt.UNCOUNTED, [canary.display_name])
             elif canary.phase is not Phase.STARTING:
                 counted.append(canary)
-        yield from old_gateways.judge_failures(tick.rollout, uncounted, self._stable)
         reliable = [each for each in counted if not self._was_flapping(each)] or counted
         for signal in t.SIGNALS:
             if is_outage and signal != t.SIGNAL_ERRORS:
@@ -195,7 +194,7 @@ class ServiceEvidence:
             always_fails = name in whole and 1 < whole[name].failures == whole[name].requests
             mostly_fails = always_fails or recent.figures([name]).canaries.share > 0.5
             keeps_failing = mostly_fails and period.began >= warm_at
-            # Gateways before 0.5.0 do not tell whether an ejected canary has warmed up since.
+            # Without its traffic, nothing tells whether an ejected canary has warmed up since.
             is_unverifiable = not _is_counted(each) and each.record.leftover is None
             if is_expected or self._was_flapping(each) or name in recent.stood_out:
                 ejections[each.record.id] = Ejection.EXPLAINED

@@ -49,7 +49,7 @@ class Doubt(enum.Enum):
     LOST_REGISTRATION = enum.auto()
     NO_GATEWAY = enum.auto()
     LOST_GATEWAYS = enum.auto()
-    OLD_GATEWAYS = enum.auto()
+    UNCOUNTED = enum.auto()
     IDLE = enum.auto()
     NO_RECENT_REQUESTS = enum.auto()
     TOO_FEW_REQUESTS = enum.auto()

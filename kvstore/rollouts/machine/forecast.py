@@ -25,12 +25,6 @@ def unmet_requirement(rollout: t.Rollout, status: t.RolloutStatusResponse) -> li
     return [each for each in findings if each.cause is not Doubt.NO_RECENT_REQUESTS]
 
 
-def misses_health_checks(rollout: t.Rollout, status: t.RolloutStatusResponse) -> bool:
-    """Return whether only the canaries check their health, and the member omits their results."""
-    causes = (each.cause for each in unjudged(rollout, status))
-    return not status.own_checks and Doubt.NO_GATEWAY in causes
-
-
 def sole_restarts(status: t.RolloutStatusResponse) -> list[t.InstanceReport]:
     """Return the instances that restart for the change, while no peer serves their service."""
     sizes = Counter(each.service for each in status.instances)
@@ -65,5 +59,5 @@ def _doubt(instance: t.InstanceReport) -> Doubt | None:
     if not health.has_gateway:
         return Doubt.NO_GATEWAY
     if health.traffic is None:
-        return Doubt.OLD_GATEWAYS
+        return Doubt.UNCOUNTED
     return None if health.requests_per_hour else Doubt.NO_RECENT_REQUESTS

@@ -84,10 +84,8 @@ def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
     return msgspec.structs.replace(best, leader=leader, alarms=newest.alarms, members=tuple(judged))
 
 
-def _recency(report: ClusterHealth) -> tuple[int, int]:
-    applied = {member.id: member.applied_index or 0 for member in report.members}
-    # A member before 0.3.0 reports the alarms of its own state only.
-    return max(applied.values(), default=0), applied.get(report.reporter_id, 0)
+def _recency(report: ClusterHealth) -> int:
+    return max((member.applied_index or 0 for member in report.members), default=0)
 
 
 def _completeness(report: ClusterHealth) -> tuple[int, bool]:
@@ -95,14 +93,4 @@ def _completeness(report: ClusterHealth) -> tuple[int, bool]:
 
 
 def _detail(member: MemberHealth) -> tuple[bool, ...]:
-    # A relaying member drops the fields that it does not know, as 0.6.0 does revocation lists.
-    return (
-        member.reachable,
-        bool(member.version),
-        bool(member.settings),
-        member.failed_checks is not None,
-        bool(member.failed_checks),
-        any(each.revocation_lists is not None for each in member.certificates),
-        bool(member.build),
-        member.prefix_quotas is not None,
-    )
+    return member.reachable, bool(member.version), bool(member.failed_checks)

@@ -140,7 +140,7 @@ class _HealthRequest:
             return self._get(token)
         except KvError as error:
             if is_unknown_call(error):
-                # An early build of 0.1.0, or etcd.
+                # etcd has no health report.
                 return _from_status(self._client, self._client.status(self._endpoint))
             if login is None or not is_stale_token(error):
                 raise

@@ -142,8 +142,7 @@ def _changes_of(client: Client, revision: int) -> list[KeyChange]:
         raise _too_large(revision)
     changes = [change for change in response.changes if not change.key.startswith(SYSTEM_PREFIX)]
     if not changes:
-        older = "" if response.changes else ", or this member is too old to list them"
-        raise RevertError(revision, f"it changed no keys outside {SYSTEM_PREFIX.decode()}{older}")
+        raise RevertError(revision, f"it changed no keys outside {SYSTEM_PREFIX.decode()}")
     return changes
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.client.lowlevel import Failover, is_unknown_call, run
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import KvError
 from kvstore.tools.common.retry import may_repeat
 from kvstore.types import calls
 from kvstore.types.service_drain import OUTAGE_SECONDS_MAX
@@ -62,8 +62,8 @@ class FailureReport:
         except KvError as error:
             if may_repeat(error):
                 return True
-            # etcd does not know the call, and members before version 0.10.0 require a live lease.
-            if not is_unknown_call(error) and error != ErrorKind.LEASE_NOT_FOUND.error():
+            # etcd does not know the call.
+            if not is_unknown_call(error):
                 self._log(f"cannot report the failure of the instance: {error.message}")
         finally:
             self.attempted.set()

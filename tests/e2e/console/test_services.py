@@ -119,6 +119,7 @@ def test_only_healthy_instances_count_as_serving(page: Page, db: Store) -> None:
     record = {
         "revisions": {"services/": 10**9},
         "aside": ["services/checked/a"],
+        "unhealthy": ["services/checked/a"],
         "starting": ["services/checked/b"],
     }
     try:

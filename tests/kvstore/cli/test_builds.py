@@ -7,9 +7,8 @@ import pytest
 from kvstore.cli.admin import doctor, upgrade
 from kvstore.member.node.maintenance.build import describe_build
 from kvstore.tools.doctor.diagnose import Diagnosis
-from kvstore.tools.doctor.merge import merge_reports
 from kvstore.version import KVSTORE_VERSION
-from tests.kvstore.health.support import a_cluster, a_member
+from tests.kvstore.health.support import a_member
 
 
 @pytest.mark.parametrize(("second", "differs"), [("new", True), ("old", False), ("", False)])
@@ -34,8 +33,3 @@ def test_only_a_release_folder_names_a_build() -> None:
     unnamed = describe_build(PurePath("/srv/one"))
     assert unnamed == describe_build(PurePath("/srv/other"))
     assert describe_build(PurePath("/opt/kvstore/releases/1.0-7")) == f"1.0-7 ({unnamed})"
-
-
-def test_report_of_an_older_member_does_not_hide_a_build() -> None:
-    reports = [a_cluster(), a_cluster(a_member(2, build="new"))]
-    assert merge_reports(reports).members[1].build == "new"

@@ -1,6 +1,5 @@
 """``kvstore policy`` against an in-memory server."""
 
-import base64
 import json
 import re
 from typing import Any
@@ -9,13 +8,11 @@ import pytest
 
 from kvstore.client import KvError
 from kvstore.client.rpc.policies import PolicyMethods
-from kvstore.errors import Code
 from kvstore.types import Policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 SCHEMA = {"properties": {"größe": {"type": "integer"}}}
-NEW_FIELDS = {"losses", "policy", "previous"}
 
 
 def test_policy_is_set_shown_enforced_and_deleted(db, run, tmp_path) -> None:
@@ -67,30 +64,7 @@ def lost(result) -> list[str]:
     return re.findall(r"^warning: Keys under .* lose (?:part of )?the (\w+)", errors, re.MULTILINE)
 
 
-@pytest.fixture
-def older_member(db, monkeypatch) -> list[tuple[str, dict]]:
-    """Make the server reject the Change call, and return the other policy changes that it gets."""
-    calls, call = [], db.transport.request
-
-    async def older(path, body, **options):
-        if path == "/v3/policy/change":
-            raise KvError(Code.NOT_FOUND, "Not Found")
-        if path not in ("/v3/policy/set", "/v3/policy/delete"):
-            return await call(path, body, **options)
-        calls.append((path, json.loads(body)))
-        response = json.loads(await call(path, body, **options))
-        return json.dumps({name: response[name] for name in response.keys() - NEW_FIELDS}).encode()
-
-    monkeypatch.setattr(db.transport, "request", older)
-    return calls
-
-
-@pytest.mark.parametrize("is_older", [False, True])
-def test_set_and_delete_name_lost_rules_and_keep_omitted_history(
-    db, run, request, is_older
-) -> None:
-    if is_older:
-        request.getfixturevalue("older_member")
+def test_set_and_delete_name_lost_rules_and_keep_omitted_history(db, run) -> None:
     first = Policy(prefix=b"app/", keep_seconds=90 * 86_400, require_message=True, secret=True)
     PolicyMethods(db.transport).policy_set(first)
     assert lost(run("policy", "set", "app/", "--dry-run")) == ["message", "secret"]
@@ -101,29 +75,8 @@ def test_set_and_delete_name_lost_rules_and_keep_omitted_history(
     assert [policy.keep_seconds for policy in stored(db)] == [first.keep_seconds] * 2
     assert lost(run("policy", "set", "app/", "--keep-history", "1h")) == ["history", "quota"]
     assert lost(run("policy", "delete", "app/db/")) == ["secret", "history"]
-    if not is_older:
-        assert lost(run("policy", "set", "app/", "--keep-history", "0")) == ["history"]
-        assert stored(db) == [Policy(prefix=b"app/")]
-
-
-def test_older_member_gets_the_history_limit_and_no_unknown_field(db, run, older_member) -> None:
-    assert run("policy", "set", "app/", "--keep-history", "5")[0] == 0
-    older_member.clear()
-    assert run("policy", "delete", "app/", "--dry-run")[0] == 0
-    code, _, errors = run("policy", "update", "app/", "--secret")
-    assert (code, "too old to update a policy" in errors) == (1, True)
-    assert run("policy", "set", "app/")[0] == 0
-    ((path, body),) = older_member
-    assert (path, base64.b64decode(body["policy"]["prefix"])) == ("/v3/policy/set", b"app/")
-    assert int(body["policy"]["keep_versions"]) == 5
-
-
-def test_removal_fails_if_an_upgraded_member_keeps_the_limit(
-    db, run, older_member, monkeypatch
-) -> None:
-    assert run("policy", "set", "app/", "--keep-history", "5")[0] == 0
-    monkeypatch.setitem(globals(), "NEW_FIELDS", set())
-    assert run("policy", "set", "app/", "--keep-history", "0")[0] == 1
+    assert lost(run("policy", "set", "app/", "--keep-history", "0")) == ["history"]
+    assert stored(db) == [Policy(prefix=b"app/")]
 
 
 @pytest.mark.parametrize(

@@ -4,19 +4,15 @@ import json
 import threading
 
 import pytest
-from msgspec.structs import replace
 
-import kvstore.types as t
 from kvstore.client.recipes.config_feed import BaseConfigFeed
 from kvstore.client.transport.sync_bridge import run as finish
-from kvstore.errors import KvError
 from kvstore.rollouts import driver
 from kvstore.rollouts.api import RolloutApi
 from kvstore.rollouts.messages import LINK_ADVICE
 from kvstore.tools.rollout import follower, wait
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.wait import NotConfirmedError, wait_for_instances
-from kvstore.types import calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -151,41 +147,3 @@ def test_wait_names_the_instances_that_reject_or_lag(db, instance):
     assert raised.value.rejected == {"a": "rps is \x1bbad"}
     with pytest.raises(NotConfirmedError, match="not applied within 0s by a"):
         wait_for_instances(db, b"shop/", [b"shop/rps"], db.put("shop/rps", "slow"), seconds=0)
-
-
-@pytest.fixture
-def old_member(db, monkeypatch):
-    """Handle rollout calls as version 0.2.0 does, which ignores unknown fields and actions."""
-    invoke = db.transport.invoke
-
-    async def old_invoke(row, request, **options):
-        if row is calls.ROLLOUT_UPDATE and request.action > t.RolloutAction.ABORT:
-            request = replace(request, action=t.RolloutAction.DRIVE)
-        if row is not calls.ROLLOUT_START:
-            return await invoke(row, request, **options)
-        steps = [step.replace(t.NO_STEPS, "unknown") for step in request.rollout.steps]
-        rollout = replace(request.rollout, by_leader=False, steps=steps)
-        response = await invoke(row, replace(request, rollout=rollout), **options)
-        return replace(response, rollout=None) if request.dry_run else response
-
-    monkeypatch.setattr(db.transport, "invoke", old_invoke)
-
-
-def test_old_member_is_never_asked_to_drive(db, run, instance, source, old_member, monkeypatch):
-    def interrupt(*_):
-        raise KeyboardInterrupt
-
-    then = db.put("shop/rps", "0")
-    db.put("shop/rps", "1")
-    instance("a")
-    for option in ("--detach", "--steps=none"):
-        code, _, errors = run("rollout", source(2), option)
-        assert (code, "this member is too old" in errors) == (1, True)
-    with pytest.raises(KvError, match="this member is too old"):
-        db.start_revert("shop/", then)
-    assert finish(RolloutApi(db.transport).status(b"")).rollouts == []
-
-    monkeypatch.setattr(ShellCheck, "start", interrupt)
-    assert run("rollout", source(2), "--check=true")[0] == 130
-    code, _, errors = run("rollout", "resume", "--detach", "--no-check")
-    assert (code, "this member is too old" in errors) == (1, True)

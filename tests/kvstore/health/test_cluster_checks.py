@@ -367,11 +367,6 @@ def test_backup_warnings_name_the_members_that_could_not_be_asked() -> None:
     assert setup_warnings(a_cluster(*none, down(3)))[0].advice.endswith(caveat)
 
 
-def test_own_report_wins_over_one_relayed_by_an_older_member() -> None:
-    result = merge_reports([a_cluster(), a_cluster(configured(2), reporter_id="2")])
-    assert result.members[1] == configured(2)
-
-
 @pytest.mark.parametrize("others", [[], [EndpointStatus(url="http://h1:2379", version="0.1.0")]])
 def test_client_tls_error_is_not_blamed_on_the_network(others: list[EndpointStatus]) -> None:
     failed = seen(2, error="certificate required", is_protocol_error=True)

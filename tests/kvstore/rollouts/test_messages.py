@@ -94,7 +94,7 @@ def listing(count: int, **fields: Any) -> t.RolloutStatusResponse:
     [
         (None, "no registration is known", True),
         (t.InstanceHealth(t.HEALTH_PASSING), "no gateway is running", True),
-        (t.InstanceHealth(t.HEALTH_PASSING, True), "gateways or members need an upgrade", True),
+        (t.InstanceHealth(t.HEALTH_PASSING, True), "a gateway does not count its traffic", True),
         (
             t.InstanceHealth(t.HEALTH_PASSING, True, 0, traffic=t.Traffic()),
             "no recent requests",
@@ -111,19 +111,6 @@ def test_forecast(health: t.InstanceHealth | None, reason: str, is_unmet: bool) 
     )
     assert messages.warnings(rollout, status) == expected
     assert bool(messages.unmet_requirement(rollout, status)) == is_unmet
-
-
-@pytest.mark.parametrize(
-    ("has_gateway", "no_health", "warns"),
-    [(False, False, True), (True, False, False), (False, True, False)],
-)
-def test_member_that_omits_own_checks_is_announced(
-    has_gateway: bool, no_health: bool, warns: bool
-) -> None:
-    status = listing(1, health=t.InstanceHealth(is_counted=has_gateway))
-    status.own_checks = False
-    lines = messages.warnings(t.Rollout(steps=["1"], no_health=no_health), status)
-    assert any(each.startswith("health checks will not be judged") for each in lines) == warns
 
 
 @pytest.mark.parametrize(

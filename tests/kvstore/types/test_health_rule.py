@@ -10,7 +10,7 @@ from kvstore.types.health_rule import CheckResults, combine, ejections
 
 NAME = "services/web/1"
 ITEM = KeyValue(NAME.encode(), 5, 5, 1, b'{"address":"a:1","health":"/"}', 7)
-CURRENT = CheckResults({"services/": 9}, counts_errors=True)
+CURRENT = CheckResults({"services/": 9})
 GATEWAYS = {
     "passes": CURRENT,
     "ejects": replace(CURRENT, aside=frozenset({NAME})),

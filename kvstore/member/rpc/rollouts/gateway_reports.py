@@ -29,11 +29,10 @@ class _Status(msgspec.Struct):
 
     errors: dict[str, tuple[_Count, _Count, _Count, _Count]] = {}
     rates: dict[str, tuple[_Rate, float]] = {}
-    counts_errors: bool = False
     traffic: dict[str, tuple[_Traffic, _Traffic]] = {}
     sticky: frozenset[str] = frozenset()
     counts_traffic: bool = False
-    last_traffic: dict[str, _Windows] | None = None
+    last_traffic: dict[str, _Windows] = {}
     stale: str = ""
 
 
@@ -67,13 +66,12 @@ class GatewayReports:
     def health_of(self, store: Store, key: str, state: str) -> t.InstanceHealth:
         """Return the health of a registered instance, given its state."""
         processes = self._processes
-        counting = [each for each in processes if each.counts_errors]
-        counts = [each.errors[key] for each in counting if key in each.errors]
+        counts = [each.errors[key] for each in processes if key in each.errors]
         service = key.split("/")[1]
         start = f"{SERVICES}{service}/".encode()
-        rate = sum(each.rates[service][0] for each in counting if service in each.rates)
+        rate = sum(each.rates[service][0] for each in processes if service in each.rates)
         per_hour = round(3600 * rate / max(store.count_keys(start, prefix_end(start)), 1))
-        health = t.InstanceHealth(state, bool(counting), per_hour, source=self._source)
+        health = t.InstanceHealth(state, bool(processes), per_hour, source=self._source)
         for requests, failures, earlier_requests, earlier_failures in counts:
             health.requests += requests
             health.failures += failures
@@ -84,9 +82,8 @@ class GatewayReports:
             health.traffic = _total(during for during, _ in pairs)
             health.earlier_traffic = _total(before for _, before in pairs)
             health.is_sticky = any(service in each.sticky for each in processes)
-        windows = [e.last_traffic.get(key, []) for e in processes if e.last_traffic is not None]
-        if len(windows) == len(processes):
-            health.last_traffic = list(map(_total, zip_longest(*windows, fillvalue=(0, 0))))
+        windows = [each.last_traffic.get(key, []) for each in processes]
+        health.last_traffic = list(map(_total, zip_longest(*windows, fillvalue=(0, 0))))
         return health
 
 

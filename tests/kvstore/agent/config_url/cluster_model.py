@@ -33,13 +33,8 @@ class Data:
 
 @dataclass
 class ClusterModel:
-    """The members. Without a leader, they reject every token, which is the worst case.
+    """The members. Without a leader, they reject every token, which is the worst case."""
 
-    Attributes:
-        knows_required: False for members of version 0.6.0.
-    """
-
-    knows_required: bool
     cluster_id: int = 1
     health: Health = "up"
     data: Data = field(default_factory=Data)
@@ -62,8 +57,6 @@ class ClusterModel:
             return Reply("member", 200, [], self._status(), has_waited=False)
         query = parse_qs(request.target.partition("?")[2], keep_blank_values=True)
         assert tuple(query["prefix"]) == LAYERS
-        if "required" in query and not self.knows_required:
-            return _error(400)
         if access == "denied":
             return _error(403)
         empty = [layer for layer in LAYERS if layer not in self.data.layers]

@@ -59,9 +59,9 @@ class Service:
 class World:
     """A real agent between modeled members and services. Each step is a method."""
 
-    def __init__(self, directory: Path, *, knows_required: bool) -> None:
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._cluster = ClusterModel(knows_required)
+        self._cluster = ClusterModel()
         self._cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
         self._backup = deepcopy(self._cluster.data)
         # As on a member, creating a token does not raise the auth revision.
@@ -173,18 +173,16 @@ STEPS = st.one_of(
 
 
 @settings(max_examples=60, deadline=None)
-@given(steps=st.lists(STEPS, min_size=5, max_size=20), knows_required=st.booleans())
-@example([("write", "base/", "second"), ("refresh",), ("write", "prod/", None)], False)
-@example([("restore",)], True)
-@example([("back_up",), ("restore",), ("end_access", "late", "revoked")], True)
-@example([("end_access", "late", "denied"), ("refresh",), ("set_health", "down")], True)
-def test_service_starts_again_until_its_token_is_revoked(
-    steps: list[tuple[Any, ...]], knows_required: bool
-) -> None:
+@given(steps=st.lists(STEPS, min_size=5, max_size=20))
+@example([("write", "base/", "second"), ("refresh",), ("write", "prod/", None)])
+@example([("restore",)])
+@example([("back_up",), ("restore",), ("end_access", "late", "revoked")])
+@example([("end_access", "late", "denied"), ("refresh",), ("set_health", "down")])
+def test_service_starts_again_until_its_token_is_revoked(steps: list[tuple[Any, ...]]) -> None:
     starts = [("start_service", token) for token in TOKENS]
 
     async def run(directory: Path) -> None:
-        world = World(directory, knows_required=knows_required)
+        world = World(directory)
         try:
             for name, *arguments in (*starts, *steps, *starts, ("set_health", "down"), *starts):
                 await getattr(world, name)(*arguments)
@@ -199,7 +197,7 @@ def test_service_starts_again_until_its_token_is_revoked(
 async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
     tmp_path: Path, is_default: bool
 ) -> None:
-    cluster = ClusterModel(knows_required=True)
+    cluster = ClusterModel()
     cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid", "late": "valid"})
     (file := tmp_path / "token").write_text("early")
     members, default = cast("Members", cluster), DefaultToken(file if is_default else None)
@@ -229,7 +227,7 @@ async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
 
 
 async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Path) -> None:
-    cluster = ClusterModel(knows_required=True)
+    cluster = ClusterModel()
     cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
     members, default = cast("Members", cluster), DefaultToken()
     agent = keeper.CopyKeeper(members, Copies(tmp_path), default)
@@ -251,7 +249,7 @@ async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Pa
 
 
 async def test_copy_does_not_keep_the_warning_of_one_request(tmp_path: Path) -> None:
-    cluster = ClusterModel(knows_required=True)
+    cluster = ClusterModel()
     cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
     members, default = cast("Members", cluster), DefaultToken()
     agent = keeper.CopyKeeper(members, Copies(tmp_path), default)

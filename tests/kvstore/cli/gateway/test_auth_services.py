@@ -23,7 +23,6 @@ SSO_KEY, SITE_KEY = "gateway/issuers/sso", "gateway/routes/site"
 def documents(db):
     db.put("services/web/1", "10.0.0.7:80")
     db.put("services/auth/1", "10.0.0.8:80")
-    db.put("gateway/members/new/1", '{"knows_auth_services": true, "knows_by_name": true}')
     db.put(SSO_KEY, SSO)
     db.put(SITE_KEY, SITE % "staff")
 
@@ -88,16 +87,6 @@ def test_issuer_that_a_guard_needs_beside_another_warns(run, db, hosts, url):
     assert warning.startswith(f"route calls needs auth services partners, sso for {url}/*")
     assert explained(run, url="http://gateway/web/admin/x")["refusal"]["status"] == 503
     assert explained(run, url="http://web.internal/x")["auth_service"]["name"] == "partners"
-
-
-def test_older_gateways_warn_and_fail_the_wait(run, db, tmp_path):
-    db.put("gateway/members/old/1", '{"revisions": {"gateway/": 999999}}')
-    (tmp_path / "issuers").mkdir()
-    (tmp_path / "issuers" / "sso.yaml").write_text(SSO)
-    code, _, err = run("gateway", "apply", "--wait", "-f", str(tmp_path))
-    assert code == 1
-    assert "older than 0.12.0 are running (old)" in err
-    assert "let any client send the headers that it passes" in err
 
 
 def test_plan_names_the_auth_service(db):

@@ -135,59 +135,6 @@ def test_gateway_confirms_only_when_all_of_its_workers_have(run, db):
     assert (code, err) == (1, "stored, but not yet in effect on: x/2\n")
 
 
-@pytest.mark.parametrize("value", ["true", "false"])
-def test_buffer_warns_unless_all_gateways_support_it(run, db, tmp_path, value):
-    file = tmp_path / "shop.yaml"
-    file.write_text(f"host: a.test\nservice: shop\nbuffer: {value}\n")
-    diff = ("gateway", "diff", "-f", str(file))
-    assert "no gateway is running; if you start any older than 0.7.0" in run(*diff)[2]
-    db.put("gateway/members/new/1", '{"knows_buffer": true}')
-    assert run(*diff)[2] == PUBLIC.format("shop", "/*")
-    db.put("gateway/members/old/1", "{}")
-    for command in (
-        ("gateway", "apply", "-f", str(file)),
-        ("put", "gateway/routes/shop", file.read_text()),
-    ):
-        code, _, err = run(*command)
-        assert code == 0
-        assert "older than 0.7.0 are running (old); they reject route shop" in err
-        assert "including its allow" in err
-
-
-def test_wait_fails_if_an_older_gateway_rejects_a_route(run, db, tmp_path):
-    file = tmp_path / "shop.yaml"
-    file.write_text("service: shop\nbuffer: true\n")
-    record = '{"revisions": {"gateway/routes/": 999999}, "knows_buffer": %s}'
-    apply = ("gateway", "apply", "--wait", "-f", str(file))
-    db.put(MEMBER, record % "false")
-    code, _, err = run(*apply)
-    assert (code, err.splitlines()[-1]) == (1, "stored, but rejected by older gateways: x")
-    db.put(MEMBER, record % "true")
-    assert run(*apply) == (0, b"routes/shop unchanged\n", CONFIRMED.format("x"))
-
-
-@pytest.mark.parametrize(
-    ("name", "document"),
-    [
-        ("routes/a.yaml", "{service: shop, by_name: true}"),
-        ("issuers/a.yaml", "{issuer: a, audience: a, keys: [], claims: {headers: {a: a}}}"),
-    ],
-)
-def test_by_name_and_claim_headers_need_upgraded_gateways(run, db, tmp_path, name, document):
-    file = tmp_path / name
-    file.parent.mkdir()
-    file.write_text(document)
-    record = '{"revisions": {"gateway/": 999999}, %s}'
-    apply = ("gateway", "apply", "--wait", "-f", str(file))
-    db.put(MEMBER, record % '"knows_buffer": true')
-    code, _, err = run(*apply)
-    assert (code, "older than 0.9.0 are running (x)" in err) == (1, True)
-    # Removing only by_name would publish the service.
-    assert ("remove the field" in err) == ("by_name" not in document)
-    db.put(MEMBER, record % '"knows_by_name": true, "knows_claims": true')
-    assert run(*apply)[::2] == (0, CONFIRMED.format("x"))
-
-
 @pytest.mark.parametrize(("header", "warns"), [("X-Consumer-Claim-A", True), ("X-Claim-A", False)])
 def test_route_that_reads_a_claim_header_is_stored_with_a_warning(run, tmp_path, header, warns):
     file = tmp_path / "shop.yaml"

@@ -11,6 +11,7 @@ from kvstore.cli.gateway import status
 from kvstore.client import lowlevel
 from kvstore.client.recipes.gateway_status import Gateway
 from kvstore.types import HealthReportRequest, calls
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -60,18 +61,26 @@ def test_status_shows_invalid_documents(run, db):
     assert 'line 2: unknown field "servce"' in run("gateway", "status")[1].decode()
 
 
-def test_route_that_a_rolled_back_gateway_rejects_is_reported(run, db):
-    db.put("gateway/routes/shop", "service: web\nbuffer: true\nallow: {groups: [staff]}")
-    db.put("gateway/routes/plain", "host: plain\nservice: web")
-    record = '{"revisions": {"": 99}, "knows_buffer": %s}'
-    commands = [("gateway", "status"), ("gateway", "explain", "GET", "http://shop/")]
-    db.put("gateway/members/g/1", record % "true", ttl=60)
-    db.put("services/web/1", "127.0.0.1:9")
-    assert [run(*command)[2] for command in commands] == ["", ""]
-    db.put("gateway/members/g/1", record % "false")
-    (warning,) = json.loads(run("gateway", "status", "-w=json")[1])["warnings"]
-    assert "older than 0.7.0 are running (g); they reject route shop because" in warning
-    assert all(warning in run(*command)[2] for command in commands)
+@pytest.mark.parametrize(
+    ("fields", "is_supported"),
+    [
+        pytest.param({"version": KVSTORE_VERSION}, True, id="this release"),
+        pytest.param({"version": "0.100.0"}, True, id="later release"),
+        pytest.param({"knows_auth_services": True}, True, id="0.13.0"),
+        pytest.param({"knows_by_name": True}, False, id="0.11.0"),
+        pytest.param({"version": "0.9.0", "knows_auth_services": True}, False, id="by version"),
+    ],
+)
+def test_unsupported_gateway_is_reported_once(run, db, fields, is_supported):
+    for process in (1, 2):
+        db.put(f"gateway/members/g/{process}", json.dumps({"revisions": {"": 99}} | fields))
+    warning = (
+        f"gateways older than {PREVIOUS_VERSION} are running (g); they may drop a route with its "
+        "allow, or forward forged headers; upgrade them"
+    )
+    assert run("gateway", "status")[::2] == (0, "" if is_supported else f"warning: {warning}\n")
+    report = json.loads(run("gateway", "status", "-w=json")[1])
+    assert report["warnings"] == ([] if is_supported else [warning])
 
 
 def test_status_shows_metadata_that_gateways_ignore(run, db):

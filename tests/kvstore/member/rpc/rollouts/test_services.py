@@ -29,6 +29,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
     upgraded,
 )
 from tests.support.cluster import Cluster
+from tests.support.host import Host
 from tests.support.rollout_fleet import running
 from tests.support.scenario import scenario
 
@@ -125,23 +126,33 @@ async def test_health_needs_only_the_instances_own_permission(cluster: Cluster) 
 async def test_leader_rolls_back_a_paused_rollout_whose_canary_fails(cluster: Cluster) -> None:
     host, key = await upgraded(cluster), "services/shop/a"
     await host.put(key.encode(), b"host:80")
-    record = msgspec.json.encode(Gateway(errors={key: (50, 48, 90, 0)}, counts_errors=True))
-    await host.put(b"gateway/members/g/1", record, lease=(await host.grant(300)).ID)
+    lease = (await host.grant(300)).ID
+
+    async def fail_requests(member: Host, seconds: int) -> None:
+        for second in range(seconds):
+            traffic = {key: (t.Traffic(50 * second, 48 * second), t.Traffic(90))}
+            record = Gateway(errors={key: (50, 48, 90, 0)}, traffic=traffic, counts_traffic=True)
+            await member.put(b"gateway/members/g/1", msgspec.json.encode(record), lease=lease)
+            await asyncio.sleep(1)
+
+    await fail_requests(host, 2)
     await report(host, service="shop", revision=1, rollout=f"{ID},0123abcd", ttl=300)
     assert "48 of 50 requests failed" in (await status(host)).instances[0].notes()
 
     await start(host, planned(host, {b"shop/a": b"1"}, no_health=True))
     await target_all(host)
-    await asyncio.sleep(3)
+    await fail_requests(host, 60)
     assert (await update(host, t.RolloutAction.ABORT)).state_name == "aborted"
 
     await start(host, planned(host, {b"shop/a": b"1"}))
     await update(host, t.RolloutAction.DRIVE)
     await target_all(host)
-    await asyncio.sleep(3)
+    await fail_requests(host, 3)
     assert (await status(host)).rollouts[0].state_name == "running"
     host.kill()
-    assert (await ended(await cluster.wait_leader())).reason == (
+    leader = await cluster.wait_leader()
+    await fail_requests(leader, 60)
+    assert (await status(leader)).rollouts[0].reason == (
         "a (also a canary of another rollout): 48 of 50 requests failed, against 0 of 90 before "
         "the change (if intended, use --ignore errors), while the rollout was paused"
     )

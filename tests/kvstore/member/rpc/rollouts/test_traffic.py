@@ -59,7 +59,7 @@ async def test_gateways_learn_the_readable_services_that_have_canaries(cluster: 
 
 
 @scenario(size=1)
-async def test_counts_are_summed_over_all_processes_unless_one_is_old(cluster: Cluster) -> None:
+async def test_counts_are_summed_over_all_processes_unless_one_has_none(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     await host.put(KEY.encode(), b'{"address":"host:80","health":"/"}')
     await report(host, service="shop")
@@ -77,11 +77,11 @@ async def test_counts_are_summed_over_all_processes_unless_one_is_old(cluster: C
     assert first.source != both.source
     assert (first.state, both.state) == (t.HEALTH_FAILING, t.HEALTH_PASSING)
     last = {KEY: [(2, 1), (5, 1)]}
-    assert (await publish(b"g/1", last_traffic=last)).last_traffic == []
+    await publish(b"g/1", last_traffic=last)
     both = await publish(b"h/1", last_traffic=last, counts_traffic=True)
     assert both.last_traffic == [t.Traffic(4, 2), t.Traffic(10, 2)]
     await publish(b"g/1", counts_traffic=True)
-    assert (await publish(b"old/1")).traffic is None
+    assert (await publish(b"rejected/1")).traffic is None
 
 
 @scenario(size=1)
@@ -178,8 +178,6 @@ def test_older_member_never_drops_an_option_silently(options: dict[str, Any]) ->
             await start(host, planned(host, CHANGE, **options))
 
     run_upgraded(check, 6, size=1)
-    with pytest.raises(KvError, match="this member is too old"):
-        t.check_supported(t.Rollout(**options), t.Rollout())
 
 
 @scenario(size=1)
