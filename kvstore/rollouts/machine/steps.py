@@ -183,7 +183,7 @@ def _write(
     verdict: Verdict = Verdict.INCONCLUSIVE,
     awaited: Sequence[Finding] = (),
 ) -> WriteStep:
-    # A canary may have registered since it was chosen, or a 0.4.0 command may have chosen it.
+    # A canary may have registered since it was chosen.
     canaries = [
         replace(
             each.record,

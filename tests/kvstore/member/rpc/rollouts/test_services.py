@@ -146,7 +146,9 @@ async def test_leader_rolls_back_a_paused_rollout_whose_canary_fails(cluster: Cl
 
     await start(host, planned(host, {b"shop/a": b"1"}))
     await update(host, t.RolloutAction.DRIVE)
-    await target_all(host)
+    (instance,) = (await status(host)).instances
+    canary = t.Canary(instance.id, instance.name, registration=key)
+    await update(host, t.RolloutAction.STEP, step=1, canaries=[canary])
     await fail_requests(host, 3)
     assert (await status(host)).rollouts[0].state_name == "running"
     host.kill()
