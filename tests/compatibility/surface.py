@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import functools
 import importlib
 import inspect
 import json
@@ -87,12 +88,21 @@ def _flags(command: click.Command) -> set[str]:
     return {flag for option in options for flag in (*option.opts, *option.secondary_opts)}
 
 
+@functools.cache
+def _global_flags() -> set[str]:
+    status = cli.get_command(click.Context(cli), "status")
+    get = cli.get_command(click.Context(cli), "get")
+    assert status is not None
+    assert get is not None
+    return _flags(status) & _flags(get)
+
+
 def commands(command: click.Command = cli, path: str = "kvstore") -> Iterator[str]:
     """List each command and its options. The global options are listed once."""
     yield f"command {path}"
     context = click.Context(command)
-    inherited = set() if command is cli else _flags(cli)
-    yield from (f"flag {path} {flag}" for flag in _flags(command) - inherited)
+    shared = _global_flags()
+    yield from (f"flag {'kvstore' if it in shared else path} {it}" for it in _flags(command))
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)

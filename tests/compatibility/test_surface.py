@@ -53,12 +53,9 @@ def test_documented_names_still_exist():
     assert kinds >= {"python", "command", "flag", "route", "field", "metric", "label", "helm"}
     broken = {name: "missing" for name in released if name not in current}
     for name, old in released.items():
-        if (
-            old
-            and name in current
-            and not (current[name] and accepts_old_calls(old, current[name]))
-        ):
-            broken[name] = f"{old} became {current[name]}"
+        new = current.get(name, old)
+        if old and not (new and accepts_old_calls(old, new)):
+            broken[name] = f"{old} became {new}"
     assert {name: change for name, change in broken.items() if name not in REMOVED} == {}
     assert REMOVED.keys() <= broken.keys()
 

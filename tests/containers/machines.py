@@ -19,11 +19,10 @@ import pytest
 from tests.containers.podman import BUILD_OPTIONS, BUILD_SECONDS, ROOT, Podman
 from tests.containers.project import WAIT_SECONDS, Project
 from tests.e2e.processes import wait_for
+from tests.e2e.versions import PREVIOUS_RELEASE
 
-FORMER_COMMIT: Final = "461ea0cd"
-"""The last release that could be installed only from a clone."""
 BARE: Final = "localhost/kvstore-machine"
-WITH_CLONE: Final = f"{BARE}-{FORMER_COMMIT}"
+WITH_CLONE: Final = f"{BARE}-{PREVIOUS_RELEASE}"
 WITH_ANSIBLE: Final = f"{BARE}-ansible"
 WITH_OLDEST_ANSIBLE: Final = f"{BARE}-oldest-ansible"
 MEMBERS: Final = ("n1", "n2", "n3")
@@ -90,9 +89,9 @@ def build_image_with_oldest_ansible(podman: Podman, context: Path) -> None:
 
 
 def build_image_with_clone(podman: Podman, context: Path) -> None:
-    """Build a machine on which the former release installed itself from a clone."""
+    """Build a machine on which the previous release installed itself from a clone."""
     clone = (
-        f'git init -q clone && cd clone && commit=$(git -C "$0" rev-parse {FORMER_COMMIT}) '
+        f'git init -q clone && cd clone && commit=$(git -C "$0" rev-parse {PREVIOUS_RELEASE}) '
         '&& git fetch -q --depth=1 "$0" "$commit" && git checkout -q FETCH_HEAD'
     )
     subprocess.run(["sh", "-c", clone, ROOT], cwd=context, check=True)

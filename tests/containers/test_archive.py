@@ -15,7 +15,6 @@ from kvstore.version import KVSTORE_VERSION
 from tests.containers import podman
 from tests.containers.machines import (
     BARE,
-    FORMER_COMMIT,
     MEMBERS,
     WITH_CLONE,
     Machines,
@@ -28,6 +27,7 @@ from tests.e2e.busy_host import is_healthy
 from tests.e2e.drills.operator import blocks
 from tests.e2e.drills.scenarios import RECOVERY, TLS, for_member
 from tests.e2e.processes import wait_for
+from tests.e2e.versions import PREVIOUS_RELEASE
 from tests.support.tools import needs
 
 pytestmark = [
@@ -249,7 +249,7 @@ def test_cluster_from_a_clone_upgrades_and_rolls_back_under_a_writer(
         install, check_quorum, restart = (line.replace("n2", member) for line in steps)
         output = machines.follow([install])
         assert "warning" not in output
-        assert running_release(machines, member).startswith(FORMER_COMMIT)
+        assert running_release(machines, member).startswith(PREVIOUS_RELEASE)
         machines.wait(check_quorum)
         machines.follow([restart])
         assert running_release(machines, member).startswith(f"{KVSTORE_VERSION}-")
@@ -264,7 +264,7 @@ def test_cluster_from_a_clone_upgrades_and_rolls_back_under_a_writer(
         assert "warning" not in machines.run(f"rm -r kvstore-*; {roll_back}", on=member)
         machines.wait(check_quorum)
         machines.follow([restart.partition(" && ")[2]])
-        assert running_release(machines, member).startswith(FORMER_COMMIT)
+        assert running_release(machines, member).startswith(PREVIOUS_RELEASE)
     check_encrypted_backup(machines, "/srv/backups")
 
     machines.run("cat errors; kill $(cat writer)")

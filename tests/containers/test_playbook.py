@@ -39,7 +39,7 @@ from tests.containers.playbook import (
     restarts,
 )
 from tests.e2e.drills.operator import blocks
-from tests.e2e.versions import source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 from tests.support.tools import needs
 
 pytestmark = [
@@ -49,8 +49,6 @@ pytestmark = [
     needs("syft", *podman.PROGRAMS),
 ]
 
-FORMER_COMMIT: Final = "33da7cf8"
-"""0.11.0, the last release without the playbook."""
 GATEWAYS: Final = ("n3", "n4")
 ADD_GATEWAYS: Final = """cat >>inventory <<EOF
 [kvstore_gateways]
@@ -579,7 +577,7 @@ class TestTakeover:
         self, engine: podman.Podman, operator: Operator, tmp_path: Path
     ) -> None:
         machines = operator.machines
-        source = source_of(FORMER_COMMIT, tmp_path / "source")
+        source = source_of(PREVIOUS_RELEASE, tmp_path / "source")
         former = build_archive(engine, tmp_path / "kvstore", source)
         operator.type(INSTALLATION[0])
         release = operator.rebuild("29990101000000")

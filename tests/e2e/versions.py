@@ -19,7 +19,6 @@ from tests.e2e.recorder import PROGRESS_WRITES, Recorder
 
 PREVIOUS_RELEASE = "3d58bc00"
 """The commit of the only release that may run beside the current code."""
-PREVIOUS_VERSION = "0.13.0"
 PREVIOUS_FORMAT = 8
 ROOT = Path(__file__).resolve().parents[2]
 CHECKOUTS = ROOT / ".make" / "versions"

@@ -11,13 +11,12 @@ from typing import Any, Final
 import pytest
 
 from tests.e2e.processes import wait_for
+from tests.e2e.versions import PREVIOUS_RELEASE
 from tests.kubernetes.api_server import ApiServer
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, UPGRADES, confirmed, rejection
 from tests.support.length import only_release
 
-PREVIOUS_COMMIT: Final = "db2950f2"
-"""The last chart without upgrade checks: its releases lack the annotations that the checks use."""
 COLLECTIONS: Final = {
     "StatefulSet": "/apis/apps/v1/namespaces/{}/statefulsets",
     "Deployment": "/apis/apps/v1/namespaces/{}/deployments",
@@ -84,10 +83,10 @@ def source(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     """The chart that a release is installed from."""
     if request.param == "current":
         return chart.CHART
-    command = ["git", "archive", PREVIOUS_COMMIT, "deploy"]
+    command = ["git", "archive", PREVIOUS_RELEASE, "deploy"]
     archive = subprocess.run(command, cwd=chart.DEPLOY.parent, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"needs commit {PREVIOUS_COMMIT} in the Git history")
+        pytest.skip(f"needs commit {PREVIOUS_RELEASE} in the Git history")
     directory = tmp_path_factory.mktemp("previous")
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     return directory / "deploy" / "helm"
@@ -103,12 +102,7 @@ def release(api: ApiServer, source: Path) -> LiveRelease:
     [
         *(("current", name) for name in CI_UPGRADES),
         *only_release(("current", name) for name in UPGRADES if name not in CI_UPGRADES),
-        # The previous chart has neither read replicas nor encryption.
-        *only_release(
-            ("previous", name)
-            for name, it in UPGRADES.items()
-            if not it.before.startswith(("readReplicas", "encryption"))
-        ),
+        *only_release(("previous", name) for name in UPGRADES),
     ],
     indirect=["source"],
 )

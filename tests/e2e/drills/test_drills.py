@@ -8,13 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.version import KVSTORE_VERSION
 from tests.e2e.drills import scenarios
 from tests.e2e.drills.machine import ROOT
 from tests.e2e.drills.operator import blocks
 from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
-from tests.e2e.versions import PREVIOUS_RELEASE, PREVIOUS_VERSION, source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 from tests.support.length import only_release
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -52,8 +51,6 @@ def run_drill(name: str, origin: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", [*CI_DRILLS, *RELEASE_DRILLS])
 def test_drill(name: str, tmp_path: Path) -> None:
     if name == "upgrade":
-        if KVSTORE_VERSION == PREVIOUS_VERSION:
-            pytest.skip("the drill follows version numbers, and this one is not raised yet")
         source_of(PREVIOUS_RELEASE, tmp_path / "former")
     run_drill(name, "new", tmp_path)
 

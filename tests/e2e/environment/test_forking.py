@@ -2,7 +2,6 @@
 
 import os
 import resource
-import shutil
 import signal
 import subprocess
 import sys
@@ -17,7 +16,7 @@ from tests.e2e.commands import KVSTORE, Foreground
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.launcher import launch, parse
 from tests.e2e.processes import FORMAT_LINE, READY_SECONDS, Program, environment
-from tests.e2e.versions import PREVIOUS_RELEASE, PREVIOUS_VERSION, source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 
 pytestmark = pytest.mark.skipif(not forking.IS_SUPPORTED, reason="only Linux adopts orphans")
 
@@ -93,12 +92,7 @@ def test_wrappers_and_hooks_are_not_forked(command: Sequence[str]) -> None:
 
 @pytest.mark.long
 def test_restart_runs_the_release_that_the_path_now_selects(tmp_path: Path) -> None:
-    # Until the version is raised, the previous release prints the same one as the current code.
-    source = source_of(PREVIOUS_RELEASE, tmp_path / "previous")
-    package = shutil.copytree(source / "kvstore", tmp_path / "renumbered" / "kvstore")
-    module = package / "version.py"
-    module.write_text(module.read_text().replace(PREVIOUS_VERSION, "0.0.1"))
-    (link := tmp_path / "former").symlink_to(package.parent)
+    link = source_of(PREVIOUS_RELEASE, tmp_path / "former")
     command = ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={link}", *KVSTORE, "version"]
 
     def version(*, is_cold: bool) -> str:
