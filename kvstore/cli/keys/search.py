@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import click
 
-from kvstore.changes.policies import Policies
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import counted, note_skipped, write_line
@@ -19,9 +18,8 @@ from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Hits, SearchResult
-from kvstore.client.lowlevel import run
 from kvstore.tools.common.retry import print_status
-from kvstore.types import SKIPPED_SECRET, SearchPlace
+from kvstore.types import SearchPlace
 
 FOUND_MAX: Final = 1000
 REPORT_SECONDS: Final = 1.0
@@ -85,10 +83,6 @@ def search(
         f"{count:,} found in {counted(hits.total, 'key')}, at revision {hits.revision}{more}"
     )
     note_skipped(hits.skipped)
-    # Older members do not report what they skipped.
-    may_miss = not (hits.skipped or reveal or place == "keys")
-    if may_miss and run(Policies.read(client.transport.invoke, encoded(prefix))).has_secrets:
-        note_skipped([SKIPPED_SECRET])
 
 
 @contextmanager
