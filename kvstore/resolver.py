@@ -8,6 +8,7 @@ name keeps its last addresses (RFC 8767). It loses them only if DNS reports that
 from __future__ import annotations
 
 import contextlib
+import encodings.idna  # noqa: F401 - its first use may find no free file descriptor
 import ipaddress
 import math
 import os

@@ -43,7 +43,11 @@ def test_client_wheel_has_every_module_that_it_imports() -> None:
     imported.remove("kvstore.testing.server")  # kvstore.testing explains its absence.
     imported.remove("kvstore.shared.http.exchange")  # So does a health check over HTTP/2.
     outside = {module.partition(".")[0] for module in imported - included}
-    assert outside - sys.stdlib_module_names - OPTIONAL_IMPORTS == {"msgspec", "yaml"}
+    assert outside - sys.stdlib_module_names - OPTIONAL_IMPORTS == {
+        "msgspec",
+        "webencodings",
+        "yaml",
+    }
 
 
 def test_client_has_the_same_bounds_as_the_product() -> None:

@@ -5,15 +5,14 @@ Each source is a dictionary of strings whose keys are the command line's flag na
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
 from kvstore.file_advice import why_unreadable
+from kvstore.util.text_encoding import decode_text
 
 CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
 FILE_BYTES_MAX: Final = 1024 * 1024
@@ -137,11 +136,7 @@ def _read_text(path: Path) -> str:
         data = file.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
         raise ValueError(f"larger than {FILE_BYTES_MAX} bytes")
-    encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
-    with contextlib.suppress(UnicodeDecodeError):
-        if "\0" not in (text := data.decode(encoding)):
-            return text
-    raise ValueError("invalid YAML: save the file as UTF-8")
+    return decode_text(data, "invalid YAML")
 
 
 def _suggestion(name: str) -> str:

@@ -17,6 +17,7 @@ from kvstore.documents.parsing.round_trip import caveats_of
 from kvstore.documents.parsing.yaml_tree import read_yaml
 from kvstore.documents.values import parse_json
 from kvstore.util.quoting import escape_bytes
+from kvstore.util.text_encoding import decode_text
 from kvstore.util.yaml_reader import YamlError
 
 _EXTENSIONS: Final = tuple(extension.encode() for extension in EXTENSIONS)
@@ -38,11 +39,11 @@ def respelled(layer: Layer) -> list[str]:
 
 def _yaml_roots(data: bytes) -> list[Node]:
     """Parse a file, unless it is invalid or is JSON, on which all parsers agree."""
-    text = data.decode("utf-8-sig", errors="replace")
-    with suppress(ValueError):
-        parse_json(text, lambda: None)
-        return []
     try:
+        text = decode_text(data, "the file")
+        with suppress(ValueError):
+            parse_json(text, lambda: None)
+            return []
         return [document.root for document in read_yaml(text)]
     except (FormatError, YamlError, ValueError):
         return []

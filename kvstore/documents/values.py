@@ -119,6 +119,7 @@ def parse_document(
     Raises:
         ParseError: The document is malformed, has duplicate keys, or exceeds a limit.
     """
+    # The text is a stored value, which keeps every character, since it may also be a string.
     text = text.removeprefix("\ufeff")
     try:
         return parse_json(text, tick, scalar)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kvstore.documents.values import ParseError, parse_document
+from kvstore.util.text_encoding import TextError, decode_text
 
 KEEP_UNCHANGED: Final = (
     "to give a program the file unchanged, put it in a folder, and use 'kvstore apply FOLDER' "
@@ -12,7 +13,7 @@ KEEP_UNCHANGED: Final = (
 )
 """The advice for a file that the merged document cannot reproduce."""
 
-_COMMENT: Final = re.compile(rb"(?:\A(?:\xef\xbb\xbf)?|\s)#")
+_COMMENT: Final = re.compile(r"(?:\A|\s)#", re.ASCII)
 
 
 def is_whole_file(key: bytes, value: bytes) -> bool:
@@ -22,7 +23,10 @@ def is_whole_file(key: bytes, value: bytes) -> bool:
 
 def may_have_comments(data: bytes) -> bool:
     """Return whether a YAML file has a comment, or a string that looks like one."""
-    return _COMMENT.search(data) is not None
+    try:
+        return _COMMENT.search(decode_text(data, "the file")) is not None
+    except TextError:
+        return False
 
 
 def whole_file_problem(data: bytes, tick: Callable[[], None] = lambda: None) -> str:
@@ -30,7 +34,7 @@ def whole_file_problem(data: bytes, tick: Callable[[], None] = lambda: None) -> 
     try:
         document = parse_document(data.decode(), tick)
     except UnicodeDecodeError:
-        return "it is not UTF-8 text"
+        return "it is not UTF-8 text; save the file as UTF-8"
     except ParseError as error:
         return str(error)
     return "" if isinstance(document, dict) else "it is not a JSON or YAML object"

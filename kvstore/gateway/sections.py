@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from kvstore.errors import ConfigError
-from kvstore.util.text_encoding import decode_text
+from kvstore.util.text_encoding import decode_stored
 from kvstore.util.yaml_reader import (
     Mapping,
     Node,
@@ -39,7 +39,7 @@ def _read_document(data: bytes, source: str) -> Section:
     Raises:
         ConfigError: The document is malformed, too large or not a mapping.
     """
-    text = decode_text(data, source)
+    text = decode_stored(data, source)
     if len(data) > DOCUMENT_BYTES_MAX:
         raise ConfigError(f"{source}: larger than {DOCUMENT_BYTES_MAX // 1024} KiB; split it")
     try:
@@ -77,7 +77,7 @@ def reading(name: str, data: bytes, source: str) -> abc.Iterator[Section]:
 def lenient_text(data: bytes) -> str:
     """Decode an invalid document as far as possible, including its JSON escapes."""
     try:
-        text = decode_text(data, "")
+        text = decode_stored(data, "")
     except ConfigError:
         text = data.replace(b"\0", b"").decode(errors="ignore")
     text = re.sub(r"\r\n?", "\n", text)

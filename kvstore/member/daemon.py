@@ -59,7 +59,7 @@ from kvstore.member.shutdown import leave, stop_on_signals
 from kvstore.member.start_notice import StartNotice, wait_started
 from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
 from kvstore.shared.http.tls.node_tls import Port
-from kvstore.shared.runtime.fd_limits import FdShares, load_codecs, raise_fd_limit, shares
+from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
 from kvstore.shared.runtime.gc_tuning import BurstThreshold, CycleCollector, tune_gc
 from kvstore.shared.runtime.memory_limit import memory_limit
@@ -250,7 +250,6 @@ async def _run(
     except (ConfigError, WalError, OSError) as error:
         log.critical("cannot start: %s", error_message(error))
         return 1
-    load_codecs()
     files = shares(raise_fd_limit(), config.max_connections)
     environment = real_environment(config, loop, tls.peer, files.incoming_peers)
     opener = NodeOpener(config, environment, over_http(tls.peer))

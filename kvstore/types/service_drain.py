@@ -30,6 +30,7 @@ from kvstore.types import (
 )
 from kvstore.types.service_health import KEEP_SECONDS, UNCHECKED, registered_status
 from kvstore.types.service_instance import AGENT_STATE, MANUAL, MARK, ORIGINAL
+from kvstore.util.text_encoding import decode_stored
 
 OUTAGE_SECONDS_MAX: Final = 3600
 """The longest outage that a heartbeat's drain, or a pending deregistration, outlasts."""
@@ -64,6 +65,7 @@ def mark_draining(value: bytes) -> bytes:
     fields = _read(value)
     if _original(value) is not None:
         return value
+    value = _utf8(value)
     marked = _marked(fields, {})
     is_draining = bytes(fields.get(_name(fields, "draining"), b"")).strip(b'"').lower() == b"true"
     if is_draining or _encode(_without_mark(_read(marked))) == value:
@@ -179,8 +181,12 @@ def last_write(
     return None
 
 
+def _utf8(value: bytes) -> bytes:
+    return decode_stored(value, "the value").encode()
+
+
 def _read(value: bytes) -> dict[str, msgspec.Raw]:
-    text = value.strip()
+    text = _utf8(value).strip()
     if text.startswith(b"{"):
         return _decode_fields(text)
     if text.startswith(b'"'):

@@ -25,6 +25,7 @@ import msgspec
 
 from kvstore.types.health_check import OPTIONS, CheckOptions, read_options, stored_health
 from kvstore.types.health_check import TCP as TCP
+from kvstore.util.text_encoding import decode_stored
 
 PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
 WEIGHT_MAX: Final = 1_000_000
@@ -108,7 +109,7 @@ def stored_instance(key: bytes, value: bytes) -> ServiceInstance | None:
     """Parse a key under ``services/`` and its value, or return None if gateways ignore it."""
     try:
         _, service, name = key.decode().split("/", 2)
-        instance = parse_instance(service, name, value.decode("utf-8-sig"))
+        instance = parse_instance(service, name, decode_stored(value, "the value"))
     except (ValueError, RecursionError):
         return None
     return instance if service and name else None
@@ -133,7 +134,7 @@ def _summarize(key: bytes, value: bytes) -> tuple[str, bytes]:
     instance = stored_instance(key, value)
     if instance is None:
         return "", value
-    fields, _ = _with_metadata(own := _fields(value.decode("utf-8-sig")))
+    fields, _ = _with_metadata(own := _fields(decode_stored(value, "the value")))
     # Omit the fields that were not given, and keep the spellings that imply TLS.
     record: dict[str, object] = {"address": _raw_address(fields)}
     for name in ("weight", "zone", "version", "tags", "metadata", "draining"):

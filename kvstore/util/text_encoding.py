@@ -1,51 +1,53 @@
-"""A decoder for UTF-8, UTF-16 and UTF-32 text files.
+"""Turns the bytes of a file, a request body or a stored document into text.
 
-A byte order mark selects the encoding, and the default is UTF-8. Legacy code pages are never
-guessed, because a wrong guess would silently alter the stored data.
+A byte order mark selects UTF-16, and the default is UTF-8. Other encodings are never guessed,
+because a wrong guess would silently alter the data. webencodings loads its codecs on import, so
+decoding needs no file descriptor.
 """
 
 from __future__ import annotations
 
-import codecs
-from typing import Final
+from codecs import BOM_UTF32_BE, BOM_UTF32_LE
+from contextlib import suppress
+
+import webencodings
 
 from kvstore.errors import ConfigError
 
-# The UTF-32-LE mark starts with the UTF-16-LE mark, so it must come first.
-_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
+
+class TextError(ConfigError, ValueError):
+    """The data is not text in a supported encoding. The message gives the line."""
 
 
 def decode_text(data: bytes, source: str) -> str:
-    """Decode a text file, stripping its byte order mark and preserving newlines.
+    """Decode text, stripping its byte order mark and preserving newlines.
 
     Args:
-        data: The file contents.
+        data: The text's bytes.
         source: The name to use in error messages, such as ``--config-file node.yaml``.
 
     Raises:
-        ConfigError: The data is not valid UTF-8, UTF-16 or UTF-32. The message gives the line.
+        TextError: The data is neither UTF-8 nor UTF-16 with a byte order mark, or contains a NUL.
     """
-    mark, encoding = next((pair for pair in _MARKS if data.startswith(pair[0])), (b"", "utf-8"))
-    content = data[len(mark) :]
     try:
-        text = content.decode(encoding)
+        text: str = webencodings.decode(data, webencodings.UTF8, "strict")[0]
     except UnicodeDecodeError as error:
-        line = content[: error.start].decode(encoding, "replace").count("\n") + 1
-        bad_byte = content[error.start : error.start + 1].hex()
-        raise ConfigError(
-            f"{source}: line {line} is not {encoding.upper()} (byte 0x{bad_byte}); "
-            "save the file as UTF-8"
-        ) from error
-    if "\0" in text:
-        line = text[: text.index("\0")].count("\n") + 1
-        raise ConfigError(
-            f"{source}: line {line} contains a NUL byte (UTF-16 without a byte order mark?); "
-            "save the file as UTF-8"
-        )
-    return text
+        line = error.object[: error.start].decode(error.encoding).count("\n") + 1
+        problem = f"is not {error.encoding.upper()} (byte 0x{error.object[error.start]:02x})"
+    else:
+        if "\0" not in text:
+            return text
+        line = text.count("\n", 0, text.index("\0")) + 1
+        problem = "contains a NUL byte"
+    raise TextError(f"{source}: line {line} {problem}; save the file as UTF-8")
+
+
+def decode_stored(value: bytes, source: str) -> str:
+    """Decode the value of a route, consumer or instance. Raises ``TextError``.
+
+    Gateways up to 0.13.0 also served those in UTF-32, so a store may hold some.
+    """
+    if value.startswith((BOM_UTF32_LE, BOM_UTF32_BE)):
+        with suppress(UnicodeDecodeError):
+            value = value.decode("utf-32").encode()
+    return decode_text(value, source)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import encodings.unicode_escape  # noqa: F401 - its first use may find no free file descriptor
+
 import msgspec
 
 from kvstore.errors import Code

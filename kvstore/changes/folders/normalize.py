@@ -16,12 +16,14 @@ from kvstore.util.text_encoding import decode_text
 
 _BINARY: Final = re.compile(r"[\x01-\x08\x0e-\x1a\x1c-\x1f]")
 _BARE_NEWLINE: Final = re.compile(r"(?<!\r)\n")
+# Text that cannot be decoded is an error, but binary content is not. This tells them apart.
 _LIKE_TEXT: Final = re.compile(
     rb"""
     [^\0-\x08\x0e-\x1a\x1c-\x1f\x7f]*                               # Latin-1, Windows-1252
     | (?:[\t\n\r -\xff]\0)+ | (?:\0[\t\n\r -\xff])+                 # UTF-16 without a BOM
+    | \xff\xfe\0\0(?:..[\0-\x10]\0)* | \0\0\xfe\xff(?:\0[\0-\x10]..)*  # UTF-32
     """,
-    re.VERBOSE,
+    re.VERBOSE | re.DOTALL,
 )
 
 

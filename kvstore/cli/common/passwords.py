@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import sys
 from io import BufferedIOBase
 from typing import cast
@@ -56,11 +55,12 @@ def _first_line(source: BufferedIOBase, *, single_line: bool) -> str:
     data = source.read1() if single_line else b""
     if b"\n" not in data:
         data += source.readline()
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        data += source.read()  # UTF-16 newlines take two bytes.
+    end = data.find(b"\n") + 1 or len(data)  # Further lines need not be text.
+    try:
+        data[:end].decode()
+    except UnicodeDecodeError:
+        data += source.read()  # Only UTF-8 can be split into lines before it is decoded.
         end = len(data)
-    else:
-        end = data.find(b"\n") + 1 or len(data)  # Further lines need not be text.
     line, _, rest = decode_text(data[:end], "standard input").partition("\n")
     if single_line and (rest.strip() or data[end:].strip()):
         print(

@@ -29,7 +29,7 @@ from kvstore.client import AsyncStore
 from kvstore.client.lowlevel import async_store_factory
 from kvstore.gateway.supervisor import Supervisor
 from kvstore.shared.http.tls.settings import TlsSettings
-from kvstore.shared.runtime.fd_limits import load_codecs, raise_fd_limit, side_connections_max
+from kvstore.shared.runtime.fd_limits import raise_fd_limit, side_connections_max
 from kvstore.shared.runtime.hangup import surviving_hangup, unblock_hangup
 from kvstore.shared.runtime.log_levels import LEVELS
 from kvstore.shared.runtime.portable import cpu_count
@@ -195,7 +195,6 @@ def run(
     log.info("serving on %s with %d processes", ", ".join((*listen, *listen_public)), count)
     if shutdown_delay is None:
         shutdown_delay = SHUTDOWN_DELAY_SECONDS if listen_metrics else 0.0
-    load_codecs()
     files = raise_fd_limit()
     side_max = side_connections_max(files)
     side_ports = bool(listen_metrics) + bool(listen_dns)

@@ -13,12 +13,12 @@ from kvstore.cli.common.param_types import option_group
 from kvstore.cli.common.passwords import new_password
 from kvstore.cli.gateway.config import SIMPLE, wait_option, wait_until_applied
 from kvstore.cli.gateway.permissions import read_document, writing
-from kvstore.client import Client, ConflictError, Item, Store
-from kvstore.errors import ConfigError
+from kvstore.client import Client, ConflictError, Store
 from kvstore.gateway.auth.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from kvstore.gateway.auth.consumer import CONSUMERS, read_consumer
 from kvstore.gateway.auth.passwords import hash_of_password
 from kvstore.gateway.config.consumer_editor import new_consumer, with_key
+from kvstore.util.text_encoding import decode_stored
 
 _EXPIRES_HELP: Final = "Expiration date of the key, such as 2027-12-31.  [default: never]"
 _key_options: Final = option_group(
@@ -92,7 +92,7 @@ def add_key(client: Client, name: str, note: str, expires: str, *, wait: bool) -
     if item is None:
         raise click.ClickException(f"consumer {name} not found; create it with 'add'")
     while True:
-        key, document = _with_new_key(_text(item), note, expires)
+        key, document = _with_new_key(decode_stored(item.value, item.key), note, expires)
         try:
             return _print_key(
                 store, name, _write(store, name, document, item.revision), key, wait=wait
@@ -106,13 +106,6 @@ def add_key(client: Client, name: str, note: str, expires: str, *, wait: bool) -
 def _with_new_key(document: str, note: str, expires: str) -> tuple[str, str]:
     key = new_key(secrets.token_bytes(RANDOM_BYTES))
     return key, with_key(document, hash_of_key(key), note, expires)
-
-
-def _text(item: Item) -> str:
-    try:
-        return item.text
-    except UnicodeDecodeError as error:
-        raise ConfigError(f"{item.key} is not valid UTF-8") from error
 
 
 def _write(store: Store, name: str, document: str, revision: int) -> int:

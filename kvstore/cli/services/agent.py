@@ -21,7 +21,7 @@ from kvstore.cli.common.global_options import ClientCommand, connect, current_op
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.shared.http.addresses import is_loopback
 from kvstore.shared.runtime import sd_notify
-from kvstore.shared.runtime.fd_limits import load_codecs, raise_fd_limit, relayed_connections_max
+from kvstore.shared.runtime.fd_limits import raise_fd_limit, relayed_connections_max
 from kvstore.tools.programs.registration import local_host
 from kvstore.types.service_instance import parse_instance
 
@@ -143,7 +143,6 @@ def agent(
         allowed_hosts=allow_host,
         connections_max=min(CONNECTIONS_MAX, relayed_connections_max(raise_fd_limit())),
     )
-    load_codecs()
     logs.set_up("info", "text", sys.stderr)
     if former_address:
         log.warning("there is no route to the cluster; advertising %s as before", former_address)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import threading
 import time
@@ -19,6 +18,7 @@ from kvstore.types import (
     AuthenticateRequest,
     encode_password_header,
 )
+from kvstore.util.text_encoding import decode_text
 
 REREAD_SECONDS: Final = 60.0
 """How often a token file is read again. It is also read again when its token is rejected."""
@@ -168,11 +168,9 @@ def _read(file: str) -> str:
             data = stream.read(TOKEN_BYTES_MAX + 1)
     except OSError as error:
         raise ValueError(f"cannot read the token file {file}: {why_unreadable(error)}") from None
-    # PowerShell's > writes UTF-16.
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+    what = f"the token in {file}"
     # A UTF-16 file can be cut off at the limit and still have few characters.
-    return _checked(text if len(data) <= TOKEN_BYTES_MAX else "", f"the token in {file}")
+    return _checked(decode_text(data, what) if len(data) <= TOKEN_BYTES_MAX else "", what)
 
 
 def _checked(text: str, what: str) -> str:

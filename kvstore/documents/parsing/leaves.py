@@ -13,6 +13,7 @@ from kvstore.documents.layers import typed_value
 from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.properties import dotted_name
+from kvstore.util.text_encoding import decode_text
 
 _KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
 """The kind of a JSON value, by its first character."""
@@ -88,7 +89,7 @@ def members_of(mapping: dict[str, Any], parent: NamePath) -> Iterator[Leaf]:
 
 def format_of_value(value: bytes) -> str:
     """Return whether a stored object is ``json`` or ``yaml``."""
-    with suppress(msgspec.DecodeError):
-        msgspec.json.decode(value.removeprefix(b"\xef\xbb\xbf"), type=msgspec.Raw)
+    with suppress(ValueError):
+        msgspec.json.decode(decode_text(value, "the value"), type=msgspec.Raw)
         return "json"
     return "yaml"

@@ -22,6 +22,7 @@ from kvstore.documents.parsing.yaml_tree import read_yaml
 from kvstore.documents.ranks import assign_ranks
 from kvstore.errors import ConfigError
 from kvstore.types import FILE_FORMATS
+from kvstore.util.prefixes import common_folder
 from kvstore.util.quoting import escape_bytes
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.yaml_reader import YamlError, yaml_events
@@ -37,10 +38,6 @@ FLAT_FORMATS: Final = ("env", "properties", "ini")
 """The formats whose values have no types."""
 _JSON_START: Final = re.compile(r"\s*+(?://.*+\s*+|(?>/\*[\s\S]*?\*/)\s*+)*+[{\[]")
 _CONFLICT: Final = re.compile(r"^<{7} ", re.MULTILINE)
-_NOT_LATIN_1: Final = re.compile(
-    rb"[\0\x80-\x9f]|[\xc2-\xdf][\xa0-\xbf]|\A(\xef\xbb|\xff\xfe|\xfe\xff)"
-)
-"""Signs of UTF-16, Windows-1252, or UTF-8 with a few invalid bytes."""
 
 
 class MissingPrefixError(ConfigError):
@@ -108,7 +105,7 @@ def read_file(
     if problem := placeholder_problem(data):
         raise ConfigError(f"{source}: {problem}")
     try:
-        text = _decode(data, source, chosen, warnings.append)
+        text = _decode(data, source)
         if not chosen and _JSON_START.match(text):
             chosen = "json"
         if chosen == "json":
@@ -169,7 +166,7 @@ def parse_file(
     if problem := placeholder_problem(data):
         raise FormatError(problem)
     try:
-        text = _decode(data, "the file", file_format, warn)
+        text = _decode(data, "the file")
         documents = _parse(
             standard_json(text) if file_format == "json" else text, file_format, warn
         )
@@ -186,15 +183,8 @@ def format_of(name: str) -> str:
     return next((_SUFFIXES[suffix] for suffix in reversed(suffixes) if suffix in _SUFFIXES), "")
 
 
-def _decode(data: bytes, source: str, file_format: str, warn: Callable[[str], None]) -> str:
-    try:
-        text = decode_text(data, source)
-    except ConfigError:
-        if file_format != "properties" or _NOT_LATIN_1.search(data):
-            raise
-        warn("the file is not UTF-8, so it was read as ISO-8859-1, as Java does")
-        text = data.decode("latin-1")
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+def _decode(data: bytes, source: str) -> str:
+    return decode_text(data, source).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def _is_key_file(text: str, *, has_target: bool) -> bool:
@@ -259,7 +249,7 @@ def _place_export(
 ) -> ConvertedFile:
     """Put the keys of an export under a prefix, or else keep their names."""
     if prefix is None:
-        common = _common_folder(values)
+        common = common_folder(values)
         relative = {key[len(common) :]: value for key, value in values.items()}
         return ConvertedFile(Document(common, relative), warnings, is_prefix_inferred=True)
     prefix = completed_prefix(prefix)
@@ -267,10 +257,3 @@ def _place_export(
         example = escape_bytes(prefix + min(values))
         warnings.append(f"the keys are named like {example}: omit the prefix to keep their names")
     return ConvertedFile(Document(prefix, values), warnings)
-
-
-def _common_folder(keys: Collection[bytes]) -> bytes:
-    """Return the longest prefix of all keys that ends with a slash."""
-    first, last = min(keys, default=b""), max(keys, default=b"")
-    end = next((at for at, byte in enumerate(first) if byte != last[at]), len(first))
-    return first[: first.rfind(b"/", 0, end) + 1]

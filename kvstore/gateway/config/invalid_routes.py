@@ -12,6 +12,7 @@ blocks the requests of both readings: with that condition, and without it.
 from __future__ import annotations
 
 import difflib
+import encodings.idna  # noqa: F401 - its first use may find no free file descriptor
 import re
 from collections.abc import Iterator
 from functools import lru_cache

@@ -8,11 +8,10 @@ from typing import Final, TypeAlias, TypeGuard
 
 import msgspec
 
-from kvstore.errors import ConfigError
 from kvstore.types.service_instance import TCP, parse_instance
 from kvstore.types.service_instance import WEIGHT_MAX as WEIGHT_MAX
 from kvstore.types.service_instance import ServiceInstance as ServiceInstance
-from kvstore.util.text_encoding import decode_text
+from kvstore.util.text_encoding import decode_stored
 
 SERVICES: Final = b"services/"
 
@@ -73,6 +72,6 @@ def names_of(key: bytes) -> tuple[str, str]:
 def read_instance(key: bytes, value: bytes) -> ServiceInstance | InvalidInstance:
     """Parse a key under ``services/`` and its value."""
     try:
-        return parse_instance(*names_of(key), decode_text(value, "the value"))
-    except (ValueError, ConfigError, RecursionError) as error:
+        return parse_instance(*names_of(key), decode_stored(value, "the value"))
+    except (ValueError, RecursionError) as error:
         return InvalidInstance(key, str(error)[:_REASON_CHARACTERS_MAX])

@@ -55,6 +55,7 @@ from kvstore.gateway.discovery.instances import (
 )
 from kvstore.types import KEPT_MAX, calls
 from kvstore.types.service_health import KEEP_SECONDS, displaced_key
+from kvstore.util.text_encoding import decode_stored
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
@@ -182,7 +183,7 @@ class ExpiredInstances:
             if each.instance.health and self._is(each, KeptState.PASSING):
                 size_bytes += len(key) + len(each.item.value)
                 if size_bytes <= PUBLISHED_BYTES_MAX:
-                    values[key.decode()] = each.item.value.decode(errors="replace")
+                    values[key.decode()] = decode_stored(each.item.value, "the value")
         return values
 
     def failing(self) -> frozenset[InstanceId]:

@@ -15,6 +15,7 @@ from kvstore.member.node.identity import PENDING_ROOT
 from kvstore.member.node.root_reset import reset_root_password
 from kvstore.store.auth.passwords import PASSWORD_BYTES_MAX, SALT_BYTES, hash_password
 from kvstore.store.auth.store import ROOT
+from kvstore.util.text_encoding import decode_text
 
 if TYPE_CHECKING:
     from kvstore.member.node.node import Node
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("kvstore.server")
 
 RETRY_SECONDS: Final = 1.0
+FILE_BYTES_MAX: Final = 64 * 1024
 
 
 def read_password(path: str) -> str:
@@ -31,8 +33,9 @@ def read_password(path: str) -> str:
         OSError: The file is unreadable.
         ValueError: The line is not a valid password.
     """
-    with Path(path).open(encoding="utf-8-sig") as file:
-        password = file.readline(PASSWORD_BYTES_MAX + 1).removesuffix("\n")
+    with Path(path).open("rb") as file:
+        text = decode_text(file.read(FILE_BYTES_MAX), "its content")
+    password = text.partition("\n")[0].partition("\r")[0]
     if not 0 < len(password.encode()) <= PASSWORD_BYTES_MAX:
         raise ValueError(f"its first line must have 1 to {PASSWORD_BYTES_MAX} bytes")
     return password

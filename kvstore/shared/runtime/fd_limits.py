@@ -4,7 +4,6 @@ A node stalls if its log cannot open a new file, so clients get only what remain
 own files and its peer connections. Other servers need files and connections to the cluster too.
 """
 
-import codecs
 import errno
 import logging
 import os
@@ -20,10 +19,6 @@ OWN_MAX: Final = 1024
 INCOMING_PEERS_MAX: Final = 1024
 """Reserved for peer port connections that have not completed their handshake."""
 SIDE_MAX: Final = 256
-CODECS: Final = (
-    "idna", "unicode_escape", "utf-8-sig", "utf-16-be", "utf-16-le", "utf-32-be", "utf-32-le",
-)  # fmt: skip
-"""The codecs that this package uses, and that Python loads from a file on their first use."""
 
 
 class FdShares(NamedTuple):
@@ -54,12 +49,6 @@ def raise_fd_limit() -> int:
             if wanted <= soft:
                 log.warning("cannot raise the open file limit above %d: %s", soft, error)
                 return soft
-
-
-def load_codecs() -> None:
-    """Load the codecs now, so that a server can still decode text once no descriptor is left."""
-    for name in CODECS:
-        codecs.lookup(name)
 
 
 def is_caused_by_fd_limit(error: Exception) -> bool:

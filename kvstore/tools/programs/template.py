@@ -25,6 +25,7 @@ from kvstore.tools.programs.feed import Rejected, log
 from kvstore.tools.programs.host_names import HostNames
 from kvstore.types.service_health import INVALID, select_passing
 from kvstore.types.service_instance import stored_instance
+from kvstore.util.text_encoding import TextError, decode_text
 
 OUTPUT_BYTES_MAX: Final = 16 * 1024 * 1024
 RENDER_SECONDS_MAX: Final = 10.0
@@ -93,11 +94,11 @@ class Template:
         self.read_keys: set[str] = set()
         self.host_names = HostNames()
         try:
-            source = path.read_bytes().decode("utf-8-sig")
+            source = decode_text(path.read_bytes(), str(path))
         except OSError as error:
             raise Rejected(f"cannot read {path}: {why_unreadable(error)}") from error
-        except UnicodeDecodeError as error:
-            raise Rejected(f"{path} is not UTF-8; save it as UTF-8") from error
+        except TextError as error:
+            raise Rejected(str(error)) from error
         self._sandbox = _Sandbox(
             undefined=jinja2.StrictUndefined,
             keep_trailing_newline=True,

@@ -40,7 +40,7 @@ BOMB = "a0: &a0 [x]\n" + "".join(
 @pytest.mark.parametrize("name", SAMPLES)
 def test_every_format_is_read_in_every_encoding_and_newline_convention(name):
     expected = {"app/db/host": "café", "app/db/port": "5432", "app/motd": "x\ny"}
-    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         for newline in ("\n", "\r\n", "\r"):
             data = SAMPLES[name].replace("\n", newline).encode(encoding)
             assert keys_in(name, data, b"app/") == expected
@@ -171,14 +171,9 @@ def test_key_files_keep_their_meaning():
         keys_in("a.yaml", "port: 1", None)
 
 
-def test_properties_may_be_latin_1():
-    assert keys_in("a.properties", b"a.b=caf\xe9") == {"a.b": "café"}
-
-
 @pytest.mark.parametrize(
     ("name", "data", "warning"),
     [
-        ("a.properties", b"a=caf\xe9", "read as ISO-8859-1"),
         ("a.properties", b'a="b"', "quotes are part of the value, as in Java, in a"),
         ("a.toml", b"", "no keys"),
         ("a.env", b"A=${B}", "not expanded, in A"),
@@ -219,6 +214,8 @@ REJECTED = [
     ("a.yaml", "a:\n\tb: 1", "line 2: .*spaces instead of tabs"),
     ("a.yaml", "# nothing", "the file is empty"),
     ("a.yaml", "a: " + "[" * 100_000, "more than 64 levels"),
+    ("a.properties", b"a=caf\xe9", "save the file as UTF-8"),
+    ("a.yaml", "a: 1".encode("utf-32"), "save the file as UTF-8"),
     ("a.yaml", b"a: caf\xe9", "line 1 is not UTF-8"),
     ("a.json", '{"a": [{"b": 1, "b": 2}]}', "duplicate key a/b"),
     ("a.json", '{/*\n*/# note\n"a": 1}', "line 2: .*column 3: start a comment with //"),

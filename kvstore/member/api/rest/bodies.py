@@ -3,7 +3,6 @@
 msgspec stops at the first problem, so a rejected body is examined again, one field at a time.
 """
 
-import codecs
 from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import islice
@@ -12,6 +11,7 @@ from typing import Annotated, Any, ClassVar, Final, TypeVar, get_args, get_origi
 import msgspec
 
 from kvstore.errors import Code, KvError
+from kvstore.util.text_encoding import decode_text
 
 PROBLEMS_MAX: Final = 20
 PROBLEM_LENGTH_MAX: Final = 500
@@ -55,9 +55,8 @@ def decode_body(data: bytes, kind: type[_Body]) -> _Body:
     Raises:
         RejectedBodyError: It is not JSON, or does not match its struct.
     """
-    data = data.removeprefix(codecs.BOM_UTF8)
     try:
-        return msgspec.json.decode(data.decode(), type=kind)
+        return msgspec.json.decode(decode_text(data, "the body"), type=kind)
     except (ValueError, RecursionError) as error:
         first = str(error)
     raise RejectedBodyError(kind, _all_problems(data, kind, first))
@@ -67,7 +66,7 @@ def _all_problems(data: bytes, kind: type[Body], first: str) -> list[str]:
     if len(data) > EXAMINED_BYTES_MAX:
         return [first, "the body is too large to look for further problems"]
     try:
-        value = msgspec.json.decode(data.decode())
+        value = msgspec.json.decode(decode_text(data, "the body"))
     except (ValueError, RecursionError) as error:
         return [f"expected a JSON object: {error}"]
     return list(islice(_problems(value, kind, "$"), PROBLEMS_MAX + 1)) or [first]

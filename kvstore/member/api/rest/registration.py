@@ -1,6 +1,5 @@
 """The body that registers a service instance: an address, or a JSON object with one."""
 
-import codecs
 import re
 from collections.abc import Iterator
 from functools import lru_cache
@@ -11,6 +10,7 @@ import msgspec
 from kvstore.member.api.rest.bodies import EXAMINED_BYTES_MAX, Body, RejectedBodyError, decode_body
 from kvstore.types.health_check import as_stored
 from kvstore.types.service_instance import parse_instance
+from kvstore.util.text_encoding import TextError, decode_text
 
 CHECKED_VALUES_MAX: Final = 16_384
 CHECKED_VALUE_BYTES_MAX: Final = 512
@@ -52,7 +52,7 @@ def value_to_store(body: bytes) -> bytes:
 
 
 def _value(body: bytes) -> bytes:
-    body = body.removeprefix(codecs.BOM_UTF8)
+    body = decode_text(body, "the body").encode()
     record = _decode(body) if _is_object(body) else Registration(body.decode())
     if not _ADDRESS.fullmatch(record.address) or not record.address.isprintable():
         raise ValueError(
@@ -74,7 +74,10 @@ def _is_object(body: bytes) -> bool:
 
 def registration_problems(body: bytes) -> list[str]:
     """Return the problems of each field of a JSON object."""
-    body = body.removeprefix(codecs.BOM_UTF8)
+    try:
+        body = decode_text(body, "the body").encode()
+    except TextError:
+        return []
     if not _is_object(body):
         return []
     problems = []

@@ -1,6 +1,5 @@
 """``POST /v1/txn``: transactions in a human-friendly JSON format."""
 
-import codecs
 import json
 from collections.abc import Iterator
 from contextlib import suppress
@@ -35,6 +34,7 @@ from kvstore.types import (
     TxnResponse,
     calls,
 )
+from kvstore.util.text_encoding import decode_text
 
 
 class _Encoded(msgspec.Struct, forbid_unknown_fields=True):
@@ -213,11 +213,10 @@ def parse(body: bytes) -> TxnRequest:
     Raises:
         RejectedBodyError: The body is invalid. Each problem gives its location.
     """
-    body = body.removeprefix(codecs.BOM_UTF8)
     try:
-        msgspec.json.decode(body)
+        msgspec.json.decode(text := decode_text(body, "the body"))
         # Parse the valid JSON again, because msgspec silently drops duplicate fields.
-        value = json.loads(body.decode(), object_pairs_hook=_unique_fields)
+        value = json.loads(text, object_pairs_hook=_unique_fields)
     except (ValueError, RecursionError) as error:
         problem = f"the body must be a JSON object: {error}"
         raise RejectedBodyError(Txn, [problem], _SUBJECT) from None

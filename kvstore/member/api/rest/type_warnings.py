@@ -1,5 +1,6 @@
 """The warning header, as for a value that does not have the type of its key."""
 
+import encodings.unicode_escape  # noqa: F401 - its first use may find no free file descriptor
 from collections.abc import Sequence
 from typing import Final
 

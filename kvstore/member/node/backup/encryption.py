@@ -1,5 +1,6 @@
 """Encrypts and decrypts backups in the age format (https://age-encryption.org/v1), as streams."""
 
+import os
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
@@ -26,7 +27,7 @@ def _age() -> Any:
 
 def _key_lines(text: str) -> list[str]:
     """Return the lines that are neither blank nor comments."""
-    lines = map(str.strip, text.removeprefix("\ufeff").splitlines())
+    lines = map(str.strip, text.splitlines())
     return [line for line in lines if line and not line.startswith("#")]
 
 
@@ -43,7 +44,7 @@ def parse_recipients(text: str) -> list[Any]:
         # The library would ignore all lines after the first SSH key.
         return [
             (age.ssh if key.startswith("ssh-") else age.x25519).Recipient.from_str(key)
-            for key in _key_lines(text) or [""]
+            for key in _key_lines(decode_text(os.fsencode(text), "the recipients")) or [""]
         ]
     except age.RecipientError as error:
         raise ConfigError(

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from codecs import BOM_UTF8
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -55,6 +54,7 @@ from kvstore.shared.policy.missing import removal_advice
 from kvstore.shared.policy.workers import Workers
 from kvstore.store.auth.identity import Identity
 from kvstore.util.quoting import escape_bytes, some_of
+from kvstore.util.text_encoding import TextError, decode_text
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8
@@ -142,7 +142,7 @@ class DocumentEditor:
         if request.whole and (request.patch or request.stored or request.profile):
             raise InvalidBodyError("'whole' cannot be combined with a patch, 'stored' or 'profile'")
         _check_format(request.format, ("yaml", "json") if request.whole else formats)
-        if request.patch and request.document.removeprefix(BOM_UTF8).lstrip().startswith(b"["):
+        if request.patch and _is_array(request.document):
             raise InvalidBodyError(_NOT_A_MERGE_PATCH, 1)
         parse = partial(parse_body, request.document, request.format, request.profile)
         async with self._exclusive(request.prefix):
@@ -309,6 +309,13 @@ def _stale(prefix: bytes, tags: Sequence[str]) -> KvError:
             "unchanged, the 'ETag' of a read with several prefixes never matches."
         )
     return error
+
+
+def _is_array(document: bytes) -> bool:
+    try:
+        return decode_text(document, "the patch").lstrip().startswith("[")
+    except TextError:
+        return False
 
 
 def _check_format(name: str, formats: Sequence[str]) -> None:

@@ -12,7 +12,7 @@ from tests.kvstore.changes.folders.keys import VALUES
 LINES = "größe: 1\nport: 8080\n"
 
 
-@pytest.mark.parametrize("mark", ["utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("mark", ["utf-8-sig", "utf-16"])
 def test_boms_and_unicode_encodings_are_normalized(mark):
     assert value_of(LINES.encode(mark)) == LINES.encode()
     assert value_of(LINES.replace("\n", "\r\n").encode(mark)) == LINES.encode()
@@ -35,13 +35,14 @@ def test_boms_and_unicode_encodings_are_normalized(mark):
         (b"\x08\x96\x01\n", b"\x08\x96\x01\n"),
         (b"\x89PNG\r\n\x1a\n", b"\x89PNG\r\n\x1a\n"),
         (b"a\0\n", b"a\0\n"),
+        (b"\xff\xfe\0\0\x89PNG", b"\xff\xfe\0\0\x89PNG"),
     ],
 )
 def test_only_invisible_differences_are_normalized(content, value):
     assert value_of(content) == value
 
 
-@pytest.mark.parametrize("encoding", ["latin-1", "cp1252", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["latin-1", "cp1252", "utf-16-le", "utf-16-be", "utf-32"])
 def test_legacy_encoding_is_rejected_with_its_line(encoding):
     with pytest.raises(ConfigError, match=r"^it is text in another encoding: line [12] "):
         value_of("port: 1\ngröße: 2\n".encode(encoding))

@@ -11,6 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, read_instance
+from kvstore.types.service_drain import clear_draining, mark_draining
+from kvstore.types.service_instance import normalized, stored_instance
 
 KEY = b"services/shop/1"
 
@@ -174,3 +176,16 @@ def test_arbitrary_values_never_raise(seed: int, noise: bytes) -> None:
         json.dumps({"addr": "a:1", **fields}).encode(),
     ):
         assert isinstance(read_instance(KEY, value), ServiceInstance | InvalidInstance)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("text", ["10.0.0.7:80\r\n", '{"address": "10.0.0.7:80"}'])
+def test_members_and_gateways_read_and_drain_an_encoded_instance_alike(text, encoding):
+    key, value = b"services/shop/1", text.encode(encoding)
+    instance = ServiceInstance("shop", "1", "10.0.0.7:80")
+    assert read_instance(key, value) == stored_instance(key, value) == instance
+    assert normalized(key, value) == b'{"address":"10.0.0.7:80"}'
+    drained = stored_instance(key, mark_draining(value))
+    assert drained is not None
+    assert (drained.address, drained.draining) == ("10.0.0.7:80", True)
+    assert clear_draining(mark_draining(value)) == text.encode()

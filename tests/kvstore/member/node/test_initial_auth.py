@@ -74,15 +74,16 @@ def test_password_file_conflicts_with_a_hash() -> None:
         ServerConfig(initial_root_password_hash=INITIAL_HASH, initial_root_password_file="password")
 
 
-@pytest.mark.parametrize("text", ["{}", "{}\n", "\ufeff{}\r\n", "{}\nmore"])
-def test_password_is_the_first_line_of_the_file(tmp_path: Path, text: str) -> None:
+@pytest.mark.parametrize("text", ["{}", "{}\n", "{}\r\n", "{}\nmore"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_password_is_the_first_line_of_the_file(tmp_path: Path, text: str, encoding: str) -> None:
     password = " é" * 24
-    (path := tmp_path / "password").write_bytes(text.format(password).encode())
+    (path := tmp_path / "password").write_bytes(text.format(password).encode(encoding))
     assert read_password(str(path)) == password
 
 
-@pytest.mark.parametrize("data", [b"", b"\n", b"a" * 73, "é".encode() * 37, "a".encode("utf-16")])
+@pytest.mark.parametrize("data", [b"", b"\n", b"a" * 73, "é".encode() * 37, "é".encode("cp1252")])
 def test_unusable_password_file_is_rejected(tmp_path: Path, data: bytes) -> None:
     (path := tmp_path / "password").write_bytes(data)
-    with pytest.raises(ValueError, match=r"1 to 72 bytes|utf-8"):
+    with pytest.raises(ValueError, match=r"1 to 72 bytes|save the file as UTF-8"):
         read_password(str(path))

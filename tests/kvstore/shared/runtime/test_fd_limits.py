@@ -81,13 +81,16 @@ def test_limit_is_raised_as_far_as_macos_allows(monkeypatch: pytest.MonkeyPatch)
     assert raise_fd_limit() == 16_384
 
 
-def test_every_codec_in_the_source_is_built_in_or_loaded_at_startup() -> None:
-    call = re.compile(r'(?:\.(?:de|en)code\(|encoding=|BOM_\w+, )"([\w-]+)"')
-    used = set()
-    for path in Path(kvstore.__file__).parent.rglob("*.py"):
-        for name in call.findall(path.read_text("utf-8")):
-            with suppress(LookupError):
-                used.add(codecs.lookup(name).name)
+def test_module_imports_every_codec_that_it_uses() -> None:
+    call = re.compile(r'(?:\.(?:de|en)code\(|encoding=)"([\w-]+)"')
     # `bytes.decode` and `str.encode` handle these without a module.
-    built_in = {"ascii", "iso8859-1", "utf-8", "utf-16"}
-    assert used - built_in == {codecs.lookup(name).name for name in fd_limits.CODECS}
+    built_in = {"ascii", "iso8859-1", "utf-8", "utf-16", "utf-32"}
+    imported = {}
+    for path in Path(kvstore.__file__).parent.rglob("*.py"):
+        source = path.read_text("utf-8")
+        for name in call.findall(source):
+            with suppress(LookupError):
+                if codecs.lookup(name).name not in built_in:
+                    imported[path, name] = f"\nimport encodings.{name}" in source
+    assert imported
+    assert [use for use, is_imported in imported.items() if not is_imported] == []
