@@ -12,7 +12,7 @@ theme:
   features: [content.code.copy, navigation.sections, navigation.tabs]
 extra_css: [docs/site.css]
 extra_javascript: [docs/site.js]
-hooks: [release/redirects.py, release/search_ranking.py]
+hooks: [release/search_ranking.py]
 markdown_extensions:
   - pymdownx.superfences
   - toc: {permalink: true}
@@ -26,7 +26,7 @@ plugins:
           paths: [.]
           options:
             # Also hide the aliases of renamed classes.
-            filters: ["!^_", "!^(AsyncHits|Conflict|Hits?|LostError|Moment|Outcome|PastValue|TurnCore)$"]
+            filters: ["!^_"]
             inherited_members: true
             merge_init_into_class: true
             show_bases: false

@@ -1,8 +1,8 @@
 """A Raft-based, etcd-compatible key-value store."""
 
+import sys
 from typing import TYPE_CHECKING
 
-from kvstore import _moved
 from kvstore.version import KVSTORE_VERSION
 
 if TYPE_CHECKING:
@@ -11,7 +11,21 @@ if TYPE_CHECKING:
 __all__ = ["aconnect", "connect", "op"]
 __version__ = KVSTORE_VERSION
 
-_moved.install()
+_GUESSES = ("Client", "AsyncClient", "KVStore", "KvStore", "Store", "AsyncStore")
+"""Classes that new users expect ``kvstore`` to export."""
+_ADVICE = "create a client with kvstore.connect(), or kvstore.aconnect() for asyncio"
+
+
+class _GuessFinder:
+    """Advises ``from kvstore import Client``, which discards the error of ``__getattr__``."""
+
+    def find_spec(self, name: str, *_arguments: object) -> None:
+        package, _, attribute = name.partition(".")
+        if package == "kvstore" and attribute in _GUESSES:
+            raise ImportError(f"cannot import name {attribute!r} from 'kvstore'; {_ADVICE}")
+
+
+sys.meta_path.append(_GuessFinder())
 
 # Type checkers accept any name from a module whose __getattr__ they see.
 if not TYPE_CHECKING:
@@ -22,5 +36,5 @@ if not TYPE_CHECKING:
             import kvstore.client
 
             return getattr(kvstore.client, name)
-        advice = f"; {_moved.USE_CONNECT}" if name in _moved.CLIENT_GUESSES else ""
+        advice = f"; {_ADVICE}" if name in _GUESSES else ""
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}{advice}")

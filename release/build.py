@@ -12,7 +12,6 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 PACKAGES: Final = ("kvstore", "raft", "wal")
 CLIENT_FILES: Final = (
     "kvstore/__init__.py",
-    "kvstore/_moved.py",
     "kvstore/atomic_file.py",
     "kvstore/client",
     "kvstore/documents/__init__.py",

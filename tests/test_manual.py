@@ -1,4 +1,4 @@
-"""The manual's links, navigation and redirects lead to existing pages and sections."""
+"""The manual's links and navigation lead to existing pages and sections."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-
-from release import redirects
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 PAGES: Final = sorted(
@@ -62,9 +60,3 @@ def test_links_in_messages_alerts_and_examples_resolve() -> None:
 def test_navigation_lists_each_page_once() -> None:
     navigation = (ROOT / "mkdocs.yml").read_text("utf-8").partition("\nnav:")[2]
     assert sorted(ROOT / page for page in re.findall(r"\S+\.md", navigation)) == PAGES
-
-
-@pytest.mark.parametrize(("old", "new"), redirects.REDIRECTS.items())
-def test_redirect_leads_from_a_removed_page_to_an_existing_section(old: str, new: str) -> None:
-    assert not resolves(old.replace(".html", ".md"))
-    assert resolves(new.replace("index.html", "README.md").replace(".html", ".md"))

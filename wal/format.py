@@ -350,9 +350,6 @@ def check_no_later_batches(data: bytes, offset: int, file: str) -> None:
         raise CorruptError(file, later_offset, reason)
 
 
-refuse_later_batches = check_no_later_batches  # Former name, kept for compatibility.
-
-
 def _without_sentinels(body: bytes, length: int) -> bytes | bytearray:
     count = sentinel_count(length)
     if not count:

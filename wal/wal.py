@@ -317,8 +317,6 @@ class Wal:
             self._flush()
         return True
 
-    begin_anew = rewrite_log  # Former name, kept for compatibility.
-
     def written(self) -> list[Written]:
         """Return the segments in use, with the durable end of each."""
         *sealed, tail = [info.number for info in self._segments]

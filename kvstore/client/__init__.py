@@ -20,12 +20,10 @@ if TYPE_CHECKING:
     from kvstore.client.async_store import AsyncStore
     from kvstore.client.errors import (
         Code,
-        Conflict,
         ConflictError,
         ErrorKind,
         KvError,
         LeaseLostError,
-        LostError,
         NotAcquiredError,
         NoTaskError,
         SettingsError,
@@ -47,7 +45,6 @@ if TYPE_CHECKING:
         BaseLock,
         Leadership,
         Lock,
-        TurnCore,
     )
     from kvstore.client.recipes.mirror import AsyncMirror, Mirror
     from kvstore.client.recipes.queue import AsyncTask, Task
@@ -84,19 +81,10 @@ else:
         return list({*globals(), *__all__})
 
 
-# Aliases kept for backward compatibility.
-AsyncHits = AsyncSearchResults
-Hit = SearchResult
-Hits = SearchResults
-Moment = RevisionTime
-Outcome = TxnResult
-PastValue = KeyVersion
-
 __all__ = [
     "AsyncBarrier",
     "AsyncChanges",
     "AsyncDoubleBarrier",
-    "AsyncHits",
     "AsyncLeadership",
     "AsyncLease",
     "AsyncLiveSettings",
@@ -114,13 +102,10 @@ __all__ = [
     "Client",
     "ClusterChangedError",
     "Code",
-    "Conflict",
     "ConflictError",
     "DoubleBarrier",
     "Endpoint",
     "ErrorKind",
-    "Hit",
-    "Hits",
     "Instance",
     "Item",
     "KeyVersion",
@@ -130,13 +115,9 @@ __all__ = [
     "LeaseLostError",
     "LiveSettings",
     "Lock",
-    "LostError",
     "Mirror",
-    "Moment",
     "NoTaskError",
     "NotAcquiredError",
-    "Outcome",
-    "PastValue",
     "PrefixChange",
     "PrefixState",
     "Registration",
@@ -150,7 +131,6 @@ __all__ = [
     "Task",
     "Tls",
     "TlsError",
-    "TurnCore",
     "TxnResult",
     "UnknownOutcomeError",
     "UnreachableError",

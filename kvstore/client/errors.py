@@ -10,19 +10,13 @@ from kvstore.client.transport.tls import TlsError
 from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 
-# Aliases kept for backward compatibility.
-Conflict = ConflictError
-LostError = LeaseLostError
-
 __all__ = [
     "ClusterChangedError",
     "Code",
-    "Conflict",
     "ConflictError",
     "ErrorKind",
     "KvError",
     "LeaseLostError",
-    "LostError",
     "NoTaskError",
     "NotAcquiredError",
     "SettingsError",

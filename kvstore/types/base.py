@@ -51,9 +51,6 @@ class ResponseEnum(enum.IntEnum):
     __hash__ = int.__hash__
 
 
-AnswerEnum = ResponseEnum  # Former name, kept for compatibility.
-
-
 class Record(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     """Base class for all messages.
 

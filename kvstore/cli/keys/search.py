@@ -17,7 +17,7 @@ from kvstore.cli.common.output import counted, note_skipped, write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
-from kvstore.client import Client, Hits, SearchResult
+from kvstore.client import Client, SearchResult, SearchResults
 from kvstore.tools.common.retry import print_status
 from kvstore.types import SearchPlace
 
@@ -86,7 +86,7 @@ def search(
 
 
 @contextmanager
-def _progress_line(hits: Hits) -> Iterator[Callable[[], None]]:
+def _progress_line(hits: SearchResults) -> Iterator[Callable[[], None]]:
     """Show a transient progress line on the terminal, and yield a function that clears it."""
     ended, is_shown = threading.Event(), threading.Event()
 

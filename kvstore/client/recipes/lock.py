@@ -141,10 +141,6 @@ class BaseLock(BaseLease):
             raise LeaseLostError(self._name)
 
 
-TurnCore = BaseLock
-"""The former name of ``BaseLock``."""
-
-
 class Lock(BaseLock, BlockingScope):
     """A distributed lock, acquired on entering the ``with`` block and released on exit.
 

@@ -87,9 +87,6 @@ class Client(
         login = transport.login.arguments() if transport.login else {}
         return Client(urls, transport.timeout_seconds, tls=transport.tls, **login)
 
-    another = clone
-    """An alias of ``clone``."""
-
     def __enter__(self) -> Self:
         return self
 

@@ -46,13 +46,6 @@ HTTP2: Final = {
 }
 """The help text of each HTTP/2 counter, by its name in ``StreamCounters``."""
 
-ALIASES: Final = {
-    "kvstore_gateway_connections_rejected_total": "kvstore_gateway_connections_refused_total",
-    "kvstore_gateway_http2_send_timeouts_total": "kvstore_gateway_http2_untaken_total",
-    "kvstore_gateway_instance_duration_seconds": "kvstore_gateway_upstream_duration_seconds",
-}
-"""The former name of each renamed metric, which is exported too."""
-
 _HTTP2_METRIC_NAMES: Final = {"untaken": "send_timeouts"}
 
 STREAM_KINDS: Final = ("websocket", "events", "grpc")
@@ -227,14 +220,7 @@ def text(counts: Counts) -> str:
 
 
 def families(counts: Counts) -> Iterator[Family]:
-    """Yield all metric families, including aliases."""
-    for family in _families(counts):
-        yield family
-        if alias := ALIASES.get(family.name):
-            yield family._replace(name=alias, text=f"Alias of {family.name}.")
-
-
-def _families(counts: Counts) -> Iterator[Family]:
+    """Yield all metric families."""
     by_route: dict[str, RequestSeries] = {}
     by_service: dict[str, RequestSeries] = {}
     rows = []

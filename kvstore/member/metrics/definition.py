@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate
-from typing import Final, Generic, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Generic, Literal, NamedTuple, TypeAlias, TypeVar
 
 from kvstore.util.histogram import Histogram
 from kvstore.util.prometheus import Family, buckets, label_pairs
@@ -15,21 +15,6 @@ Samples: TypeAlias = Iterable[tuple[str, float]]
 
 Reader: TypeAlias = Callable[[S], float | Samples]
 Kind: TypeAlias = Literal["counter", "gauge", "histogram"]
-
-ALIASES: Final = {
-    "kvstore_grpc_responses_total": "kvstore_grpc_answers_total",
-    "kvstore_http_responses_total": "kvstore_http_answers_total",
-    "kvstore_http_connections_rejected_total": "kvstore_http_connections_refused_total",
-    "kvstore_http_header_timeouts_total": "kvstore_http_late_heads_total",
-    "kvstore_http2_send_timeouts_total": "kvstore_http2_untaken_total",
-    "kvstore_loop_iterations_total": "kvstore_loop_turns_total",
-    "kvstore_passwords_rejected_total": "kvstore_passwords_refused_total",
-    "kvstore_proposals_rejected_total": "kvstore_proposals_refused_total",
-    "kvstore_reads_rejected_total": "kvstore_reads_refused_total",
-    "kvstore_scrub_repaired_total": "kvstore_scrub_mended_total",
-    "kvstore_snapshot_exports_rejected_total": "kvstore_snapshot_exports_refused_total",
-}
-"""The former names of renamed metrics, which are still exported."""
 
 
 class Metric(NamedTuple, Generic[S]):
@@ -64,17 +49,9 @@ def histogram(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[
     return Metric(name, "histogram", text, read, alert)
 
 
-def with_aliases(metrics: Iterable[Metric[S]]) -> Iterator[Metric[S]]:
-    """Yield each metric, followed by its alias if it has one."""
-    for metric in metrics:
-        yield metric
-        if alias := ALIASES.get(metric.name):
-            yield Metric(alias, metric.kind, f"Deprecated alias of `{metric.name}`", metric.read)
-
-
 def families(metrics: Iterable[Metric[S]], source: S) -> Iterator[Family]:
-    """Read the current values of the metrics and their aliases."""
-    for name, kind, text, read, _ in with_aliases(metrics):
+    """Read the current values of the metrics."""
+    for name, kind, text, read, _ in metrics:
         value = read(source)
         samples = [("", value)] if isinstance(value, int | float) else value
         yield Family(name, kind, text.replace("`", ""), samples)

@@ -79,7 +79,3 @@ class Dispatcher:
         if error.status == 431:
             return closing_response(431, Code.INVALID_ARGUMENT, LONG_HEAD)
         return closing_response(400, Code.INVALID_ARGUMENT, str(error))
-
-
-FastPath = Dispatcher
-"""Its name before version 0.13.0."""

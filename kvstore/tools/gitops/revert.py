@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kvstore.changes.permissions import check_writable
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
-from kvstore.client import Client, Item, Outcome, op
+from kvstore.client import Client, Item, TxnResult, op
 from kvstore.client.batch import batch_result
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, batch_of
@@ -118,7 +118,7 @@ def _is_retyped(client: Client, change: KeyChange, item: Item | None) -> bool:
     return bool(change.written.hint) and any(each.type != change.written.type for each in versions)
 
 
-def _txn(client: Client, revision: int, batch: BatchRequest) -> Outcome:
+def _txn(client: Client, revision: int, batch: BatchRequest) -> TxnResult:
     try:
         return run(batch_result(client.transport, batch))
     except KvError as error:

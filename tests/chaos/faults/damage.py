@@ -26,7 +26,7 @@ REPLACED: Final = "failed to start and was replaced"
 REPLACE_COMMAND: Final = "kvstore member replace"
 REBUILT: Final = "kvstore_rebuilt_total"
 FOUND: Final = "kvstore_scrub_damaged_total"
-REPAIRED: Final = "kvstore_scrub_mended_total"
+REPAIRED: Final = "kvstore_scrub_repaired_total"
 SCRUB_SECONDS: Final = 90.0
 """A scrub pass starts every few seconds but can be slow on a loaded machine."""
 NOTICED: Final = (

@@ -137,7 +137,7 @@ def test_queries_use_only_existing_labels(exported: dict[str, Labels]) -> None:
 @pytest.mark.parametrize(
     ("expression", "displayed", "problem"),
     [
-        ("sum by (status) (kvstore_http_answers_total)", set(), "cannot group by status"),
+        ("sum by (status) (kvstore_http_responses_total)", set(), "cannot group by status"),
         ('kvstore_members{kind="voter"}', set(), "kvstore_members has no label kind"),
         ('kvstore_members{role="observer"}', set(), "no role=observer"),
         ("sum by (role) (kvstore_members)", {"instance"}, "cannot display instance"),

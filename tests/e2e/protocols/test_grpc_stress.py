@@ -62,7 +62,7 @@ def test_h2load_with_thousands_of_streams(
     )
     after = member.metrics()
     assert after["kvstore_http2_broken_connections_total"] == rejected
-    assert after['kvstore_grpc_answers_total{code="0"}'] >= CALLS
+    assert after['kvstore_grpc_responses_total{code="0"}'] >= CALLS
 
 
 async def test_canceled_calls_do_not_affect_others(shared_cluster: Cluster) -> None:

@@ -33,7 +33,7 @@ from kvstore.member.metrics import (
     traces,
     watches,
 )
-from kvstore.member.metrics.definition import Metric, families, with_aliases
+from kvstore.member.metrics.definition import Metric
 from kvstore.member.server import client_metrics
 
 PAGE = Path(__file__).parents[3] / "docs" / "reference" / "metrics.md"
@@ -66,7 +66,7 @@ def regenerate(page: str) -> str:
         table = re.search(r"\| Metric .*\n\|---.*\n((?:\|.*\n)*)", section)
         assert title, f"docs/reference/metrics.md has no section {heading!r}"
         assert table, f"docs/reference/metrics.md has no table in section {heading!r}"
-        rows = [f"| `{it.name}` | {it.text} | {it.alert} |\n" for it in with_aliases(metrics)]
+        rows = [f"| `{it.name}` | {it.text} | {it.alert} |\n" for it in metrics]
         start, end = table.span(1)
         section = section[:start] + "".join(rows).replace("|  |", "| |") + section[end:]
         page = before + title + section
@@ -76,14 +76,6 @@ def regenerate(page: str) -> str:
 def test_page_matches_the_definitions() -> None:
     page = PAGE.read_text()
     assert regenerate(page) == page, "run `python -m tests.kvstore.member.test_metrics_docs`"
-
-
-def test_renamed_metric_is_also_exported_under_its_old_name() -> None:
-    metric = Metric[int]("kvstore_reads_rejected_total", "counter", "", lambda count: count)
-    assert {family.name: family.samples for family in families([metric], 3)} == {
-        "kvstore_reads_rejected_total": [("", 3)],
-        "kvstore_reads_refused_total": [("", 3)],
-    }
 
 
 if __name__ == "__main__":

@@ -72,11 +72,6 @@ _PLAIN_TYPES: Final[dict[object, Json]] = {
     Any: {},
     msgspec.Raw: {},
 }
-_FORMER_NAMES: Final = {
-    "GatewayExplainRequest": "GatewayQuestion",
-    "GatewayExplanation": "GatewayAnswer",
-}
-"""Renamed schemas keep their former names too, because generated clients refer to them."""
 
 
 class RestDescription:
@@ -94,9 +89,6 @@ class RestDescription:
         # get_config declares any object, and its description refers to these schemas.
         self.schema(ConfigView)
         self.schema(ConfigExplanation)
-        for name, former in _FORMER_NAMES.items():
-            alias = {"description": f"The former name of {name}.", "deprecated": True}
-            self.schemas[former] = self.schemas[name] | alias
 
     def _operation(self, route: Route) -> Json:
         parameters = [

@@ -1,9 +1,8 @@
 """The gateway's Prometheus metrics and their aggregation across workers."""
 
 import msgspec
-import pytest
 
-from kvstore.gateway.telemetry.metrics import ALIASES, HTTP2, Counts, total
+from kvstore.gateway.telemetry.metrics import HTTP2, Counts, total
 from kvstore.gateway.telemetry.metrics import text as render
 from kvstore.gateway.telemetry.request_record import FailedAttempt
 from kvstore.shared.http.h2.limits import StreamCounters
@@ -42,22 +41,18 @@ def test_metrics_of_all_workers_are_summed():
         'request_duration_seconds_sum{route="shop"} 0.5',
         'instance_duration_seconds_count{service="web"} 2.0',
         'instance_duration_seconds_sum{service="web"} 0.25',
-        'upstream_duration_seconds_count{service="web"} 2.0',
-        'upstream_duration_seconds_sum{service="web"} 0.25',
         'retries_total{service="web",why="connection_refused"} 2.0',
         'instance_up{service="web",backend="web-1"} 0.0',
         'open_streams{kind="websocket"} 4.0',
         "connections_open 6.0",
         "issuers_failing 0.0",
         "connections_rejected_total 8.0",
-        "connections_refused_total 8.0",
         "http2_broken_connections_total 0.0",
         "http2_client_resets_total 10.0",
         "http2_floods_total 0.0",
         "http2_refused_streams_total 0.0",
         "http2_stream_faults_total 0.0",
         "http2_send_timeouts_total 0.0",
-        "http2_untaken_total 0.0",
         "retry_budget_exhausted_total 0.0",
         "revision 811.0",
         "revision_age_seconds 0.5",
@@ -67,16 +62,6 @@ def test_metrics_of_all_workers_are_summed():
         "gc_leaked_objects_total 0.0",
         "gc_skipped_total 0.0",
     }
-
-
-@pytest.mark.parametrize(("name", "alias"), ALIASES.items())
-def test_renamed_metric_is_also_exported_under_its_former_name(name: str, alias: str) -> None:
-    counts = Counts(connections_rejected=4, http2=dict.fromkeys(HTTP2, 5))
-    counts.add(outcome())
-    lines = render(counts).splitlines()
-    samples = [line.removeprefix(name) for line in lines if line.startswith(name)]
-    assert any(not sample.endswith(" 0.0") for sample in samples)
-    assert samples == [line.removeprefix(alias) for line in lines if line.startswith(alias)]
 
 
 def test_failed_grpc_call_is_an_error_despite_http_200():

@@ -104,9 +104,8 @@ def test_references_resolve():
             target = target[name]
         assert target
     schemas = {f"#/components/schemas/{name}" for name in DOCUMENT["components"]["schemas"]}
-    former = {f"#/components/schemas/{name}" for name in ("GatewayAnswer", "GatewayQuestion")}
     described = {f"#/components/schemas/{name}" for name in ("ConfigView", "ConfigExplanation")}
-    assert schemas - result == former | described
+    assert schemas - result == described
 
 
 @pytest.mark.parametrize("path", PATHS)
@@ -200,7 +199,7 @@ def objects_in(node, seen):
 
 def test_every_response_explicitly_allows_the_fields_of_later_releases():
     responses = [each["responses"] for item in DOCUMENT["paths"].values() for each in item.values()]
-    responses += [{"$ref": name} for name in ("ConfigView", "ConfigExplanation", "GatewayAnswer")]
+    responses += [{"$ref": name} for name in ("ConfigView", "ConfigExplanation")]
     objects = list(objects_in(responses, set()))
     assert len(objects) > 100
     assert [each for each in objects if each.get("unevaluatedProperties") is not True] == []
