@@ -10,6 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kvstore import types as t
+from kvstore.client.lowlevel import run
 from kvstore.documents.planning.safeguards import beyond_prefix
 from kvstore.errors import ConfigError
 from kvstore.member.console import planning
@@ -22,7 +23,7 @@ class PagedStore:
         self.values = values
         self.policies = list(policies)
 
-    def __call__(self, row, request):
+    async def __call__(self, row, request):
         if isinstance(request, t.PolicyListRequest):
             return t.PolicyListResponse(policies=self.policies)
         keys = sorted(
@@ -33,8 +34,8 @@ class PagedStore:
 
 
 def plan_import(store, prefix, keys, **fields):
-    request_type, rule = planning.STORE_RULES["import"]
-    return json.loads(msgspec.json.encode(rule(store, request_type(prefix, keys, **fields))))
+    request_type, rule = planning._RULES["import"]
+    return json.loads(msgspec.json.encode(run(rule(store, request_type(prefix, keys, **fields)))))
 
 
 def changes(entries):
