@@ -109,12 +109,13 @@ class KeyEndpoints:
             raise unsupported("keys under services/, which holds instances", "deregister instead")
         try:
             with attributed(_message(call)), requiring(_writing(call), key, is_prefix=recurse):
+                # Consul's prefixes are literal, so their neighbors are deleted too.
                 if not recurse:
                     await store.delete(key, if_revision=cas)
                 elif SERVICES.startswith(key):
-                    await store.txn(then=_deletions_around_services(key))
+                    await store.txn(then=_deletions_around_services(key), force=True)
                 else:
-                    await store.delete_prefix(key)
+                    await store.delete_prefix(key, force=True)
         except ConflictError as conflict:
             # Consul reports success if the key is already gone.
             return json_response(conflict.item is None)

@@ -112,10 +112,12 @@ class AsyncStore(AsyncScope):
         with attributed(message):
             return await self._keys.delete(key, if_revision)
 
-    async def delete_prefix(self, prefix: Data, *, message: str = "") -> int:
+    async def delete_prefix(
+        self, prefix: Data, *, all_keys: bool = False, force: bool = False, message: str = ""
+    ) -> int:
         """Delete all keys under a prefix and return how many were deleted."""
         with attributed(message):
-            return await self._keys.delete_prefix(prefix)
+            return await self._keys.delete_prefix(prefix, all_keys=all_keys, force=force)
 
     async def update(
         self, key: Data, change: Callable[[Item | None], Data], *, message: str = ""
@@ -135,9 +137,12 @@ class AsyncStore(AsyncScope):
         when: Sequence[Compare] = (),
         then: Sequence[RequestOp] = (),
         otherwise: Sequence[RequestOp] = (),
+        force: bool = False,
         message: str = "",
     ) -> TxnResult:
         """Run a transaction atomically. The result is truthy if all conditions held."""
+        if not force:
+            await self._keys.check_deletions([*then, *otherwise])
         with attributed(message):
             return await self._keys.txn(when, then, otherwise)
 

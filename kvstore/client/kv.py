@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -18,6 +18,7 @@ from kvstore.client.models import (
     range_of,
     recipe_name,
 )
+from kvstore.client.neighbors import check_neighbors
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.errors import KvError
@@ -81,13 +82,20 @@ class KeyOperations:
         await self._write_if(name, if_revision, t.RequestOp(request_delete_range=request))
         return if_revision > 0
 
-    async def delete_prefix(self, prefix: Data) -> int:
+    async def delete_prefix(self, prefix: Data, *, all_keys: bool, force: bool) -> int:
         """Delete all keys under a prefix."""
-        if not as_bytes("prefix", prefix):
-            raise ValueError("an empty prefix would delete every key")
-        start, end = range_of(prefix)
-        request = t.DeleteRangeRequest(key=start, range_end=end)
+        deletion = op.delete_prefix(prefix, all_keys=all_keys)
+        if not force:
+            await self.check_deletions([deletion])
+        request = deletion.request_delete_range
+        assert request is not None
         return (await self._transport.invoke(calls.DELETE_RANGE, request)).deleted
+
+    async def check_deletions(self, operations: Iterable[t.RequestOp]) -> None:
+        """Reject the deletion of a prefix that also covers its folder's neighbors."""
+        for each in operations:
+            if (request := each.request_delete_range) is not None:
+                await check_neighbors(self._transport.invoke, request, force="force=True")
 
     async def update(self, key: Data, change: Callable[[Item | None], Data]) -> Item:
         """Update a value with compare-and-swap, retrying on conflict."""

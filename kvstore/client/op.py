@@ -6,6 +6,8 @@ import kvstore.types as t
 from kvstore.client.lease import BaseLease
 from kvstore.client.models import range_of
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.errors import KvError
+from kvstore.types.prefixes import check_all_keys
 
 __all__ = [
     "at_revision",
@@ -66,14 +68,16 @@ def delete(key: Data) -> t.RequestOp:
     return t.RequestOp(request_delete_range=t.DeleteRangeRequest(key=as_bytes("key", key)))
 
 
-def delete_prefix(prefix: Data) -> t.RequestOp:
+def delete_prefix(prefix: Data, *, all_keys: bool = False) -> t.RequestOp:
     """Delete all keys under a prefix.
 
     Raises:
-        ValueError: The prefix is empty.
+        ValueError: The prefix is empty without ``all_keys``, or is not empty with it.
     """
-    if not as_bytes("prefix", prefix):
-        raise ValueError("an empty prefix would delete every key")
+    try:
+        check_all_keys(as_bytes("prefix", prefix), all_keys=all_keys, spelling="all_keys=True")
+    except KvError as error:
+        raise ValueError(error.message) from None
     start, end = range_of(prefix)
     return t.RequestOp(request_delete_range=t.DeleteRangeRequest(key=start, range_end=end))
 

@@ -141,14 +141,23 @@ class Store(BlockingScope):
         with attributed(message):
             return run(self._keys.delete(key, if_revision))
 
-    def delete_prefix(self, prefix: Data, *, message: str = "") -> int:
+    def delete_prefix(
+        self, prefix: Data, *, all_keys: bool = False, force: bool = False, message: str = ""
+    ) -> int:
         """Delete all keys under a prefix and return how many were deleted.
 
+        Args:
+            prefix: The literal prefix. End a folder's name with a slash.
+            all_keys: Delete all keys. The prefix must then be empty.
+            force: Also delete a folder's neighbors, such as ``shop-admin/`` for ``shop``.
+            message: The reason for the change.
+
         Raises:
-            ValueError: The prefix is empty.
+            ValueError: The prefix is empty without ``all_keys``.
+            KvError: The prefix covers a neighbor, without ``force``. Nothing was deleted.
         """
         with attributed(message):
-            return run(self._keys.delete_prefix(prefix))
+            return run(self._keys.delete_prefix(prefix, all_keys=all_keys, force=force))
 
     def update(
         self, key: Data, change: Callable[[Item | None], Data], *, message: str = ""
@@ -175,6 +184,7 @@ class Store(BlockingScope):
         when: Sequence[Compare] = (),
         then: Sequence[RequestOp] = (),
         otherwise: Sequence[RequestOp] = (),
+        force: bool = False,
         message: str = "",
     ) -> TxnResult:
         """Run a transaction atomically. The result is truthy if all conditions held.
@@ -183,12 +193,15 @@ class Store(BlockingScope):
             when: The conditions, such as ``op.at_revision(key, revision)``.
             then: The operations to run if all conditions hold, such as ``op.put(key, value)``.
             otherwise: The operations to run if any condition fails.
+            force: Let ``op.delete_prefix`` delete a folder's neighbors, as in ``delete_prefix``.
             message: The reason for the change.
 
         Examples:
             >>> db.txn(when=[op.missing("owner")], then=[op.put("owner", "job-1")]).succeeded
             True
         """
+        if not force:
+            run(self._keys.check_deletions([*then, *otherwise]))
         with attributed(message):
             return run(self._keys.txn(when, then, otherwise))
 

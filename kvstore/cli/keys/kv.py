@@ -31,7 +31,11 @@ from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.get import selected_range
 from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
 from kvstore.client import Client
+from kvstore.client.lowlevel import run
+from kvstore.client.neighbors import check_neighbors
+from kvstore.errors import KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import check_all_keys
 
 RANGE_DELAY_SECONDS: Final = 2
 """How long a person has to cancel ``del KEY RANGE_END``, as in etcdctl."""
@@ -64,7 +68,9 @@ def put(client: Client, **options: Any) -> None:
         announce_input("the value")
     content = sys.stdin.buffer.read() if from_stdin else None
     if content == b"" and options["value"] is None:
-        print("warning: no VALUE and no input: storing an empty value", file=sys.stderr)
+        raise click.UsageError(
+            "no VALUE, and standard input is empty; to store an empty value, pass '' as VALUE"
+        )
     value = options["value"] or ""
     if value.startswith("@") and is_interactive() and os.access(value[1:], os.F_OK):
         # Consul and curl read @FILE. etcdctl stores the text.
@@ -120,9 +126,13 @@ def show_put(response: t.PutResponse) -> None:
 
 
 @click.command("del", cls=ClientCommand)
-@click.argument("key")
+@click.argument("key", required=False)
 @click.argument("range_end", required=False)
 @range_options
+@click.option("--all", "all_keys", is_flag=True, help="Delete all keys. Omit KEY.")
+@click.option(
+    "--force", is_flag=True, help="Also delete the neighbors of a prefix without a slash."
+)
 @click.option("--range", "is_range", is_flag=True, help="Delete up to RANGE_END without a delay.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted keys and values.")
 @message_option
@@ -131,6 +141,8 @@ def show_put(response: t.PutResponse) -> None:
 def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
     """Delete KEY, or the keys from KEY up to RANGE_END."""
     request = delete_request(options)
+    if not options["force"]:
+        run(check_neighbors(client.transport.invoke, request, force="--force"))
     changes = KeyChanges(deletes=[Delete(request.key, request.range_end)])
     warn_about(client.transport, changes, rollouts=dry_run or is_interactive())
     if dry_run:
@@ -150,7 +162,21 @@ def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
 
 
 def delete_request(options: Mapping[str, Any]) -> t.DeleteRangeRequest:
-    """Build a delete request from the options."""
+    """Build a delete request from the options.
+
+    Raises:
+        click.UsageError: The options select no key, or all keys without --all.
+    """
+    key, all_keys = options["key"], options["all_keys"]
+    if key is None and not all_keys:
+        raise click.UsageError("missing argument KEY")
+    if all_keys or options["prefix"] or options["from_key"]:
+        try:
+            check_all_keys(encoded(key or ""), all_keys=all_keys, spelling="--all")
+        except KvError as error:
+            raise click.UsageError(error.message) from None
+    if all_keys:
+        options = {**options, "key": "", "prefix": not options["from_key"]}
     return t.DeleteRangeRequest(*selected_range(options), options["prev_kv"])
 
 

@@ -32,6 +32,7 @@ from kvstore.cli.keys.get import get, range_request
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
+from kvstore.client.neighbors import check_neighbors
 from kvstore.util.text_encoding import decode_text
 
 _RESULTS: Final = {
@@ -74,10 +75,13 @@ Compare version (ver), create (c), mod (m), value (val) or lease using =, !=, < 
 
 @click.command(cls=ClientCommand, epilog=EXAMPLE)
 @click.option("-i", "--interactive", is_flag=True, help="Prompt for each section.")
+@click.option(
+    "--force", is_flag=True, help="Also delete the neighbors of a prefix without a slash."
+)
 @message_option
 @dry_run_option
 @client_command
-def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> None:
+def txn(client: Client, message: str, *, interactive: bool, force: bool, dry_run: bool) -> None:
     """Run an atomic transaction from standard input."""
     prompts = (
         "compares:",
@@ -99,6 +103,11 @@ def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> No
         [request_of(line) for line in success],
         [request_of(line) for line in failure],
     )
+    for each in (*request.success, *request.failure):
+        if each.request_delete_range is not None and not force:
+            run(
+                check_neighbors(client.transport.invoke, each.request_delete_range, force="--force")
+            )
     _warn(client, request)
     if dry_run or is_interactive():
         is_true = client.txn(request.compare, []).succeeded
@@ -222,6 +231,10 @@ def request_of(line: str) -> t.RequestOp:
         options = FlagsCommand(name, params=command.params).make_context(name, arguments).params
         if options.get("message"):
             raise click.UsageError("a transaction has one message: use 'kvstore txn -m'")
+        if options.get("force"):
+            raise click.UsageError(
+                "--force applies to the whole transaction: use 'kvstore txn --force'"
+            )
         if options.get("ttl"):
             raise click.UsageError("in a transaction, use --lease with 'kvstore lease grant'")
         if options.get("required"):

@@ -1,7 +1,6 @@
 """An omitted, added or misspelled argument is rejected or reported before it does harm."""
 
 import contextlib
-import io
 import sys
 
 import click
@@ -77,12 +76,6 @@ def test_local_command_says_that_it_ignores_the_cluster(command, run, monkeypatc
 def test_unused_credentials_are_reported(db, run):
     assert "--password is ignored: it needs --user" in run("get", "k", "--password=x")[2]
     assert "takes precedence" in run("get", "k", "--user=a:b", "--token=c")[2]
-
-
-def test_put_without_a_value_or_input_warns(db, run, monkeypatch):
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
-    assert "storing an empty value" in run("put", "k")[2]
-    assert run("put", "k", "") == (0, b"OK\n", "")
 
 
 @pytest.mark.parametrize(

@@ -142,7 +142,7 @@ async def test_page_size_shrinks_when_a_response_is_too_large(db, script, http_r
 
 
 async def test_delete_prefix_rejects_an_empty_prefix(db):
-    with pytest.raises(ValueError, match="every key"):
+    with pytest.raises(ValueError, match="all_keys=True"):
         await db.delete_prefix("")
 
 
@@ -277,7 +277,7 @@ async def test_transaction_returns_the_results_of_its_reads(db, script, http_res
         "GREATER"
     ]
     assert len(request["failure"]) == 1
-    with pytest.raises(ValueError, match="every key"):
+    with pytest.raises(ValueError, match="all_keys=True"):
         op.delete_prefix("")
 
 

@@ -11,7 +11,14 @@ from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.keys import KeyQuery
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import Tags, conditions_of
-from kvstore.member.api.rest.prefixes import LINES, MORE, Deleted, delete_below, lines
+from kvstore.member.api.rest.prefixes import (
+    LINES,
+    MORE,
+    Deleted,
+    DeletionQuery,
+    delete_below,
+    lines,
+)
 from kvstore.member.api.rest.query import Flag, LeaseId, Query, Seconds
 from kvstore.member.api.rest.request import (
     PATH,
@@ -58,8 +65,13 @@ class _PutQuery(Query, frozen=True):
     modes = (Mode("", "lease|ttl", "store the value"),)
 
 
-class _DeleteQuery(Query, frozen=True):
+class _DeleteQuery(DeletionQuery, frozen=True):
     prefix: Annotated[Flag, "delete all keys that start with the path"] = False
+
+    modes = (
+        Mode("prefix", "all force", "delete the keys under the prefix"),
+        Mode("", "", "delete the key"),
+    )
 
 
 def _asks_for_lines(request: RestRequest, query: KeyQuery) -> bool:
@@ -206,5 +218,6 @@ class RestKeys(Handlers):
         self, request: RestRequest, query: _DeleteQuery, caller: CallContext
     ) -> Response:
         """Delete a key, or all keys under a prefix."""
-        delete = delete_below if query.prefix else keys.delete
-        return await _call(delete(self._service, request, caller), caller)
+        if query.prefix:
+            return await _call(await delete_below(self._service, request, query, caller), caller)
+        return await _call(keys.delete(self._service, request, caller), caller)

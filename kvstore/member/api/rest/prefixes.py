@@ -1,17 +1,19 @@
 """Prefix operations: atomic deletion, and streamed listings of any length."""
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable
 from functools import partial
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall
 from kvstore.member.api.rest.errors import JSON_HEAD, NO_SNIFF, READ_HEAD, error_fields
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.preconditions import Tags, parse_tags, precondition_error
+from kvstore.member.api.rest.query import Flag, Query
 from kvstore.member.api.rest.request import RestRequest, bad_request, below, decode_key
 from kvstore.member.api.rest.serialize import as_of, record, revision_of, slices
 from kvstore.member.api.rest.watch import Streaming
@@ -29,6 +31,7 @@ from kvstore.types import (
     TxnRequest,
     TxnResponse,
 )
+from kvstore.types.prefixes import check_all_keys
 
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + READ_HEAD
@@ -43,22 +46,51 @@ class Deleted(msgspec.Struct):
     deleted: int
 
 
-def delete_below(service: Service, request: RestRequest, caller: CallContext) -> PendingCall:
+class DeletionQuery(Query, frozen=True):
+    """The parameters that widen the deletion of a prefix."""
+
+    all_: Annotated[Flag, "let an empty prefix delete all keys"] = False
+    force: Annotated[Flag, "let a prefix without a slash delete its folder's neighbors"] = False
+
+
+async def check_deletions(
+    service: Service, deletes: list[DeleteRangeRequest], query: DeletionQuery, caller: CallContext
+) -> None:
+    """Reject deletions that cover more keys than they name, unless the query asks for those.
+
+    Raises:
+        KvError: A prefix is empty or has neighbors, or ``all`` has no empty prefix.
+    """
+    if any((each.key, each.range_end) == below(b"") for each in deletes):
+        check_all_keys(b"", all_keys=query.all_, spelling="the parameter 'all'")
+    elif query.all_:
+        raise bad_request("parameter 'all' requires the deletion of an empty prefix")
+
+    def read(_: object, request: RangeRequest) -> Awaitable[RangeResponse]:
+        return response_to(service.range, request, caller)
+
+    if not query.force:
+        for each in deletes:
+            await check_neighbors(read, each, force="the parameter 'force'")
+
+
+async def delete_below(
+    service: Service, request: RestRequest, query: DeletionQuery, caller: CallContext
+) -> PendingCall:
     """Prepare the deletion of all keys that start with the path.
 
     Raises:
-        KvError: The request is invalid, or would delete every key without an If-Match header.
+        KvError: The request is invalid, or would delete keys that it does not name.
     """
     prefix = decode_key(request.path)
     tags = parse_tags(request.header("If-Match"), "If-Match")
     if request.header("If-None-Match") is not None:
         raise bad_request("If-None-Match cannot be combined with 'prefix'")
-    if not prefix and tags is None:
-        raise bad_request(
-            "this would delete all keys: send 'If-Match: *' as well, or 'If-Match: \"N\"' to "
-            "delete them only if none changed after revision N"
-        )
+    if not prefix and tags is not None:
+        # If-Match is the other way to ask for all keys.
+        query = msgspec.structs.replace(query, all_=True)
     delete = DeleteRangeRequest(*below(prefix))
+    await check_deletions(service, [delete], query, caller)
     if tags is None:
         return PendingCall(partial(service.delete_range, delete, caller), _deleted)
     condition = _unless_changed(delete, tags)

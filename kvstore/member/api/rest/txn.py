@@ -13,7 +13,8 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.json import base64
 from kvstore.member.api.rest.bodies import PROBLEMS_MAX, Body, RejectedBodyError
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Count, Maybe
-from kvstore.member.api.rest.query import Flag, Query
+from kvstore.member.api.rest.prefixes import DeletionQuery, check_deletions
+from kvstore.member.api.rest.query import Flag
 from kvstore.member.api.rest.request import Range, RestRequest, below, parse_lease
 from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import Key, joined, json_as_of, record, revision_of
@@ -107,7 +108,7 @@ _CONDITION: Final = _Condition.__struct_fields__
 _OPERATIONS: Final = {it.__struct_fields__[0]: it.__struct_fields__ for it in (_Put, _Get, _Delete)}
 
 
-class _TxnQuery(Query, frozen=True):
+class _TxnQuery(DeletionQuery, frozen=True):
     batch: Annotated[Flag, "allow up to 10,000 operations on single keys"] = False
 
 
@@ -121,6 +122,9 @@ class RestTxn(Handlers):
         """Atomically run 'then' if every condition in 'if' holds, or 'else' otherwise."""
         service, txn = self._service, parse(request.body)
         hints = txn.hints if isinstance(txn, BatchRequest) else []
+        deletes = [op.request_delete_range for op in (*txn.success, *txn.failure)]
+        ranges = [each for each in deletes if each is not None and each.range_end]
+        await check_deletions(service, ranges, query, caller)
         if query.batch or hints:
             batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
             response = await response_to(service.batch, batch, caller)

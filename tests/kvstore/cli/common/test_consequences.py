@@ -77,7 +77,7 @@ def rename(db, old, new):
         "del gateway/ --prefix",
         "del g h",
         "del a --from-key",
-        "del '' --prefix",
+        "del --all",
         "lease revoke 7",
         "revert 2",
         "apply {empty} --prefix gateway/routes/ --prune --yes",
@@ -315,7 +315,7 @@ def test_renaming_a_secret_warns_unless_the_target_is_secret(warned, db):
 
 def test_deleting_reserved_keys_warns(warned, db):
     db.put("__kvstore/x", "")
-    (warning,) = warned("del '' --prefix")
+    (warning,) = warned("del --all")
     assert warning.startswith("this deletes 1 key under __kvstore/")
 
 

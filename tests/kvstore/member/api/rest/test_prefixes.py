@@ -28,7 +28,7 @@ async def test_a_prefix_is_deleted_as_one_revision_unless_a_key_changed(cluster:
     for tag in ("*", '"x"'):
         assert (await client("DELETE", "/v1/kv/a/?prefix", If_Match=tag)).status == 412
     rejected = await client("DELETE", "/v1/kv/?prefix")
-    assert (rejected.status, "If-Match" in rejected.json["detail"]) == (400, True)
+    assert (rejected.status, "'all'" in rejected.json["detail"]) == (400, True)
     assert (await client("DELETE", "/v1/kv/?prefix", If_None_Match="*")).status == 400
     assert (await client("DELETE", "/v1/kv/?prefix", If_Match="*")).json["deleted"] == 1
     last = await client("DELETE", "/v1/kv/?prefix", If_Match=f'"{(1 << 63) - 1}"')

@@ -22,8 +22,8 @@ from tests.support.scenario import scenario
 async def test_transaction_runs_and_reports_results(cluster: Cluster) -> None:
     client = RestClient((await cluster.followers())[0])
 
-    async def txn(**branches: Any) -> Any:
-        response = await client("POST", "/v1/txn", json.dumps(branches).encode())
+    async def txn(query: str = "", **branches: Any) -> Any:
+        response = await client("POST", f"/v1/txn{query}", json.dumps(branches).encode())
         assert response.status == 200, response.body
         return response.json
 
@@ -41,6 +41,7 @@ async def test_transaction_runs_and_reports_results(cluster: Cluster) -> None:
     ((item,), count) = (again["results"][0]["kvs"], again["results"][0]["count"])
     assert (item["key"], item["value"], count) == ("a", "é", 2)
     changed = await txn(
+        "?all",
         **{"if": [{"key": "a", "revision": 2, "value": "é", "exists": True}]},
         then=[{"delete": "", "prefix": True}],
     )

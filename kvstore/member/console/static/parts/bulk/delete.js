@@ -81,7 +81,7 @@ function snippets(prefix, revision) {
   const headers = { "If-Match": `"${revision}"` };
   return {
     curl: () => curl("DELETE", kvPath(prefix, { prefix: true }), { headers }),
-    kvstore: () => command("del", ["--prefix"], prefix),
-    Python: () => program(`print(db.delete_prefix(${python(prefix)}))`),
+    kvstore: () => (prefix.length ? command("del", ["--prefix"], prefix) : command("del", ["--all"])),
+    Python: () => program(`print(db.delete_prefix(${python(prefix)}${prefix.length ? "" : ", all_keys=True"}))`),
   };
 }
