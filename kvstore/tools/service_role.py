@@ -8,9 +8,10 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from kvstore.changes.consequences import Reader, holders
-from kvstore.changes.consequences.coverage import suggested_prefix
+from kvstore.changes.grants import check_grant, suggested_prefix
 from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import run
+from kvstore.documents.keys import completed_prefix
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType
@@ -25,10 +26,18 @@ class Grants(NamedTuple):
     write: Sequence[bytes] = ()
 
     def permissions(self) -> list[Permission]:
-        """Return the permissions for the prefixes, sorted by key."""
-        kinds = dict.fromkeys(self.read, PermissionType.READ)
-        kinds |= dict.fromkeys(self.write, PermissionType.READWRITE)
-        return [Permission(kinds[prefix], prefix, prefix_end(prefix)) for prefix in sorted(kinds)]
+        """Return the permissions for the prefixes, sorted by key.
+
+        ``shop`` is the folder ``shop/`` and the key ``shop``. ``shop,`` is a literal prefix.
+        """
+        kinds: dict[tuple[bytes, bytes], PermissionType] = {}
+        for kind, names in (PermissionType.READ, self.read), (PermissionType.READWRITE, self.write):
+            for name in names:
+                prefix = completed_prefix(name)
+                kinds[prefix, prefix_end(prefix)] = kind
+                if prefix != name:
+                    kinds[name, b""] = kind
+        return [Permission(kind, *keys) for keys, kind in sorted(kinds.items())]
 
 
 @contextmanager
@@ -36,13 +45,16 @@ def granted_roles(client: Client, name: str, grants: Grants) -> Iterator[list[st
     """Yield the roles for a new credential, after creating the role ``name`` for any prefixes.
 
     An existing role is reused if it has exactly these permissions, so that a revoked token can be
-    created again. It is replaced only if nobody has it, and the prefixes correct it as a warning
-    suggests. A new role is deleted if the credential is rejected.
+    created again. It is replaced only if nobody has it, and the prefixes add a slash or remove a
+    ``*``. A new role is deleted if the credential is rejected.
 
     Raises:
         ToolError: The role exists with other permissions.
+        KvError: A prefix has a ``*`` that no key has.
     """
     permissions = grants.permissions()
+    for each in permissions:
+        run(check_grant(client.transport.invoke, each, force="'role grant-permission --force'"))
     roles = list(dict.fromkeys([*grants.roles, name] if permissions else grants.roles))
     if not permissions or _reuse_or_clear(client, name, permissions):
         yield roles
@@ -88,12 +100,18 @@ def _reuse_or_clear(client: Client, name: str, permissions: list[Permission]) ->
 
 def _corrects(permissions: list[Permission], stored: list[Permission]) -> bool:
     """Check whether the permissions differ only by an added slash, or a removed ``*``."""
-    wanted = {(each.permType, each.key) for each in permissions}
+    wanted = {(each.permType, each.key) for each in permissions if each.range_end}
     corrected = {
         (each.permType, each.key if each in permissions else suggested_prefix(each.key))
         for each in stored
+        if each.range_end == prefix_end(each.key)
     }
-    return corrected == wanted and all(each.range_end == prefix_end(each.key) for each in stored)
+    # The only other permission that ``Grants`` creates is for the key of a folder's name.
+    return corrected == wanted and all(
+        each.range_end == prefix_end(each.key)
+        or (not each.range_end and (each.permType, each.key + b"/") in wanted)
+        for each in stored
+    )
 
 
 def _delete_unused(client: Client, name: str) -> None:

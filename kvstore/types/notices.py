@@ -27,7 +27,6 @@ class NoticeKind:
     ROLLOUT: Final = "rollout"
     TYPE: Final = "type"
     UNMASKED: Final = "unmasked"
-    WILDCARD: Final = "wildcard"
 
 
 class Notice(Record):

@@ -25,8 +25,9 @@ JUDGE_SERVICES = _callers(
 EDIT_DOCUMENTS = _callers(
     "put, edit, apply, rollout start", "PUT /v1/config, PATCH /v1/config", "document, bulk, key"
 )
+GRANT_FOLDERS = _callers("token create, init client")
 COVER_NEIGHBORS = _callers(
-    "token create, init client, role grant-permission, del, txn, revert, apply, rollout start",
+    "role grant-permission, del, txn, revert, apply, rollout start",
     "POST /v1/revert/{prefix}",
     "users, bulk, past",
 )
@@ -39,8 +40,8 @@ CHANGE_ROUTES = _callers(
 )
 HIDE_VALUES = _callers(screens="overview, services")
 
-WITHOUT_WARNINGS = _callers(routes="DELETE /v1/kv/{key}, POST /v1/txn")
-"""Like etcd's API, these delete exactly the range that a program names."""
+DELETE_PREFIXES = _callers(routes="DELETE /v1/kv/{key}, POST /v1/txn")
+"""``changes/test_deletions.py`` runs these."""
 
 UNRELATED = _callers(
     """
@@ -86,10 +87,11 @@ UNRELATED = _callers(
 TABLES = (
     JUDGE_SERVICES,
     EDIT_DOCUMENTS,
+    GRANT_FOLDERS,
     COVER_NEIGHBORS,
     RENAME_KEYS,
     CHANGE_ROUTES,
     HIDE_VALUES,
-    WITHOUT_WARNINGS,
+    DELETE_PREFIXES,
     UNRELATED,
 )

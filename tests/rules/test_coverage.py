@@ -3,7 +3,6 @@
 import io
 import re
 import shlex
-import shutil
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ from kvstore.changes.policies import Policies
 from kvstore.client import Client
 from kvstore.types import POLICY_RULES, Policy
 from tests.kvstore.cli.support import set_policy
-from tests.rules.callers import COVER_NEIGHBORS, RENAME_KEYS
+from tests.rules.callers import COVER_NEIGHBORS, GRANT_FOLDERS, RENAME_KEYS
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -22,10 +21,10 @@ GRANTS = [
     "token create shop --read {}",
     "init client prod shop --write {}",
     "init client prod shop --cert --read {}",
-    "role grant-permission team read --prefix {}",
 ]
+FOLDER = (b"config/shop/", b"config/shop0")
 LINES = [
-    *GRANTS,
+    "role grant-permission team read --prefix {}",
     "del --prefix {}",
     "txn",
     "revert --prefix {} --to 3",
@@ -58,38 +57,65 @@ def command(run, db, tmp_path, monkeypatch):
 
 def test_every_caller_has_a_line():
     assert all(any(line.startswith(name) for line in LINES) for name in COVER_NEIGHBORS.commands)
+    assert all(any(line.startswith(name) for line in GRANTS) for name in GRANT_FOLDERS.commands)
 
 
 @pytest.mark.parametrize("line", LINES)
 def test_neighbor_is_named(command, line):
     code, errors = command(line, "config/shop")
     assert re.search(r"no trailing slash.*config/shopping/.*use the prefix 'config/shop/'", errors)
-    assert bool(code) == ("--prune" in line)
+    assert bool(code) == ("revert" not in line)
 
 
 @pytest.mark.parametrize("prefix", ["config/shop/", "config", "node"])
-@pytest.mark.parametrize("line", [GRANTS[0], *LINES[3:-2]])
+@pytest.mark.parametrize("line", LINES[:-2])
 def test_prefix_without_a_neighboring_folder_is_quiet(command, line, prefix):
     code, errors = command(line, prefix)
     assert (code, "slash" in errors) == (0, False)
 
 
-@pytest.mark.parametrize("prefix", ["config/shop", "config/shop/*"])
-@pytest.mark.parametrize("line", GRANTS[:3])
-def test_advice_corrects_a_credential(command, run, db, line, prefix):
-    errors = command(line, prefix)[1]
-    assert ("not a wildcard" in errors) == ("*" in prefix)
-    shutil.rmtree("prod/clients/shop", ignore_errors=True)
-    assert "is in use by" in command(line, "config/shop/")[1]
-    assert run(*shlex.split(re.findall(r"`kvstore (.*?)`", errors)[0]))[0] == 0
-    assert command(line, "config/shop/")[0] == 0
-    assert [each.key for each in Client.of(db.transport).role_get("shop").perm] == [b"config/shop/"]
+def permissions(db, role="shop"):
+    return [(each.key, each.range_end) for each in Client.of(db.transport).role_get(role).perm]
+
+
+@pytest.mark.parametrize("line", GRANTS)
+def test_credential_gets_the_folder_and_the_key_of_its_name(command, db, line):
+    code, errors = command(line, "config/shop")
+    assert (code, "slash" in errors) == (0, False)
+    assert permissions(db) == [(b"config/shop", b""), FOLDER]
+
+
+@pytest.mark.parametrize("line", GRANTS)
+def test_credential_with_a_wildcard_is_not_created(command, db, line):
+    code, errors = command(line, "config/shop/*")
+    assert (code, "use the prefix 'config/shop/'" in errors) == (1, True)
+    assert Client.of(db.transport).role_list().roles == ["team"]
+    assert not Path("prod/clients/shop/ca.crt").exists()
+
+
+@pytest.mark.parametrize("stored", ["config/shop", "config/shop/*"])
+def test_role_with_a_literal_prefix_is_corrected_once_it_is_unused(command, run, db, stored):
+    run("role", "add", "shop")
+    run("role", "grant-permission", "shop", "read", "--prefix", stored, "--force")
+    run("token", "create", "shop", "--role", "shop")
+    assert "is in use by" in command(GRANTS[0], "config/shop")[1]
+
+    for prefix, key in (("config/shop", [(b"config/shop", b"")]), ("config/shop/", [])):
+        run("token", "revoke", "shop")
+        assert command(GRANTS[0], prefix)[0] == 0
+        assert permissions(db) == [*key, FOLDER]
+
+
+def test_role_with_only_a_key_is_not_replaced(command, run):
+    run("role", "add", "shop")
+    run("role", "grant-permission", "shop", "read", "config/shop")
+    assert "already exists with other permissions" in command(GRANTS[0], "config/shop")[1]
 
 
 def test_advice_corrects_a_role(command, run, db):
-    command(GRANTS[3], "config/shop")
-    run(*shlex.split(re.findall(r"`kvstore (.*?)`", command(GRANTS[3], "config/shop/")[1])[0]))
-    assert [each.key for each in Client.of(db.transport).role_get("team").perm] == [b"config/shop/"]
+    command(f"{LINES[0]} --force", "config/shop")
+    run(*shlex.split(re.findall(r"`kvstore (.*?)`", command(LINES[0], "config/shop/")[1])[0]))
+    assert permissions(db, "team") == [FOLDER]
     assert "not a wildcard" in command("role grant-permission team read {}", "config/*")[1]
 
 

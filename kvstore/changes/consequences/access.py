@@ -8,10 +8,10 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.consequences import holders
-from kvstore.changes.consequences.coverage import grant_warnings
 from kvstore.changes.consequences.holders import Holder
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.permissions import ROOT, describe_range
+from kvstore.client.neighbors import find_neighbors
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.auth.ranges import Coverage
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
@@ -24,7 +24,6 @@ async def access_warnings(reader: Reader, action: t.Record) -> list[t.Notice]:
     """Return the warnings about an action. Nobody loses access while authentication is disabled."""
     notices = []
     if isinstance(action, t.AuthRoleGrantPermissionRequest) and action.perm is not None:
-        notices += await grant_warnings(reader, action.perm)
         notices += await checked(
             t.NoticeKind.NEIGHBOR,
             "the role's other permissions",
@@ -44,7 +43,7 @@ async def _still_wider(reader: Reader, role: str, new: t.Permission) -> AsyncIte
     ):
         return
     for old in await holders.permissions_of(reader, role):
-        if old.key == name and await grant_warnings(reader, old):
+        if old.key == name and await find_neighbors(reader.send, old):
             arguments = shlex.join([escape_text(role), "--prefix", escape_bytes(name)])
             yield (
                 f"the role keeps the wider prefix '{escape_bytes(name)}'; "

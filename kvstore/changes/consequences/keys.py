@@ -9,7 +9,6 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
-from kvstore.changes.consequences.coverage import deletion_warnings
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.permissions import BATCH_MAX
 from kvstore.changes.policies import Policies
@@ -31,7 +30,7 @@ async def key_warnings(
     reader: Reader, changes: KeyChanges, *, with_readers: bool = True
 ) -> list[t.Notice]:
     """Return the warnings about changing keys. Writing ordinary keys needs no request."""
-    notices = await _subsystem_warnings(reader, changes) + await deletion_warnings(reader, changes)
+    notices = await _subsystem_warnings(reader, changes)
     for kind, question, check, needs in (
         (NoticeKind.LOST_RULE, "which rules the keys lose", _lost_rules, "the policies"),
         (NoticeKind.UNMASKED, "whether a private key is secret", _private_keys, "the policies"),

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
 import click
 
-from kvstore.changes.consequences import Reader
-from kvstore.changes.consequences.coverage import grant_warnings
-from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
-from kvstore.client.lowlevel import run
-from kvstore.types import Permission
 
 
 def _prefixes(_context: object, _parameter: object, values: tuple[str, ...]) -> list[bytes]:
@@ -30,18 +25,9 @@ def access_options(function: Callable[..., Any]) -> Callable[..., Any]:
             metavar="PREFIX",
             multiple=True,
             callback=_prefixes,
-            help=f"Allow {verb} under this prefix, with a new role NAME. Repeat for more.",
+            help=f"Allow {verb} in this folder, with a new role NAME. Repeat for more.",
         )(function)
     return function
-
-
-def warn_about_grants(client: Client, permissions: Iterable[Permission], undo: str) -> None:
-    """Warn about prefixes that cover other keys than they appear to, and say how to ``undo`` it."""
-    reader = Reader.of(client.transport)
-    if warnings := [it.text for each in permissions for it in run(grant_warnings(reader, each))]:
-        print_warnings(
-            [*warnings, f"to correct it, {undo}, and repeat this command with that prefix"]
-        )
 
 
 def warn_if_unenforced(client: Client) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from kvstore.changes.grants import check_grant
 from kvstore.changes.permissions import describe_range
 from kvstore.cli.common.consequences import print_warnings, warn_about
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
@@ -11,6 +12,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import is_interactive, show, show_lines, write_line
 from kvstore.cli.common.param_types import encoded, key_range, range_options
 from kvstore.client import Client, prefix_end
+from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import (
     OPEN_END,
@@ -74,6 +76,7 @@ def role_list(client: Client) -> None:
 @click.argument("key")
 @click.argument("range_end", required=False)
 @range_options
+@click.option("--force", is_flag=True, help="Accept a prefix that has neighbors, or a literal *.")
 @client_command
 def grant_permission(
     client: Client,
@@ -84,13 +87,16 @@ def grant_permission(
     *,
     prefix: bool,
     from_key: bool,
+    force: bool,
 ) -> None:
     """Grant a role access to a key or a range of keys."""
     start, end = key_range(key, range_end, prefix=prefix, from_key=from_key)
     access = PermissionType[kind.upper()]
+    permission = Permission(access, start, end)
+    if not force:
+        run(check_grant(client.transport.invoke, permission, force="--force"))
     # This replaces any permission for the same keys.
-    request = AuthRoleGrantPermissionRequest(name, Permission(access, start, end))
-    warn_about(client.transport, request)
+    warn_about(client.transport, AuthRoleGrantPermissionRequest(name, permission))
     try:
         response = client.role_grant_permission(name, access, start, end)
     except KvError as error:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from datetime import UTC, datetime
 from typing import Final
 
 import click
 
-from kvstore.cli.auth.access_options import access_options, warn_about_grants, warn_if_unenforced
+from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
@@ -60,9 +59,6 @@ def create(
     if not any(grants):
         raise click.UsageError("give the token access with --read, --write or --role")
     warn_if_unenforced(client)
-    warn_about_grants(
-        client, grants.permissions(), f"run `kvstore token revoke {shlex.quote(name)}`"
-    )
     try:
         with granted_roles(client, name, grants) as granted:
             response = client.token_create(name, granted, ttl)

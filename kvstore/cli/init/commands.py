@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 
 from kvstore.cli.admin.members import wait_option
-from kvstore.cli.auth.access_options import access_options, warn_about_grants, warn_if_unenforced
+from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
 from kvstore.cli.common import global_options, passwords, pflag
 from kvstore.cli.init import installation
 from kvstore.client import Client
@@ -348,8 +348,6 @@ def client(
         if any(grants):
             with _admin_client(directory) as admin, granted_roles(admin, name, grants) as granted:
                 warn_if_unenforced(admin)
-                undo = f"run `kvstore token revoke {name}`, delete {path.parent}"
-                warn_about_grants(admin, grants.permissions(), undo)
                 try:
                     token = admin.token_create(name, granted, ttl).token
                 except UnknownOutcomeError as error:
@@ -374,8 +372,6 @@ def _certificate_client(directory: Path, name: str, grants: Grants, days: int | 
         if any(grants):
             with _admin_client(directory) as admin, granted_roles(admin, name, grants) as roles:
                 warn_if_unenforced(admin)
-                undo = f"run `kvstore user delete {name}`, delete {path.parent}"
-                warn_about_grants(admin, grants.permissions(), undo)
                 for role in set(roles) - {ROOT}:
                     admin.role_get(role)
                 if name not in admin.user_list().users:

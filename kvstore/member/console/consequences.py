@@ -8,11 +8,13 @@ from typing import Final
 
 import msgspec
 
+from kvstore.changes.grants import check_grant
 from kvstore.changes.send import Send
-from kvstore.errors import Code
+from kvstore.errors import Code, KvError
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.response import HttpStatusError
 from kvstore.member.api.rest.request import bad_request
+from kvstore.types import AuthRoleGrantPermissionRequest
 from kvstore.types.calls import CALLS
 
 CHECK_SECONDS_MAX: Final = 10.0
@@ -31,8 +33,8 @@ _METHODS: Final = (
 _REQUESTS: Final = {row.path[1:]: row.request for row in CALLS if row.method in _METHODS}
 
 
-async def describe(path: str, body: bytes, send: Send) -> dict[str, list[str]]:
-    """Return an action's ``summary`` and ``warnings``.
+async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
+    """Return an action's ``summary`` and ``warnings``, and a ``rejection`` if it must not be sent.
 
     Raises:
         KvError: The action is malformed or would fail.
@@ -57,8 +59,22 @@ async def describe(path: str, body: bytes, send: Send) -> dict[str, list[str]]:
     else:
         message = f"unknown action; expected keys, {', '.join(_REQUESTS)}"
         raise HttpStatusError(404, Code.NOT_FOUND, message)
+    if rejection := await _rejection(action, send):
+        return {"summary": [], "warnings": [], "rejection": rejection}
     reader = Reader(send)
     return {
         "summary": await summary_of(reader, action),
         "warnings": [each.text for each in await warnings_for(reader, action)],
     }
+
+
+async def _rejection(action: object, send: Send) -> str:
+    """Check a grant here, because the page sends it through etcd's API, which is literal."""
+    if isinstance(action, AuthRoleGrantPermissionRequest) and action.perm is not None:
+        try:
+            await check_grant(send, action.perm, force="'kvstore role grant-permission --force'")
+        except KvError as error:
+            if error.code is not Code.FAILED_PRECONDITION:
+                raise
+            return error.message
+    return ""

@@ -162,6 +162,7 @@ def test_screen_names_a_neighbor(page, db, screen):
     elif screen == "bulk":
         go(page, "bulk/config/shop?do=delete")
         page.get_by_role("button", name="Delete 2 keys").click()
+        page.get_by_role("dialog").get_by_role("button", name="Delete 2 keys").click()
     else:
         go(page, f"{screen}/config/shop?revision={revision}")
     expect(page.get_by_text(NEIGHBOR)).to_be_visible()

@@ -25,6 +25,10 @@ class FakeTransport:
         self.timeout_seconds = 5.0
         self.login = self.tls = self.tracker = None
 
+    async def invoke(self, row, request, **_):
+        """Respond to the reads of checks as an empty store does."""
+        return row.response()
+
     def follow(self, tracker):
         self.tracker = tracker
 

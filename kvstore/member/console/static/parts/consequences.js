@@ -4,7 +4,7 @@
 
 import { bytesOf, equal, startsWith, toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
-import { fetchJson } from "../lib/http.js";
+import { ApiError, fetchJson } from "../lib/http.js";
 import { anyPrivateKey } from "../lib/private_keys.js";
 import { endOf } from "../lib/session.js";
 import { confirm } from "./dialog.js";
@@ -44,21 +44,22 @@ const contentOf = ({ value, source }) => (source ? { source: toBase64(source.key
 
 /**
  * Ask the node for the consequences of an action.
- * @returns {{element, warned}} `element` shows them once they arrive; `warned` resolves to whether it has a warning
+ * @returns {{element, warned, rejection}} `element` shows them once they arrive; `warned` resolves to whether it has a
+ *     warning, and `rejection` to the reason, if any, why the action must not be sent
  */
 export function consequences(action) {
   if (!action) return { element: null, warned: null };
   const element = h("div.consequences", { "aria-live": "polite" }, h("p.quiet", {}, "Checking the consequences…"));
   const options = { json: action.json, reads: true, signal: AbortSignal.timeout(CHECK_MS) };
-  const warned = fetchJson("POST", `/ui/consequences/${action.path}`, options)
-    .catch((error) => ({ summary: [], warnings: [`cannot check the consequences: ${error.detail || error.message}`] }))
-    .then(({ summary, warnings }) => {
-      const list = h("ul.violations", { "aria-label": "Warnings" }, warnings.map((warning) => h("li", {}, warning)));
-      const box = warnings.length ? h("div.problem.warning", {}, h("strong", {}, "Warning"), list) : null;
-      fill(element, summary.map((line) => h("p", {}, `This ${line}.`)), box);
-      return warnings.length > 0;
-    });
-  return { element, warned };
+  const checked = fetchJson("POST", `/ui/consequences/${action.path}`, options)
+    .catch((error) => ({ summary: [], warnings: [`cannot check the consequences: ${error.detail || error.message}`] }));
+  const warned = checked.then(({ summary, warnings }) => {
+    const list = h("ul.violations", { "aria-label": "Warnings" }, warnings.map((warning) => h("li", {}, warning)));
+    const box = warnings.length ? h("div.problem.warning", {}, h("strong", {}, "Warning"), list) : null;
+    fill(element, summary.map((line) => h("p", {}, `This ${line}.`)), box);
+    return warnings.length > 0;
+  });
+  return { element, warned, rejection: checked.then(({ rejection }) => rejection) };
 }
 
 /** Return an element that warns if a prefix names a folder, and a plan also changes that folder's neighbors. */
@@ -78,10 +79,11 @@ export function confirmAction(action, title, content, label, { danger = true } =
   return confirm(title, [element, content], label, { danger, warned });
 }
 
-/** Ask for confirmation only if an action has warnings; return true to proceed. */
+/** Ask for confirmation only if an action has warnings; return true to proceed, and throw if it is rejected. */
 export async function confirmIfWarned(action, title, label) {
-  const { element, warned } = consequences(action);
+  const { element, warned, rejection } = consequences(action);
   const place = location.hash;
+  if (await rejection) throw new ApiError(400, { title: "Nothing was changed", detail: await rejection });
   if (!(await warned)) return true;
   return location.hash === place && !document.querySelector("dialog[open]") && confirm(title, element, label, { danger: true });
 }

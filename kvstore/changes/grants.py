@@ -1,0 +1,33 @@
+"""The check that a permission covers the keys that it appears to."""
+
+from kvstore import types as t
+from kvstore.changes.send import Send
+from kvstore.client.neighbors import check_neighbors
+from kvstore.documents.keys import completed_prefix
+from kvstore.errors import Code, KvError
+from kvstore.types import calls
+from kvstore.util.quoting import escape_bytes
+
+
+async def check_grant(send: Send, permission: t.Permission, *, force: str) -> None:
+    """Reject a prefix that has neighbors, or a ``*`` that no key has. ``force`` names the override.
+
+    Raises:
+        KvError: The permission is rejected, or the keys cannot be read.
+    """
+    key = permission.key
+    if b"*" in key:
+        covered = t.RangeRequest(key, permission.range_end, count_only=True)
+        if not (await send(calls.RANGE, covered)).count:
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                f"the * in '{escape_bytes(key)}' is not a wildcard, and no key has a literal * "
+                f"there: use the prefix '{escape_bytes(suggested_prefix(key))}', "
+                f"or {force} if that is intended",
+            )
+    await check_neighbors(send, permission, force=force)
+
+
+def suggested_prefix(key: bytes) -> bytes:
+    """Return the folder that a key with a ``*``, or without its slash, probably means."""
+    return completed_prefix(key.partition(b"*")[0])
