@@ -1,10 +1,12 @@
-"""A TOML parser that keeps the text of dates and the digits of floats."""
+"""Reads TOML 1.1 with tomli, and keeps the digits of floats."""
 
 from __future__ import annotations
 
 import re
-import tomllib
 from typing import Any, Final
+
+import msgspec
+import tomli
 
 from kvstore.documents.parsing.nested import (
     DEPTH_MAX,
@@ -18,6 +20,9 @@ from kvstore.documents.parsing.nested import (
     unquoted,
 )
 
+PARTS_MAX: Final = 200_000
+"""The names and values in a file. tomli's compiled parser holds the GIL, for about 1 µs each."""
+
 _STRING_OR_COMMENT: Final = "|".join(
     (
         r'"""(?:[^"\\]|\\[\s\S]|"(?!""))*+"{0,5}',
@@ -27,8 +32,7 @@ _STRING_OR_COMMENT: Final = "|".join(
         r"#.*",
     )
 )
-_LEXEME: Final = re.compile(rf"{_STRING_OR_COMMENT}|[][{{}}=,\n]|[\w.+:-]++(?: \d\d:[\w.+:-]++)?")
-_DATE: Final = "dates and times read back as strings: quote them"
+_DATE: Final = "dates and times are stored as RFC 3339 strings, to the microsecond: quote them"
 _DEEP_KEY: Final = re.compile(rf"(?:\.[^.,=\n]*+){{{DEPTH_MAX}}}")
 
 
@@ -38,55 +42,37 @@ def read_toml(text: str) -> Node:
     Raises:
         FormatError: The file is invalid.
     """
-    # tomllib's cost is quadratic in the number of parts of a dotted key.
-    if _DEEP_KEY.search(re.sub(_STRING_OR_COMMENT, "", text)):
+    syntax = re.sub(_STRING_OR_COMMENT, "", text)
+    # tomli's cost is quadratic in the number of parts of a dotted key.
+    if _DEEP_KEY.search(syntax):
         raise too_deep()
+    if sum(map(syntax.count, "=,.[")) > PARTS_MAX:
+        raise FormatError(f"a .toml file may have about {PARTS_MAX:,} names and values: split it")
     try:
-        # tomllib discards the spelling of floats and dates, so a quoted copy is parsed as well.
-        return _node(tomllib.loads(text), tomllib.loads(_quote_values(text)))
+        return _node(tomli.loads(text, parse_float=_float))
     except ValueError as error:
         problem = str(error).replace("Cannot overwrite a value", "duplicate key")
-        if "\u00a0" in re.sub(_STRING_OR_COMMENT, "", text):
+        if "\u00a0" in syntax:
             problem += ": replace no-break spaces with regular spaces"
         raise FormatError(f"invalid TOML: {problem}") from None
     except RecursionError:
         raise too_deep() from None
 
 
-def _quote_values(text: str) -> str:
-    """Put quotes around the numbers, dates and booleans of a valid document."""
-    brackets: list[str] = []
-    is_value = False
-
-    def quote(match: re.Match[str]) -> str:
-        nonlocal is_value
-        lexeme = match[0]
-        if lexeme == "=":
-            is_value = True
-        elif lexeme in ("[", "{"):
-            brackets.append(lexeme)
-            is_value = is_value and lexeme == "["
-        elif lexeme in ("]", "}"):
-            brackets.pop()
-        elif lexeme in (",", "\n"):
-            is_value = brackets[-1:] == ["["]
-        elif is_value and lexeme[0] not in "\"'#":
-            return f'"{lexeme}"'
-        return lexeme
-
-    return _LEXEME.sub(quote, text)
+def _float(written: str) -> Scalar:
+    number = unquoted(written.replace("_", "").removeprefix("+"))
+    return number if number.literal else number._replace(caveat=NOT_FINITE)
 
 
-def _node(value: Any, written: Any) -> Node:
+def _node(value: Any) -> Node:
+    if isinstance(value, Scalar):
+        return value
     if isinstance(value, dict):
-        return Table([Entry(k.encode(), _node(v, written[k])) for k, v in value.items()])
+        return Table([Entry(name.encode(), _node(child)) for name, child in value.items()])
     if isinstance(value, list):
-        return [_node(*pair) for pair in zip(value, written, strict=True)]
-    if isinstance(value, bool):
-        return unquoted(written)
+        return list(map(_node, value))
+    if isinstance(value, str):
+        return Scalar(value.encode())
     if isinstance(value, int):
-        return unquoted(str(value))
-    if isinstance(value, float):
-        number = unquoted(written.replace("_", "").removeprefix("+"))
-        return number if number.literal else number._replace(caveat=NOT_FINITE)
-    return Scalar(written.encode(), caveat="" if isinstance(value, str) else _DATE)
+        return unquoted(str(value).lower())
+    return Scalar(msgspec.to_builtins(value).encode(), caveat=_DATE)

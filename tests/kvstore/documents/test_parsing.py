@@ -15,9 +15,11 @@ from kvstore.documents.parsing.flat import CONTINUED_LINES_MAX, SPACES_MAX
 from kvstore.documents.parsing.nested import DEPTH_MAX
 from kvstore.documents.parsing.reader import SMALL_FILE_BYTES_MAX, read_file
 from kvstore.documents.parsing.syntax import syntax_warnings
+from kvstore.documents.parsing.toml_tree import PARTS_MAX, read_toml
 from kvstore.errors import ConfigError
 from tests.kvstore.documents.support import keys_in
 
+TIME = "2026-01-02T07:32:00.500000Z"
 SAMPLES = {
     "a.yaml": "db:\n  host: café\n  port: 5432\nmotd: |-\n  x\n  y\n",
     "a.json": '{\n\t"db": {"host": "café", "port": 5432},\n\t"motd": "x\\ny"\n}\n',
@@ -51,7 +53,7 @@ def test_every_format_is_read_in_every_encoding_and_newline_convention(name):
     [
         ("a.yaml", "k: {}", ["010", "1.10", "no", "null", "", "1e3", "12:30", "2026-01-02"]),
         ("a.json", '{{"k": {}}}', ["1.10", "1E3", "-0", "null", "true", "9" * 5000]),
-        ("a.toml", "k = {} # 1", ["1.10", "-1e03", "inf", "1979-05-27 07:32:00.5Z"]),
+        ("a.toml", "k = {} # 1", ["1.10", "-1e03", "inf", "1979-05-27T07:32:00Z", "false"]),
         ("a.env", "k={}", ["010", "no", "a#b", "a=b", "$HOME", r"C:\new", ""]),
         ("a.properties", "k={}", ["010", "no", "a # b", '"quoted"', ""]),
     ],
@@ -81,6 +83,8 @@ def test_scalars_keep_their_text(name, template, written):
         ("a.toml", "+1", "1", "1"),
         ("a.toml", "+1_000.10", "1000.10", "1000.10"),
         ("a.toml", "+inf", "inf", '"inf"'),
+        ("a.toml", "2026-01-02 07:32:00.5Z", TIME, f'"{TIME}"'),
+        ("a.toml", "07:32", "07:32:00", '"07:32:00"'),
         ("a.toml", "'1_000'", "1_000", '"1_000"'),
     ],
 )
@@ -88,6 +92,18 @@ def test_spellings_of_one_format_are_stored_in_the_common_one(name, written, sto
     equals = ":" if name == "a.yaml" else " ="
     text = f"a{equals} {written}\nb{equals} [{written}]\n"
     assert keys_in(name, text) == {"a": stored, "b": f"[{in_list}]"}
+
+
+def test_toml_1_1_is_read():
+    text = 'db = {\n  host = "\\x41\\e", # why\n  port = 5432,\n}\n'
+    assert keys_in("a.toml", text) == {"db/host": "A\x1b", "db/port": "5432"}
+
+
+def test_toml_values_are_bounded_but_not_its_strings():
+    assert keys_in("a.toml", f"a = '{',' * PARTS_MAX}'") == {"a": "," * PARTS_MAX}
+    assert read_toml(f"a = [{'1,' * (PARTS_MAX - 2)}]")
+    with pytest.raises(ConfigError, match="about 200,000 names and values: split it"):
+        keys_in("a.toml", f"a = [{'1,' * (PARTS_MAX - 1)}]")
 
 
 def test_names_are_never_respelled():
