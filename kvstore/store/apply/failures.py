@@ -75,7 +75,7 @@ class FailureLog:
         for key in keys if len(keys) <= LEASE_KEYS_MAX else ():
             is_instance = key.startswith(_SERVICES) and len(key) <= t.INSTANCE_KEY_BYTES_MAX
             item = store.get(key) if is_instance else None
-            if item is not None and _is_ready(item):
+            if item is not None and registered_status(key, item.value) in READY:
                 self._add(Failure(key, "", store.revision + 1, store.time), is_newest=True)
 
     def on_publish(self, store: Store, records: Sequence[t.KeyValue], index: int) -> None:
@@ -181,12 +181,6 @@ class FailureLog:
                     self._forget_expiry(other)
 
 
-def _is_ready(instance: t.KeyValue) -> bool:
-    # Every state format notes only UTF-8 values. These bytes start UTF-16 and UTF-32.
-    is_wide = instance.value.startswith((b"\xff", b"\xfe", b"\0"))
-    return not is_wide and registered_status(instance.key, instance.value) in READY
-
-
 def _is_departure(record: t.KeyValue) -> bool:
     return not record.version and record.key.startswith(_SERVICES)
 
@@ -195,4 +189,4 @@ def _has_served_since(last: t.KeyValue, note: Failure) -> bool:
     """Return whether an instance, given its last version, has served since a note was made."""
     # A first version that is draining is only the marker of a late deregistration.
     was_drained_since = last.version > 1 and last.mod_revision > note.revision
-    return was_drained_since or _is_ready(last)
+    return was_drained_since or registered_status(last.key, last.value) in READY

@@ -50,7 +50,12 @@ async def test_connection_serves_consecutive_calls():
         (request("GET", "/v3/watch"), 501, 12, "Method Not Allowed"),
         (post("/v3/kv/nothing", b"{}"), 404, 5, "Not Found"),
         (post("/v3/kv/put/", b"{}"), 404, 5, "Not Found"),
-        (post("/v3/kv/put", b'{"key":"YQ=='), 400, 3, "unexpected EOF"),
+        (
+            post("/v3/kv/put", b'{"key":'),
+            400,
+            3,
+            "invalid JSON: Expecting value: line 1 column 8 (char 7)",
+        ),
         (post("/v3/kv/put", b"{}"), 400, 3, "etcdserver: key is not provided"),
         (post("/v3/kv/put", b"{}", "Grpc-Timeout: xx"), 400, 3, "invalid grpc-timeout: xx"),
         (

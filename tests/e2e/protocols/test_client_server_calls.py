@@ -69,7 +69,10 @@ async def test_blocking_call_times_out():
         (post("/v3/kv/put", b'{"key":"YQ=="}', "Grpc-Timeout: 1n"), TOO_LATE),
         (post("/v3/watch", b"{}", "Grpc-Timeout: -1S"), TOO_LATE),
         (request("PUT", "/v1/kv/a", b"", "Grpc-Timeout: 1n"), TOO_LATE),
-        (post("/v3/kv/put", b"{", "Grpc-Timeout: 1n"), (400, 3, "unexpected EOF")),
+        (
+            post("/v3/kv/put", b"x", "Grpc-Timeout: 1n"),
+            (400, 3, "invalid JSON: Expecting value: line 1 column 1 (char 0)"),
+        ),
     ],
 )
 async def test_call_with_expired_deadline_fails_without_effect(raw, error):
@@ -156,7 +159,7 @@ async def test_observe_does_not_wait_for_end_of_body():
     [
         (b"null", "proto: unexpected token null"),
         (b"[]", "proto: unexpected token ["),
-        (b'{"name":"ZQ=="', "unexpected EOF"),
+        (b'{"name":"ZQ=="', "invalid JSON: Expecting ',' delimiter: line 1 column 15 (char 14)"),
         (b'{"name":5}', "proto: invalid value for bytes field name: 5"),
     ],
 )

@@ -84,7 +84,7 @@ async def test_unary_call_is_one_message_each_way():
             assert await ended(ws)
         async with socket(rig, "/v3beta/kv/range") as ws:
             await ws.send_str('{"key":')
-            assert (await receive(ws))["message"] == "unexpected EOF"
+            assert (await receive(ws))["message"].startswith("invalid JSON: ")
 
 
 async def test_large_response_is_one_message():

@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from kvstore.errors import Code, KvError
 from kvstore.member.api.json import base64
-from kvstore.member.api.json.syntax_errors import explain
 from kvstore.types.schema import Field, FieldKind, fields_of, json_name
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -159,8 +158,8 @@ def _parse(body: bytes, values_max: int) -> Any:
         return ()
     try:
         tree, end = _scan(text, start)
-    except json.JSONDecodeError:
-        raise Malformed(explain(text)) from None
+    except json.JSONDecodeError as error:
+        raise Malformed(f"invalid JSON: {error}") from None
     except RecursionError:
         raise Malformed("exceeded max depth") from None
     if end > 2 * _SYNTAX_DEPTH_MAX and _is_too_deep(tree):

@@ -69,10 +69,10 @@ def _all_problems(data: bytes, kind: type[Body], first: str) -> list[str]:
         value = msgspec.json.decode(decode_text(data, "the body"))
     except (ValueError, RecursionError) as error:
         return [f"expected a JSON object: {error}"]
-    return list(islice(_problems(value, kind, "$"), PROBLEMS_MAX + 1)) or [first]
+    return list(islice(problems_of(value, kind, "$"), PROBLEMS_MAX + 1)) or [first]
 
 
-def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
+def problems_of(value: Any, kind: Any, path: str) -> Iterator[str]:
     """Yield the problems of a value, whose place is a path such as ``$.changes[0]``."""
     if get_origin(kind) is Annotated and get_args(kind)[0] is msgspec.Raw:
         return
@@ -90,10 +90,10 @@ def _part_problems(value: Any, kind: Any, path: str) -> Iterator[str]:
     """Yield the problems of a list's items, or of an object's fields."""
     if get_origin(kind) in (list, tuple):
         for index, item in enumerate(value if isinstance(value, list) else ()):
-            yield from _problems(item, get_args(kind)[0], f"{path}[{index}]")
+            yield from problems_of(item, get_args(kind)[0], f"{path}[{index}]")
     elif get_origin(kind) is dict:
         for name, item in value.items() if isinstance(value, dict) else ():
-            yield from _problems(item, get_args(kind)[1], f"{path}.{name}")
+            yield from problems_of(item, get_args(kind)[1], f"{path}.{name}")
     elif isinstance(kind, type) and issubclass(kind, msgspec.Struct) and isinstance(value, dict):
         yield from _field_problems(value, kind, path)
     else:
@@ -106,7 +106,7 @@ def _field_problems(value: dict[str, Any], kind: type[msgspec.Struct], path: str
     fields = _fields_of(kind)
     for name, field in fields.items():
         if name in value:
-            yield from _problems(value[name], field.type, f"{path}.{name}")
+            yield from problems_of(value[name], field.type, f"{path}.{name}")
         elif field.required:
             yield _located(f"missing required field `{name}`", path)
     if unknown := [f"`{name}`" for name in value if name not in fields]:

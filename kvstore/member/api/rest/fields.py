@@ -20,6 +20,25 @@ Skipped: TypeAlias = list[str] | UnsetType
 """The reasons why a result may be partial. A complete result omits the field."""
 
 
+class _Base64Bytes(Struct, forbid_unknown_fields=True):
+    base64: Base64
+
+    def __post_init__(self) -> None:
+        try:
+            base64.decode(self.base64)
+        except ValueError:
+            raise ValueError("invalid base64") from None
+
+
+Bytes: TypeAlias = str | _Base64Bytes
+"""A key or value in a request: a string, or ``{"base64": "…"}``."""
+
+
+def bytes_of(given: Bytes) -> bytes:
+    """Return the bytes that a request's field stands for."""
+    return given.encode() if isinstance(given, str) else base64.decode(given.base64)
+
+
 def text_field(name: str, value: bytes) -> dict[str, Any]:
     """Return a field as text, or as base64 under ``<name>_base64`` if it is not UTF-8."""
     try:

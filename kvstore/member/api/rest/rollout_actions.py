@@ -7,24 +7,13 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.member.api.json import base64
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
-from kvstore.member.api.rest.fields import Base64, Count, Maybe
-
-
-class _Base64Bytes(msgspec.Struct, forbid_unknown_fields=True):
-    base64: Base64
-
-    def __post_init__(self) -> None:
-        try:
-            base64.decode(self.base64)
-        except ValueError:
-            raise ValueError("invalid base64") from None
+from kvstore.member.api.rest.fields import Bytes, Count, Maybe, bytes_of
 
 
 class _NewChange(msgspec.Struct, forbid_unknown_fields=True):
-    key: str | _Base64Bytes
-    value: Maybe[str | _Base64Bytes] = UNSET
+    key: Bytes
+    value: Maybe[Bytes] = UNSET
     deleted: bool = False
     revision: Maybe[Count] = UNSET
     hint: Maybe[str] = UNSET
@@ -103,14 +92,10 @@ def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
 
 def _change(given: _NewChange) -> t.RolloutChange:
     return t.RolloutChange(
-        _bytes(given.key),
+        bytes_of(given.key),
         t.CURRENT_REVISION if given.revision is UNSET else given.revision,
         given.deleted,
-        b"" if given.value is UNSET else _bytes(given.value),
+        b"" if given.value is UNSET else bytes_of(given.value),
         hint="" if given.hint is UNSET else given.hint,
         sets_hint=given.hint is not UNSET,
     )
-
-
-def _bytes(given: str | _Base64Bytes) -> bytes:
-    return given.encode() if isinstance(given, str) else base64.decode(given.base64)

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Annotated, Any, ClassVar, Final
 
 import msgspec
@@ -10,9 +9,8 @@ from msgspec import UNSET
 
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
-from kvstore.member.api.json import base64
-from kvstore.member.api.rest.bodies import PROBLEMS_MAX, Body, RejectedBodyError
-from kvstore.member.api.rest.fields import INT64_MAX, Base64, Count, Maybe
+from kvstore.member.api.rest.bodies import Body, RejectedBodyError, problems_of
+from kvstore.member.api.rest.fields import Bytes, Count, Maybe, bytes_of
 from kvstore.member.api.rest.query import Flag, Query
 from kvstore.member.api.rest.request import Range, RestRequest, below, parse_lease
 from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
@@ -37,43 +35,45 @@ from kvstore.types import (
 from kvstore.util.text_encoding import decode_text
 
 
-class _Encoded(msgspec.Struct, forbid_unknown_fields=True):
-    base64: Base64
-
-
-_Bytes = str | _Encoded
-
-
 class _Condition(msgspec.Struct, forbid_unknown_fields=True):
-    key: _Bytes
+    key: Bytes
     revision: Maybe[Count] = UNSET
-    value: Maybe[_Bytes] = UNSET
+    value: Maybe[Bytes] = UNSET
     exists: Maybe[bool] = UNSET
+
+    def __post_init__(self) -> None:
+        if self.revision is UNSET and self.value is UNSET and self.exists is UNSET:
+            raise ValueError("needs one of: revision, value, exists")
 
 
 class _Put(msgspec.Struct, forbid_unknown_fields=True):
-    put: _Bytes
-    value: _Bytes
+    put: Bytes
+    value: Bytes
     lease: str | int = 0
     hint: Maybe[str] = UNSET
 
+    def __post_init__(self) -> None:
+        # Clients should send a string, which JavaScript does not round.
+        try:
+            if self.lease != 0:
+                self.lease = parse_lease(str(self.lease).encode(), "`lease`")
+        except KvError as error:
+            raise ValueError(error.message) from None
+
 
 class _Get(msgspec.Struct, forbid_unknown_fields=True):
-    get: _Bytes
+    get: Bytes
     prefix: bool = False
     limit: Count = 0
 
 
 class _Delete(msgspec.Struct, forbid_unknown_fields=True):
-    delete: _Bytes
+    delete: Bytes
     prefix: bool = False
 
 
 class Txn(Body, rename={"if_": "if", "else_": "else"}):
-    """A transaction.
-
-    ``parse`` reads it by hand, to detect duplicate fields and to locate errors.
-    """
+    """A transaction."""
 
     if_: list[_Condition] = msgspec.field(default_factory=list)
     then: list[_Put | _Get | _Delete] = msgspec.field(default_factory=list)
@@ -84,6 +84,14 @@ class Txn(Body, rename={"if_": "if", "else_": "else"}):
         "then": [{"put": "deploy/lock", "value": "web-1"}, {"delete": "deploy/old"}],
         "else": [{"get": "deploy/lock"}],
     }
+
+
+class _Branches(msgspec.Struct, forbid_unknown_fields=True, rename={"if_": "if", "else_": "else"}):
+    """``Txn`` with its operations still undecoded, because msgspec's unions need a tag."""
+
+    if_: list[_Condition] = msgspec.field(default_factory=list)
+    then: list[dict[str, Any]] = msgspec.field(default_factory=list)
+    else_: list[dict[str, Any]] = msgspec.field(default_factory=list)
 
 
 class _Result(msgspec.Struct):
@@ -102,9 +110,11 @@ class TxnResult(msgspec.Struct):
 
 
 _SUBJECT: Final = "transaction"
-_BRANCHES: Final = Txn.__struct_encode_fields__
-_CONDITION: Final = _Condition.__struct_fields__
-_OPERATIONS: Final = {it.__struct_fields__[0]: it.__struct_fields__ for it in (_Put, _Get, _Delete)}
+_OPERATIONS: Final[dict[str, type[_Put | _Get | _Delete]]] = {
+    "put": _Put,
+    "get": _Get,
+    "delete": _Delete,
+}
 
 
 class _TxnQuery(Query, frozen=True):
@@ -133,80 +143,6 @@ class RestTxn(Handlers):
         return await with_type_warnings(result, service, puts, caller)
 
 
-class Part:
-    """An object in the request body. Its accessors report an invalid field, and return a default.
-
-    Args:
-        members: Its fields.
-        where: Its location, such as ``then[0]``.
-        problems: The problems of the whole body so far.
-    """
-
-    def __init__(self, members: dict[str, Any], where: str, problems: list[str]) -> None:
-        self.members = members
-        self.where = where
-        self.problems = problems
-
-    def report(self, problem: str) -> None:
-        """Record a problem, and stop parsing once no more can be listed."""
-        self.problems.append(problem)
-        if len(self.problems) > PROBLEMS_MAX:
-            raise RejectedBodyError(Txn, self.problems, _SUBJECT)
-
-    def check(self, known: tuple[str, ...]) -> None:
-        """Report unknown fields."""
-        for name in self.members:
-            if name not in known:
-                self.report(f"{self.where}: unknown field {name!r}; expected: {', '.join(known)}")
-
-    def invalid(self, name: str, expected: str) -> None:
-        """Report a field with an invalid value."""
-        self.report(f"{self.where}: {name!r} must be {expected}")
-
-    def bytes(self, name: str) -> bytes:
-        """Return a field given as a string or as base64."""
-        value = self.members.get(name)
-        if isinstance(value, str):
-            return value.encode()
-        if isinstance(value, dict) and value.keys() == {"base64"}:
-            encoded = value["base64"]
-            with suppress(ValueError):
-                if isinstance(encoded, str):
-                    return base64.decode(encoded)
-        self.invalid(name, 'a string, or bytes as {"base64": "…"}')
-        return b""
-
-    def flag(self, name: str) -> bool:
-        """Return a boolean field, or False if absent."""
-        value = self.members.get(name, False)
-        if not isinstance(value, bool):
-            self.invalid(name, "true or false")
-            return False
-        return value
-
-    def number(self, name: str) -> int:
-        """Return a non-negative integer field, or 0 if absent."""
-        value = self.members.get(name, 0)
-        if type(value) is not int or not 0 <= value <= INT64_MAX:
-            self.invalid(name, "a number of at least 0")
-            return 0
-        return value
-
-    def lease(self) -> int:
-        """Return the lease ID. Clients should send a string, which JavaScript does not round."""
-        value = self.members.get("lease", 0)
-        if type(value) is int:
-            value = str(value)
-        if not isinstance(value, str):
-            self.invalid("lease", "a lease ID")
-            return 0
-        try:
-            return parse_lease(value.encode(), f"{self.where}: 'lease'")
-        except KvError as error:
-            self.report(error.message)
-            return 0
-
-
 def parse(body: bytes) -> TxnRequest:
     """Parse a transaction from a request body. It is a batch if it has hints.
 
@@ -220,18 +156,14 @@ def parse(body: bytes) -> TxnRequest:
     except (ValueError, RecursionError) as error:
         problem = f"the body must be a JSON object: {error}"
         raise RejectedBodyError(Txn, [problem], _SUBJECT) from None
-    if not isinstance(value, dict):
-        raise RejectedBodyError(Txn, ["the body must be an object"], _SUBJECT)
-    whole = Part(value, "the body", [])
-    whole.check(_BRANCHES)
-    compares: list[Compare] = []
-    for part in _parts(whole, "if"):
-        compares += _condition(part)
     hints: list[KeyHint] = []
-    then = [_operation(part, hints) for part in _parts(whole, "then")]
-    otherwise = [_operation(part, hints) for part in _parts(whole, "else")]
-    if whole.problems:
-        raise RejectedBodyError(Txn, whole.problems, _SUBJECT)
+    try:
+        branches = msgspec.convert(value, _Branches)
+        then = [_operation(fields, hints) for fields in branches.then]
+        otherwise = [_operation(fields, hints) for fields in branches.else_]
+    except msgspec.ValidationError:
+        raise RejectedBodyError(Txn, _problems(value), _SUBJECT) from None
+    compares = [compare for condition in branches.if_ for compare in _compares(condition)]
     if hints:
         return BatchRequest(compares, then, otherwise, hints)
     return TxnRequest(compares, then, otherwise)
@@ -246,51 +178,48 @@ def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return members
 
 
-def _parts(whole: Part, name: str) -> Iterator[Part]:
-    values = whole.members.get(name, [])
-    if not isinstance(values, list):
-        whole.invalid(name, "a list")
-        return
-    for index, value in enumerate(values):
-        if isinstance(value, dict):
-            yield Part(value, f"{name}[{index}]", whole.problems)
-        else:
-            whole.report(f"{name}[{index}] must be an object")
+def _problems(body: Any) -> Iterator[str]:
+    yield from problems_of(body, _Branches, "$")
+    for name in ("then", "else") if isinstance(body, dict) else ():
+        for index, fields in enumerate(body[name] if isinstance(body.get(name), list) else ()):
+            try:
+                if isinstance(fields, dict):
+                    yield from problems_of(fields, _kind(fields), f"$.{name}[{index}]")
+            except msgspec.ValidationError as error:
+                yield f"{name}[{index}]: {error}"
 
 
-def _condition(part: Part) -> Iterator[Compare]:
-    part.check(_CONDITION)
-    key = part.bytes("key")
-    if part.members.keys().isdisjoint(_CONDITION[1:]):
-        part.report(f"{part.where} needs one of: {', '.join(_CONDITION[1:])}")
-    if "revision" in part.members:
-        revision = part.number("revision")
-        yield Compare(CompareResult.EQUAL, CompareTarget.MOD, key, mod_revision=revision)
-    if "value" in part.members:
-        yield Compare(CompareResult.EQUAL, CompareTarget.VALUE, key, value=part.bytes("value"))
-    if "exists" in part.members:
-        result = CompareResult.GREATER if part.flag("exists") else CompareResult.EQUAL
+def _kind(fields: dict[str, Any]) -> type[_Put | _Get | _Delete]:
+    names = fields.keys() & _OPERATIONS.keys()
+    if len(names) != 1:
+        raise msgspec.ValidationError(f"must have one of: {', '.join(_OPERATIONS)}")
+    return _OPERATIONS[names.pop()]
+
+
+def _compares(condition: _Condition) -> Iterator[Compare]:
+    key = bytes_of(condition.key)
+    if condition.revision is not UNSET:
+        yield Compare(CompareResult.EQUAL, CompareTarget.MOD, key, mod_revision=condition.revision)
+    if condition.value is not UNSET:
+        value = bytes_of(condition.value)
+        yield Compare(CompareResult.EQUAL, CompareTarget.VALUE, key, value=value)
+    if condition.exists is not UNSET:
+        result = CompareResult.GREATER if condition.exists else CompareResult.EQUAL
         yield Compare(result, CompareTarget.VERSION, key, version=0)
 
 
-def _operation(part: Part, hints: list[KeyHint]) -> RequestOp:
-    """Parse an operation, and add any hint of a put to ``hints``."""
-    names = [name for name in _OPERATIONS if name in part.members]
-    if len(names) != 1:
-        part.report(f"{part.where} must have one of: {', '.join(_OPERATIONS)}")
-        return RequestOp()
-    (name,) = names
-    part.check(_OPERATIONS[name])
-    key = part.bytes(name)
-    if name == "put":
-        if isinstance(hint := part.members.get("hint"), str):
-            hints.append(KeyHint(key, hint))
-        elif "hint" in part.members:
-            part.invalid("hint", "a string")
-        return RequestOp(request_put=PutRequest(key, part.bytes("value"), part.lease()))
-    keys = below(key) if part.flag("prefix") else Range(key)
-    if name == "get":
-        return RequestOp(request_range=RangeRequest(*keys, part.number("limit")))
+def _operation(fields: dict[str, Any], hints: list[KeyHint]) -> RequestOp:
+    """Convert an operation, and add any hint of a put to ``hints``."""
+    operation = msgspec.convert(fields, _kind(fields))
+    if isinstance(operation, _Put):
+        put = PutRequest(bytes_of(operation.put), bytes_of(operation.value), int(operation.lease))
+        if operation.hint is not UNSET:
+            hints.append(KeyHint(put.key, operation.hint))
+        return RequestOp(request_put=put)
+    key = bytes_of(operation.get if isinstance(operation, _Get) else operation.delete)
+    keys = below(key) if operation.prefix else Range(key)
+    if isinstance(operation, _Get):
+        return RequestOp(request_range=RangeRequest(*keys, operation.limit))
     return RequestOp(request_delete_range=DeleteRangeRequest(*keys))
 
 

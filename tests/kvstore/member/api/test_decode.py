@@ -96,7 +96,7 @@ def test_accepts_what_etcd_accepts(body, expected):
         (b'{"prev_kv":1}', "invalid value for bool field prev_kv: 1"),
         (b'{"x":"\xff"}', "invalid UTF-8"),
         (b"[" * 15000 + b"]" * 15000, "exceeded max depth"),
-        (b'{"key":"YQ==', "unexpected EOF"),
+        (b'{"key":"YQ==', "invalid JSON: Unterminated string"),
         pytest.param(b'{"x":' * 10001 + b"1" + b"}" * 10001, "exceeded max depth", id="deep field"),
         pytest.param(b"1" * 30000, "unexpected token 111", id="long number"),
     ],

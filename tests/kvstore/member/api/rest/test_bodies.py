@@ -46,7 +46,13 @@ def parse(data, kind):
         (
             "POST txn",
             {"compare": [], "if": [{"key": "a"}], "then": [{"op": "put"}, {"put": 1}]},
-            ["'compare'", "if[0]", "then[0]", "then[1]: 'put'", "then[1]: 'value'"],
+            [
+                "if[0]",
+                "`compare`",
+                "then[0]",
+                "then[1].put",
+                "then[1]: missing required field `value`",
+            ],
         ),
         (
             "POST rollouts/a/",
