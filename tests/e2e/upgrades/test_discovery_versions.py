@@ -61,7 +61,7 @@ def test_mixed_versions_agree(new_cluster: ClusterMaker, tmp_path: Path, old: st
         health.write_text("up")
         expect("passing")
         instance.pause()
-        expect()
+        expect("kept")
         instance.resume()
         expect("passing")
         instance.stop()
