@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -196,13 +197,24 @@ def _status(
 
 
 def _unsupported(running: Sequence[Gateway]) -> list[str]:
-    names = sorted({each.gateway for each in running if not each.is_supported})
+    names = sorted({each.gateway for each in running if not _is_supported(each)})
     if not names:
         return []
     return [
         f"gateways older than {PREVIOUS_VERSION} are running ({some_of(names)}); they may drop a "
         "route with its allow, or forward forged headers; upgrade them"
     ]
+
+
+def _is_supported(gateway: Gateway) -> bool:
+    if not gateway.version:
+        # 0.12.0 and 0.13.0 publish the same fields, and accept the same documents.
+        return gateway.knows_auth_services
+    return _numbers(gateway.version) >= _numbers(PREVIOUS_VERSION)
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)]
 
 
 def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
@@ -14,7 +13,6 @@ from kvstore.client.watch.wait import wait_event
 from kvstore.types import KeyValue, Traffic, WatchCreateRequest
 from kvstore.types.health_rule import CheckResults, combine, ejections, state_of
 from kvstore.types.service_health import UNCHECKED
-from kvstore.version import PREVIOUS_VERSION
 
 GATEWAYS: Final = "gateway/members/"
 
@@ -94,14 +92,6 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         """The gateway name, which all of its processes share."""
         return self.name.partition("/")[0]
 
-    @property
-    def is_supported(self) -> bool:
-        """Whether its release can run beside this one, as far as its status shows."""
-        if not self.version:
-            # 0.12.0 and 0.13.0 publish the same fields, and accept the same documents.
-            return self.knows_auth_services
-        return _numbers(self.version) >= _numbers(PREVIOUS_VERSION)
-
     def has_applied(self, key: str, revision: int) -> bool:
         """Return whether this process has applied the write to ``key`` at ``revision``."""
         return any(
@@ -115,10 +105,6 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         return f"{self.name} ({self.address})" if self.address else self.name
-
-
-def _numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)]
 
 
 async def gateways(transport: Failover[Any]) -> tuple[list[Gateway], int]:

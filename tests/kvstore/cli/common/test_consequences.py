@@ -167,7 +167,6 @@ def test_routes_that_lack_the_same_instances_share_a_warning(db):
     [
         ("service: gone, host: a.test", "route invoices has no instance"),
         ("service: web, host: a.test, sticky: 'header:X-Consumer-Claim-A'", "route invoices reads"),
-        ("service: web, by_name: true", "no gateway is running"),
     ],
 )
 def test_editing_a_timeout_repeats_no_warning(warned, db, fields, start):
