@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity, abort_warning, describe
-from kvstore.documents.planning.baseline import Baseline
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.planner import ChangeSet
 from kvstore.documents.type_markers import type_changes
@@ -33,8 +32,7 @@ class Plan(NamedTuple):
         rollouts: The rollouts in progress that change a key under the prefix.
         unmanaged: The keys of those rollouts for which the source neither has a value nor prunes.
         rejecting: The instances that rejected the stored values.
-        baseline: The source's baseline, if it was exported from this prefix of this cluster.
-        stale_keys: The keys to change that someone else changed after that export.
+        is_filling: Whether none of the keys that the source is responsible for exist yet.
     """
 
     prefix: bytes
@@ -47,8 +45,7 @@ class Plan(NamedTuple):
     rollouts: Sequence[Rollout] = ()
     unmanaged: frozenset[bytes] = frozenset()
     rejecting: Sequence[InstanceReport] = ()
-    baseline: Baseline | None = None
-    stale_keys: Sequence[bytes] = ()
+    is_filling: bool = False
 
     @classmethod
     def of(

@@ -10,7 +10,8 @@ DOES_IO = {
     "changes.folders": "file_warnings",
     "tools.doctor": "auth_service_checks diagnose document_checks marker_checks probe",
     "tools.gitops": "apply_watch commits directory export git past plan plan_writer prefix_revert "
-    "backup_revert baseline drift revert sources undo validation work_tree",
+    "backup_revert baseline drift edits file_history revert source_plan sources "
+    "undo validation work_tree",
 }
 
 

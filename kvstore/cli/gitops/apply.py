@@ -26,13 +26,13 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import reveal_option
 from kvstore.cli.gitops.common import (
-    check_not_stale,
     force_option,
+    kept_fixes,
     keys_only_option,
     no_types_option,
+    print_warning,
     read_options,
     read_source,
-    record_sent,
     show_notices,
     source_options,
 )
@@ -40,6 +40,7 @@ from kvstore.cli.keys.lock import terminable
 from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store, attributed
 from kvstore.documents.parsing.reader import format_of
+from kvstore.documents.planning.source import DIRTY
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.errors import KvstoreError
 from kvstore.rollouts.api import RolloutApi
@@ -47,7 +48,8 @@ from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
-from kvstore.tools.gitops.sources import DIRTY, SourcePoller
+from kvstore.tools.gitops.source_plan import plan_source
+from kvstore.tools.gitops.sources import SourcePoller
 from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.gitops.validation import check_plan
 from kvstore.tools.rollout.kept_files import check_deletions
@@ -132,6 +134,7 @@ def apply(client: Client, location: Path, **options: Any) -> int:
         prune=options["prune"],
         message=options["message"],
         types=not options["no_types"],
+        force=options["force"],
     )
     with terminable():
         loop.run(options["every"])
@@ -144,16 +147,22 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         raise click.UsageError("--write-out=json cannot prompt: pass --yes or --dry-run")
     store = Store(client.transport)
     source = read_source(location, options)
-    plan = plan_for(
-        store, source, prune=options["prune"], force=options["force"], types=not options["no_types"]
+    plan_of = partial(
+        plan_for,
+        store,
+        prune=options["prune"],
+        force=options["force"],
+        types=not options["no_types"],
     )
+    planned = plan_source(store, source, location, plan_of, force=options["force"])
+    plan = planned.plan
     display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if not as_json:
         show_plan(plan, **display)
     show_notices(plan, location)
     _note_one_way_format(plan, location, options["file_format"])
     plan.check_rollouts(any_key=options["wait"])
-    check_not_stale(plan, location, force=options["force"])
+    planned.check_not_stale()
     instances = require_instances(store, plan.prefix) if options["wait"] else []
     if plan.changes and source.commit.endswith(DIRTY):
         print_status(
@@ -165,9 +174,9 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         with attributed(options["message"], source.commit):
             revision = confirm_and_write(store, plan, options).revision
     if revision is not None:
-        record_sent(plan, location)
+        planned.record(print_warning, is_applied=True)
     if as_json:
-        show_json(plan, **display, new_revision=revision)
+        show_json(plan, **display, **kept_fixes(planned), new_revision=revision)
     elif not plan.changes:
         print("nothing to change")
     elif options["dry_run"]:

@@ -10,11 +10,12 @@ import click
 
 from kvstore.changes.plan import Plan
 from kvstore.cli.common.escaping import escape_bytes
+from kvstore.cli.common.output_json import named
 from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.documents.parsing.reader import FORMATS
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.baseline import write_baseline
+from kvstore.tools.gitops.source_plan import SourcePlan
 from kvstore.tools.gitops.sources import ReadOptions, read_keys
 from kvstore.util.quoting import some_of
 
@@ -26,7 +27,7 @@ keys_only_option: Final = click.option(
 force_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Overwrite changes made after an export, and record missing types and order.",
+    help="Overwrite changes that DIR has not seen, and record missing types and order.",
 )
 no_types_option: Final = click.option(
     "--no-types", is_flag=True, help="Store only text, and remove the types that the keys have."
@@ -77,24 +78,12 @@ def show_notices(plan: Plan, location: Path) -> None:
         print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
 
 
-def check_not_stale(plan: Plan, location: Path, *, force: bool) -> None:
-    """Reject a plan that would undo changes made after its files were exported.
-
-    Raises:
-        click.ClickException: There are such changes, and ``force`` is not set.
-    """
-    if plan.stale_keys and not force:
-        raise click.ClickException(
-            f"nothing was written: {some_of(list(map(escape_bytes, plan.stale_keys)))} changed "
-            f"after {location} was exported. Export it again and repeat your edits, or pass "
-            "--force to overwrite the changes"
-        )
+def kept_fixes(planned: SourcePlan) -> dict[str, Any]:
+    """Return the JSON field that lists the emergency fixes that a plan keeps, if there are any."""
+    fixes = [named("key", key) for key in planned.drift.fixes]
+    return {"kept_fixes": fixes} if fixes else {}
 
 
-def record_sent(plan: Plan, location: Path) -> None:
-    """Update an export's baseline, so that the plan's changes do not count as someone else's."""
-    if plan.baseline is not None:
-        try:
-            write_baseline(location, plan.baseline.after(plan.changes))
-        except OSError as error:
-            print_status(f"warning: the next change from {location} may need --force: {error}")
+def print_warning(text: str) -> None:
+    """Print a warning to standard error."""
+    print_status(f"warning: {text}")

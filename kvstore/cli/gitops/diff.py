@@ -17,7 +17,13 @@ from kvstore.changes.rollouts import PrefixActivity
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
-from kvstore.cli.gitops.common import keys_only_option, no_types_option, read_source, source_options
+from kvstore.cli.gitops.common import (
+    kept_fixes,
+    keys_only_option,
+    no_types_option,
+    read_source,
+    source_options,
+)
 from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
@@ -25,8 +31,10 @@ from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.errors import KvError, KvstoreError
 from kvstore.tools.common.hints import describe_error, print_error
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.gitops.drift import Drift
 from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.gitops.plan import plan_for
+from kvstore.tools.gitops.source_plan import SourcePlan, plan_source
 from kvstore.tools.gitops.validation import PolicyViolationError, check_plan
 from kvstore.types import KeyVersion
 
@@ -60,9 +68,11 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
     changes under --prefix since then are shown.
     """
     store, at = Store(client.transport), point_of(options["revision"], options["moment"])
+    planned = None
     try:
         if location is not None:
-            plan = _compare_source(store, location, at, options)
+            planned = _compare_source(store, location, at, options)
+            plan = planned.plan
         elif at and options["prefix"] is not None:
             plan = _changes_since(store, encoded(options["prefix"]), at)
         else:
@@ -70,27 +80,31 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
     except KvstoreError as error:
         print_error(error)
         return FAILED
-    if not at:
-        _check_applicable(store, plan)
+    fixes = kept_fixes(planned) if planned else {}
+    if planned and not at:
+        _check_applicable(store, planned)
     if current_options().write_out == "json":
-        show_json(plan, keys_only=keys_only, reveal=options["reveal"])
+        show_json(plan, keys_only=keys_only, reveal=options["reveal"], **fixes)
     else:
         show_plan(plan, keys_only=keys_only, reveal=options["reveal"])
     for notice in plan.notices:
         print_status(notice)
     if plan.is_emptying:
         print_status("warning: there are no keys to apply; 'apply --yes --prune' rejects this plan")
-    return DIFFERENT if plan.changes or plan.rollouts else 0
+    return DIFFERENT if plan.changes or plan.rollouts or fixes else 0
 
 
 def _compare_source(
     store: Store, location: Path, at: int | datetime, options: Mapping[str, Any]
-) -> Plan:
+) -> SourcePlan:
     source = read_source(location, options)
     prune = options["prune"] and not source.is_prefix_inferred
     past = read_listing(store, source.prefix, at) if at else None
     types = not options["no_types"]
-    return plan_for(store, source, prune=prune, past=past, types=types, skip_forbidden=False)
+    plan_of = partial(plan_for, store, prune=prune, past=past, types=types, skip_forbidden=False)
+    if at:
+        return SourcePlan(plan_of(source), source, location, Drift())
+    return plan_source(store, source, location, plan_of)
 
 
 def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
@@ -113,7 +127,10 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
     return Plan(prefix, then.revision, changes, (), False, notices, policies, activity.rollouts)
 
 
-def _check_applicable(store: Store, plan: Plan) -> None:
+def _check_applicable(store: Store, planned: SourcePlan) -> None:
+    plan = planned.plan
+    if problem := planned.staleness():
+        print_status(f"not all of this can be applied: {problem}")
     try:
         run(check_writable(store.transport.invoke, [change.key for change in plan.changes]))
         for warning in check_plan(store, plan):

@@ -8,6 +8,7 @@ import stat
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -30,12 +31,20 @@ from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.baseline import baseline_of, write_baseline
+from kvstore.tools.gitops.baseline import (
+    baseline_of,
+    new_stamp,
+    read_baseline,
+    read_header,
+    write_baseline,
+)
 from kvstore.tools.gitops.document_file import document_file
+from kvstore.tools.gitops.drift import versions_of
+from kvstore.tools.gitops.edits import EditFinder
 from kvstore.tools.gitops.export import ExportResult, export_document, export_files, export_yaml
 from kvstore.tools.gitops.export_plan import with_masks
 from kvstore.tools.gitops.past import read_listing
-from kvstore.types import MASK
+from kvstore.types import MASK, KeyVersion
 from kvstore.util.private_keys import contains_private_key
 from kvstore.util.quoting import some_of
 
@@ -58,6 +67,7 @@ YAML_SUFFIXES: Final = (".yaml", ".yml")
 )
 @click.option("--prune", is_flag=True, help="Remove files whose keys are no longer in the store.")
 @click.option("--yes", "-y", is_flag=True, help="Remove or replace files without confirmation.")
+@click.option("--force", is_flag=True, help="Overwrite edits that have not been applied.")
 @click.option(
     "--exact",
     is_flag=True,
@@ -79,6 +89,7 @@ def export(
     backup: BackupSource | None,
     prune: bool,
     yes: bool,
+    force: bool,
     exact: bool,
     reveal: bool,
     dry_run: bool,
@@ -87,6 +98,7 @@ def export(
 
     All keys are read at one revision. Use 'kvstore diff DIR' and 'kvstore apply DIR' to bring your
     edits back. Values that a policy marks as secret are masked, unless DIR already has them.
+    Edits in DIR that have not been applied are kept.
     --time and --revision also work after compaction if a policy keeps the history.
     --from-backup needs no cluster. If DIR is -, the file is written to standard output.
     """
@@ -120,25 +132,53 @@ def export(
         )
     if location == STANDARD_OUTPUT:
         if form == DOCUMENT:
-            sys.stdout.buffer.write(_document_text(start, listing, policies))
+            text = _document_text(start, listing, policies)
         else:
-            sys.stdout.buffer.write(write_document(with_masks(document, secrets, {})))
+            text = write_document(with_masks(document, secrets, {}))
+        # A file that is stored whole is printed as it is, and may not allow comments.
+        if is_current and text != values.get(b""):
+            text += new_stamp(store, start, listing.revision).comment()
+        sys.stdout.buffer.write(text)
         _report_omissions(start, values, secrets)
         return
     try:
+        previous = read_baseline(location)
+        history = partial(versions_of, store) if backup is None else _no_versions
+        find_edits = _no_edits if force else EditFinder(location, start, listing, previous, history)
         if form == DOCUMENT:
             text = _document_text(start, listing, policies)
-            result = export_document(location, start, text, replace=yes, dry_run=dry_run)
+            result = export_document(
+                location,
+                start,
+                text,
+                find_edits,
+                replace=yes or force,
+                dry_run=dry_run,
+            )
         elif form == YAML:
-            result = export_yaml(location, document, prune=prune, dry_run=dry_run, secrets=secrets)
+            result = export_yaml(
+                location, document, find_edits, prune=prune, dry_run=dry_run, secrets=secrets
+            )
         else:
             confirm = _confirm_removal if prune and not yes else None
             result = export_files(
-                location, document, prune=prune, dry_run=dry_run, confirm=confirm, secrets=secrets
+                location,
+                document,
+                find_edits,
+                prune=prune,
+                dry_run=dry_run,
+                confirm=confirm,
+                secrets=secrets,
             )
         if not dry_run:
             # An export of the past is meant to undo later changes.
-            write_baseline(location, baseline_of(store, start, listing) if is_current else None)
+            baseline = None
+            if is_current:
+                cluster_id = read_header(store, start).cluster_id
+                baseline = baseline_of(
+                    cluster_id, start, listing, result.values, result.left, previous
+                )
+            write_baseline(location, baseline)
             # A secret that the folder already had is written again if its file moves.
             written = secrets.intersection(result.files)
             confidential += [name for name in written if result.files[name].read_bytes() != MASK]
@@ -149,6 +189,14 @@ def export(
         raise click.ClickException(f"{name}: {error.strerror}") from error
     _report_result(result, len(names), listing.revision, dry_run=dry_run)
     _report_omissions(start, values, secrets)
+
+
+def _no_versions(*_: object) -> list[KeyVersion]:
+    return []
+
+
+def _no_edits(_: object) -> list[bytes]:
+    return []
 
 
 def _confidential(
@@ -191,6 +239,9 @@ def _report_result(result: ExportResult, count: int, revision: int, *, dry_run: 
     print(f"{counted(count, 'key')} at revision {revision}: {note}{result.summary}")
     if dry_run:
         write_lines(*(f"would remove {name}" for name in result.removed))
+    if result.edits:
+        names = some_of(list(map(escape_bytes, result.edits)))
+        print_status(f"kept edits that were not applied: {names} (--force overwrites them)")
     if result.kept:
         print_status(f"kept: {some_of(result.kept)} ({result.hint})")
 

@@ -7,6 +7,7 @@ import os
 import secrets
 import shlex
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,12 +22,11 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import note_skipped
 from kvstore.cli.gitops.common import (
-    check_not_stale,
     force_option,
     keys_only_option,
     no_types_option,
+    print_warning,
     read_source,
-    record_sent,
     show_notices,
     source_options,
 )
@@ -51,6 +51,7 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import is_too_large
+from kvstore.tools.gitops.source_plan import plan_source
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.follower import Follower, approval_hint
 from kvstore.tools.rollout.kept_files import check_deletions
@@ -128,14 +129,17 @@ def start(client: Client, location: Path, **options: Any) -> int:
     """
     _settings(options)
     source = read_source(location, options)
-    plan = plan_for(
-        Store(client.transport),
-        source,
+    store = Store(client.transport)
+    plan_of = partial(
+        plan_for,
+        store,
         prune=options["prune"],
         force=options["force"],
         types=not options["no_types"],
         is_rollout=True,
     )
+    planned = plan_source(store, source, location, plan_of, force=options["force"])
+    plan = planned.plan
     show_plan(plan, keys_only=options["keys_only"])
     show_notices(plan, location)
     if not plan.changes:
@@ -148,10 +152,10 @@ def start(client: Client, location: Path, **options: Any) -> int:
         print("nothing to change")
         return 0
     check_not_emptying(plan)
-    check_not_stale(plan, location, force=options["force"])
+    planned.check_not_stale()
     options["message"] = options["message"] or default_message(source)
     if not options["dry_run"]:
-        record_sent(plan, location)
+        planned.record(print_warning, is_applied=False)
     return roll_out(client, plan, options, source.commit)
 
 

@@ -1,13 +1,24 @@
-"""The versions that an export has seen, from which later changes by others are detected."""
+"""The evidence of which versions a source has seen: an export's baseline or stamp, or Git."""
 
 from __future__ import annotations
 
 import hashlib
+import json
+import re
 from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
 from kvstore.documents.planning.changes import PlannedChange
+
+STAMP_ID: Final = "export-"
+"""Begins the ID of a stamp, which distinguishes it from a commit hash."""
+_STAMP: Final = re.compile(
+    rf'^# stamp ({STAMP_ID}\w{{1,32}}): (".*") at revision (\d{{1,19}}) of cluster ([0-9a-f]+)\s*$',
+    re.MULTILINE,
+)
 
 
 class Baseline(msgspec.Struct):
@@ -19,28 +30,75 @@ class Baseline(msgspec.Struct):
         revisions: The mod revision of each key when it was exported, or last overwritten.
         sent: A digest of the last value that was sent for each key. A rollout may commit it after
             its command has ended, so its revision is unknown.
+        unedited: A digest of each key's value in the files when it was last exported or applied.
+            Baselines from before 0.14.0 have none.
     """
 
     cluster_id: int
     prefix: bytes
     revisions: dict[bytes, int]
     sent: dict[bytes, str] = {}
+    unedited: dict[bytes, str] | None = None
 
     def has_seen(self, change: PlannedChange) -> bool:
         """Check whether the version that a change replaces was exported, or came from the files."""
         before = change.before
         if self.revisions.get(change.key, 0) == (before.revision if before else 0):
             return True
-        return self.sent.get(change.key) == _digest(before.value if before else None)
+        return self.sent.get(change.key) == digest(before.value if before else None)
 
-    def after(self, changes: Iterable[PlannedChange]) -> Baseline:
-        """Return the baseline once some changes have been sent, whatever their outcome."""
-        revisions, sent = dict(self.revisions), dict(self.sent)
+    def after(self, changes: Iterable[PlannedChange], *, is_applied: bool) -> Baseline:
+        """Return the baseline once some changes have been applied, or only sent."""
+        revisions, sent = dict(self.revisions), {}
         for change in changes:
             revisions[change.key] = change.before.revision if change.before else 0
-            sent[change.key] = _digest(change.value)
-        return Baseline(self.cluster_id, self.prefix, revisions, sent)
+            sent[change.key] = digest(change.value)
+        unedited = self.unedited
+        if is_applied and unedited is not None:
+            unedited = unedited | sent
+        return Baseline(self.cluster_id, self.prefix, revisions, self.sent | sent, unedited)
 
 
-def _digest(value: bytes | None) -> str:
+def digest(value: bytes | None) -> str:
+    """Return the digest of a value, or an empty string for a missing key."""
     return "" if value is None else hashlib.sha256(value).hexdigest()
+
+
+class Stamp(NamedTuple):
+    """The origin of an export to standard output, which it carries as a comment.
+
+    Attributes:
+        id: Unique to the export. The versions that are applied from it record this as their commit.
+    """
+
+    id: str
+    prefix: bytes
+    revision: int
+    cluster_id: int
+
+    @classmethod
+    def find(cls, text: str) -> Stamp | None:
+        """Return the stamp in a file, if it has one."""
+        if match := _STAMP.search(text):
+            with suppress(ValueError):
+                prefix = json.loads(match[2]).encode(errors="surrogateescape")
+                return cls(match[1], prefix, int(match[3]), int(match[4], 16))
+        return None
+
+    def comment(self) -> bytes:
+        """Return the line that ends the export."""
+        prefix = json.dumps(self.prefix.decode(errors="surrogateescape"))
+        origin = f"{prefix} at revision {self.revision} of cluster {self.cluster_id:x}"
+        return f"# stamp {self.id}: {origin}\n".encode()
+
+
+class SourceHistory(Protocol):
+    """The commits that lead to a source. Keys are named without the prefix."""
+
+    def has_commit(self, commit: str) -> bool | None:
+        """Check whether a commit is one of them. None means that there is no evidence."""
+
+    def had_value(
+        self, name: bytes, value: bytes | None, *, after_commit: str = "", since_seconds: int = 0
+    ) -> bool | None:
+        """Check whether a commit gave a key a value, or removed it. None means no evidence."""

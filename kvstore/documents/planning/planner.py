@@ -59,7 +59,7 @@ class ChangeSet(NamedTuple):
         is_filling: Whether none of the keys that the source is responsible for exist yet.
         notices: Skipped files, protected keys and warnings, one per line.
         wanted: The keys for which the source has a value.
-        omitted: The source's reserved and masked keys.
+        omitted: The source's reserved, masked and untouched keys.
     """
 
     changes: Sequence[PlannedChange]
@@ -94,7 +94,8 @@ def plan_changes(
     notices = [*_source_notices(source), *(f"warning: {each}" for each in listing.warnings)]
     reserved, masked = _unwritable_keys(source, wanted, stored, policies)
     notices += [*scope_notices, *_omission_notices(reserved, masked, stored)]
-    omitted = frozenset({*reserved, *masked})
+    untouched = {source.prefix + name for name in source.untouched}
+    omitted = frozenset({*reserved, *masked, *untouched})
     differences = [change for change in changes_of(wanted, stored) if change.key not in omitted]
     changes: list[PlannedChange] = []
     kept_keys: list[PlannedChange] = []
@@ -103,7 +104,9 @@ def plan_changes(
         (kept_keys if is_kept else changes).append(change)
     written = {change.key: change.value for change in changes if change.value is not None}
 
-    present = [key for key in wanted if key not in omitted or key in stored]
+    present = [
+        key for key in wanted if key not in omitted or (key in stored and key not in untouched)
+    ]
     hints = KeyHints.of(source, listing, present, set(masked), types=options.types)
     if source.has_types:
         _check_inner_masks(written, stored, hints, policies)

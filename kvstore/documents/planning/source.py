@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from kvstore.documents.planning.baseline import Baseline
+from kvstore.documents.planning.baseline import Baseline, SourceHistory, Stamp
 from kvstore.documents.planning.safeguards import SkippedFile
+
+DIRTY: Final = "-dirty"
+"""Follows the commit hash if the files differ from the commit, as in ``git describe``."""
 
 
 class SourceKeys(NamedTuple):
@@ -29,6 +32,9 @@ class SourceKeys(NamedTuple):
         split_file: The path of the single configuration file whose values are the keys, if any.
         normalized: The keys, without the prefix, whose values differ from their files' bytes.
         modes: The permissions of each key's file, by key without the prefix, if they are known.
+        stamp: The stamp of an export to standard output, unless it is in Git.
+        history: The commits that lead to the files, if they are in Git.
+        untouched: The keys, without the prefix, that are neither written nor pruned.
     """
 
     prefix: bytes
@@ -47,3 +53,6 @@ class SourceKeys(NamedTuple):
     split_file: str = ""
     normalized: Collection[bytes] = ()
     modes: Mapping[bytes, int] = {}
+    stamp: Stamp | None = None
+    history: SourceHistory | None = None
+    untouched: Collection[bytes] = ()

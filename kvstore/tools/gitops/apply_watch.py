@@ -6,6 +6,7 @@ import logging
 import math
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeVar
 
 from kvstore.changes.plan import Plan
@@ -16,6 +17,7 @@ from kvstore.tools.common.retry import with_retries
 from kvstore.tools.gitops.baseline import read_header
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import PlanWriter
+from kvstore.tools.gitops.source_plan import plan_source
 from kvstore.tools.gitops.sources import SourcePoller, State
 from kvstore.tools.gitops.undo import undo_advice
 from kvstore.tools.gitops.validation import check_plan
@@ -39,6 +41,7 @@ class ApplyLoop:
         prune: Delete keys that are not in the source.
         message: The message for every change; by default the subject of its commit.
         types: Record the types of a file's values.
+        force: Overwrite the versions that the source has not seen.
         pause: Sleeps for a number of seconds.
         clock: A monotonic clock.
     """
@@ -51,6 +54,7 @@ class ApplyLoop:
         prune: bool,
         message: str = "",
         types: bool = True,
+        force: bool = False,
         pause: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -59,6 +63,7 @@ class ApplyLoop:
         self._prune = prune
         self._message = message
         self._types = types
+        self._force = force
         self._pause = pause
         self._clock = clock
         self._applied: object = None
@@ -107,17 +112,23 @@ class ApplyLoop:
         source = state.read()
         self._prefix = source.prefix
         self._check_cluster()
-        plan = self._retry(
-            lambda: plan_for(self._store, source, prune=self._prune, types=self._types)
+        plan_of = partial(plan_for, self._store, prune=self._prune, types=self._types)
+        planned = self._retry(
+            lambda: plan_source(
+                self._store, source, self._states.location, plan_of, force=self._force
+            )
         )
+        plan = planned.plan
         self._log_notices(state, list(plan.notices))
         plan.check_rollouts(any_key=False)
         if not plan.changes:
             return f"nothing to change at revision {plan.revision}"
         check_not_emptying(plan)
+        planned.check_not_stale()
         for warning in self._retry(lambda: check_plan(self._store, plan)):
             log.warning("%s", warning)
         self._write(plan, self._message or default_message(source), source.commit)
+        planned.record(log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"
 
     def _write(self, plan: Plan, message: str, commit: str) -> None:

@@ -6,32 +6,67 @@ describes one copy of the files and one cluster.
 
 from __future__ import annotations
 
+import secrets
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from kvstore.client import Client, Store
-from kvstore.documents.planning.baseline import Baseline
+from kvstore.documents.planning.baseline import STAMP_ID, Baseline, Stamp, digest
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.directory import KeyFolder
 from kvstore.types import ResponseHeader
 
+T = TypeVar("T")
+
 FOLDER: Final = ".kvstore"
 
 
-def baseline_of(store: Store, prefix: bytes, listing: Listing) -> Baseline:
-    """Return the baseline of a new export."""
+def baseline_of(
+    cluster_id: int,
+    prefix: bytes,
+    listing: Listing,
+    written: Mapping[bytes, bytes],
+    left: Collection[bytes],
+    previous: Baseline | None,
+) -> Baseline:
+    """Return the baseline of a new export.
+
+    Args:
+        cluster_id: The cluster that it is from.
+        prefix: The exported prefix.
+        listing: The stored keys.
+        written: The values in the files, by key without the prefix.
+        left: The keys, without the prefix, whose files it left with other values than the stored
+            ones. Those files have not seen the stored versions, and keep their previous records.
+        previous: The baseline that it replaces.
+    """
+    if previous is None or (previous.cluster_id, previous.prefix) != (cluster_id, prefix):
+        previous = Baseline(cluster_id, prefix, {})
+    behind = {prefix + name for name in left}
+
+    def merged(new: Mapping[bytes, T], old: Mapping[bytes, T]) -> dict[bytes, T]:
+        kept = {key: each for key, each in old.items() if key in behind}
+        return {key: each for key, each in new.items() if key not in behind} | kept
+
     revisions = {key: item.revision for key, item in listing.items.items()}
-    return Baseline(read_header(store, prefix).cluster_id, prefix, revisions)
+    digests = {prefix + name: digest(value) for name, value in written.items()}
+    return Baseline(
+        cluster_id,
+        prefix,
+        merged(revisions, previous.revisions),
+        merged({}, previous.sent),
+        merged(digests, previous.unedited or {}),
+    )
 
 
-def is_baseline_of(baseline: Baseline, store: Store, prefix: bytes) -> bool:
-    """Check whether the files are applied to the place that they were exported from."""
-    if prefix != baseline.prefix:
-        return False
-    return baseline.cluster_id == read_header(store, prefix).cluster_id
+def new_stamp(store: Store, prefix: bytes, revision: int) -> Stamp:
+    """Return the stamp of a new export to standard output."""
+    cluster_id = read_header(store, prefix).cluster_id
+    return Stamp(STAMP_ID + secrets.token_hex(8), prefix, revision, cluster_id)
 
 
 def read_baseline(location: Path) -> Baseline | None:

@@ -1,4 +1,9 @@
-"""Finds the changes by others that a plan would undo, and names their authors."""
+"""Finds the versions that a plan would undo although its source has not seen them.
+
+Only evidence counts. A version is *unseen* if it is not in an export's baseline, is newer than an
+export's stamp, or comes from a commit that a full clone lacks. The plan is then rejected. An
+emergency fix is kept instead, while the source still has the value that the fix replaced.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +12,18 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 import kvstore.types as t
-from kvstore.changes.policies import Policies
+from kvstore.changes.plan import Plan
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
-from kvstore.documents.planning.baseline import Baseline
+from kvstore.documents.planning.baseline import STAMP_ID
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.source import DIRTY, SourceKeys
 from kvstore.errors import KvError
 from kvstore.types import calls
-from kvstore.util.quoting import counted, escape_bytes, escape_text
+from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 LOOKUPS_MAX: Final = 200
-"""The maximum number of keys per plan whose author is looked up, with one request each."""
+"""The maximum number of added keys per plan whose deletion is looked up, with one request each."""
 _EMERGENCY_MARK: Final = "[emergency] "
 """Members put this before the message of an emergency change."""
 
@@ -26,61 +32,168 @@ class Drift(NamedTuple):
     """The changes by others that a plan would undo.
 
     Attributes:
-        warnings: One for each key.
-        stale_keys: The keys that changed after an export that is not in Git.
+        notices: One for each key.
+        stale_keys: The keys whose versions the source has not seen.
+        fixes: The keys whose emergency fixes must be kept.
     """
 
-    warnings: Sequence[str]
-    stale_keys: Sequence[bytes]
+    notices: Sequence[str] = ()
+    stale_keys: Sequence[bytes] = ()
+    fixes: Sequence[bytes] = ()
+
+    def problem(self, source: SourceKeys, label: str) -> str:
+        """Name the stale keys, and the fix."""
+        problem = (
+            f"after {label} was exported. Export it again (with --reveal to update a secret, or "
+            "--prune to remove a deleted key) and repeat any edits to these keys"
+        )
+        if source.history is not None:
+            problem = f"in commits that {label} lacks. Merge them first, as with 'git pull'"
+        return (
+            f"{some_of(list(map(escape_bytes, self.stale_keys)))} changed "
+            f"{problem}, or pass --force to overwrite the changes"
+        )
 
 
-def find_drift(
-    store: Store,
-    changes: Sequence[PlannedChange],
-    policies: Policies,
-    baseline: Baseline | None,
-    *,
-    is_in_git: bool,
-) -> Drift:
-    """Find the planned changes that replace a version that the source does not know.
+def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> Drift:
+    """Judge the version that each change replaces. With ``force``, only describe them.
 
-    For Git, that is a version without a commit. For an export, it is one that the baseline lacks.
-    For other files, only an emergency change is known to have bypassed them.
+    The source's baseline and stamp must be those of the plan's prefix and cluster.
     """
-    is_export = baseline is not None and not is_in_git
-    if baseline is not None:
-        changes = [each for each in changes if not baseline.has_seen(each)]
-    elif not is_in_git:
-        changes = [each for each in changes if policies.rollout_policy(each.key)]
-    changes = sorted(changes, key=lambda each: each.before is None)
-    warnings = []
-    for change in changes[:LOOKUPS_MAX]:
-        version = _last_version(store, change)
-        if is_export:
-            warnings.append(_describe(change, "after the export", version))
-        elif version and is_in_git and not version.commit:
-            warnings.append(_describe(change, "outside Git", version))
-        elif version and not is_in_git and version.message.startswith(_EMERGENCY_MARK):
-            warnings.append(_describe(change, "in an emergency", version))
-    if rest := sum(each.before is not None for each in changes[LOOKUPS_MAX:]):
-        warnings.append(f"not checking who last changed {counted(rest, 'more key')}")
-    stale_keys = [*dict.fromkeys(each.subject for each in changes if is_export)]
-    return Drift([*dict.fromkeys(warnings)], stale_keys)
+    changes = _undoing_changes(plan, source)
+    added = [each for each in changes if each.before is None]
+    if not (source.history or source.baseline or source.stamp):
+        # Only an emergency can have bypassed such files.
+        added = [each for each in added if plan.policies.rollout_policy(each.key)]
+    histories = {each.key: versions_of(store, each.key) for each in added[:LOOKUPS_MAX]}
+    notices, stale_keys, fixes = [], [], []
+    for change in changes:
+        version = change.before if isinstance(change.before, t.KeyVersion) else None
+        earlier = histories.get(change.key, [])
+        if earlier:
+            *earlier, version = earlier
+        elif version is not None and _is_emergency(version):
+            earlier = [
+                it for it in versions_of(store, change.key) if it.revision < version.revision
+            ]
+        if version is not None and _is_seen_in_stamp(version, source):
+            continue
+        if version is not None and not force and _is_pending_fix(change, version, earlier, source):
+            fixes.append(change.subject)
+            notices.append(
+                f"keeping an emergency fix: {_describe(change, 'in an emergency', version)}; "
+                "copy it to the files, or pass --force to undo it"
+            )
+            continue
+        when = _unseen(change, version, earlier, source)
+        if when and not force:
+            stale_keys.append(change.subject)
+        if when := when or _bypassed(version, source):
+            notices.append(
+                f"warning: {_describe(change, when, version)}, and this plan undoes that"
+            )
+    if rest := len(added) - len(histories):
+        notices.append(f"not checking whether someone deleted {counted(rest, 'more added key')}")
+    return Drift(*([*dict.fromkeys(each)] for each in (notices, stale_keys, fixes)))
 
 
-def _last_version(store: Store, change: PlannedChange) -> t.KeyVersion | None:
-    """Return the write or deletion that a change replaces, if the server has its history."""
-    request = t.HistoryRequest(change.key)
-    if change.before is not None:
-        request.after, request.limit = change.before.revision - 1, 1
-    # etcd has no history.
+def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:
+    """Return the changes that may undo something that the source's baseline lacks."""
+    retyped = plan.retyped()
+    changes = [each for each in plan.changes if not each.is_marker or each.subject in retyped]
+    # A first hint undoes nobody's change.
+    changes = [each for each in changes if each.changes_value or each.is_marker or each.old_hint]
+    return [each for each in changes if not (source.baseline and source.baseline.has_seen(each))]
+
+
+def versions_of(store: Store, key: bytes, after: int = 0) -> list[t.KeyVersion]:
+    """Return the versions of a key that the server still has, oldest first. etcd has none."""
+    request = t.HistoryRequest(key, after, reveal=True)
+    versions: list[t.KeyVersion] = []
     with suppress(KvError):
         while True:
             page = run(store.transport.invoke(calls.HISTORY, request))
-            if change.before is not None or not page.more or not page.versions:
-                return page.versions[-1] if page.versions else None
+            versions += page.versions
+            if not page.more or not page.versions:
+                return versions
             request.after = page.versions[-1].revision
-    return None
+    return []
+
+
+def _is_emergency(version: t.KeyVersion) -> bool:
+    return version.message.startswith(_EMERGENCY_MARK)
+
+
+def _is_seen_in_stamp(version: t.KeyVersion, source: SourceKeys) -> bool:
+    stamp = source.stamp
+    return stamp is not None and (version.revision <= stamp.revision or version.commit == stamp.id)
+
+
+def _is_pending_fix(
+    change: PlannedChange, fix: t.KeyVersion, earlier: Sequence[t.KeyVersion], source: SourceKeys
+) -> bool:
+    """Check whether a change restores what an emergency fix, or a series of them, replaced."""
+    if not _is_emergency(fix):
+        return False
+    replaced, version = [], fix
+    older = list(earlier)
+    while _is_emergency(version):
+        if version.version == 1:
+            replaced.append(None)
+        if not older:
+            break
+        version = older.pop()
+        replaced.append(_value(version))
+    if change.value not in replaced:
+        return False
+    if source.history is None:
+        return True
+    # A commit that adopted the fix, and another that reverts it, are deliberate.
+    return not source.history.has_commit(fix.commit) and not source.history.had_value(
+        change.key.removeprefix(source.prefix),
+        _value(fix),
+        after_commit=version.commit.removesuffix(DIRTY),
+        since_seconds=fix.time // 1000,
+    )
+
+
+def _value(version: t.KeyVersion) -> bytes | None:
+    return None if version.deleted else version.value
+
+
+def _unseen(
+    change: PlannedChange,
+    version: t.KeyVersion | None,
+    earlier: Sequence[t.KeyVersion],
+    source: SourceKeys,
+) -> str:
+    """Say when a version was written, if there is proof that the source has not seen it."""
+    if (history := source.history) is None:
+        # etcd does not record which versions came from a stamped file.
+        return "after the export" if source.baseline or (source.stamp and version) else ""
+    if version is None or not change.changes_value:
+        return ""
+    commit, name = version.commit.removesuffix(DIRTY), change.key.removeprefix(source.prefix)
+    # The files spell such a key in another way, so their history does not have its name.
+    is_respelled = change.value is not None and name not in source.values
+    if is_respelled or history.has_commit(commit) is not False:
+        return ""
+    # A squashed or rebased branch has other commits, but the same values.
+    if history.had_value(name, _value(version)) is not False:
+        return ""
+    # Adding a key undoes its deletion only if the files had the key before that.
+    if version.deleted and not (earlier and history.had_value(name, earlier[-1].value)):
+        return ""
+    return f"in commit {commit[:12]}"
+
+
+def _bypassed(version: t.KeyVersion | None, source: SourceKeys) -> str:
+    """Say when a version was written, if it did not come from files like the source's."""
+    if version is None:
+        return ""
+    if source.history is not None:
+        return "outside Git" if version.commit.startswith(STAMP_ID) or not version.commit else ""
+    return "in an emergency" if _is_emergency(version) else ""
 
 
 def _describe(change: PlannedChange, when: str, version: t.KeyVersion | None) -> str:
@@ -92,4 +205,4 @@ def _describe(change: PlannedChange, when: str, version: t.KeyVersion | None) ->
         text += f" by {escape_text(version.user)}" if version.user else ""
         text += f" at revision {version.revision}"
         text += f' ("{escape_text(version.message)}")' if version.message else ""
-    return f"{text}, and this plan undoes that"
+    return text

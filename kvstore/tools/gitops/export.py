@@ -4,23 +4,34 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from kvstore.changes.folders.tree import SETTINGS, keys_of
 from kvstore.documents.file_names import VALUE, printable
 from kvstore.documents.parsing.key_file import Document, read_document, write_document
+from kvstore.documents.parsing.reader import read_file
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.directory import KeyFolder
-from kvstore.tools.gitops.export_plan import only_in, plan_export, replacing, with_masks
+from kvstore.tools.gitops.export_plan import (
+    folder_values,
+    only_in,
+    plan_export,
+    replacing,
+    with_masks,
+)
 from kvstore.tools.gitops.work_tree import WorkTree
-from kvstore.util.quoting import counted, escape_bytes
+from kvstore.types import MASK
+from kvstore.util.quoting import counted, escape_bytes, some_of
 
 ATTRIBUTES: Final = ".gitattributes"
 KEEP_EVERY_BYTE: Final = b"# These files are values: Git must not convert line endings.\n* -text\n"
 
 _PRUNE_HINT: Final = "not in the store; --prune removes them"
 _PREDATE_HINT: Final = "they predate the export, and 'kvstore apply' will treat them as keys"
+
+FindEdits: TypeAlias = Callable[[Mapping[bytes, bytes | None]], Sequence[bytes]]
+"""Selects the names of the values that are unapplied edits."""
 
 
 class ExportResult(NamedTuple):
@@ -33,6 +44,9 @@ class ExportResult(NamedTuple):
         hint: Advice about ``kept``.
         ignored: Written files that ``apply`` will skip because Git ignores them.
         files: In a folder, the file of each written key, by key without the prefix.
+        values: The values that the files have afterward, by key without the prefix.
+        left: The keys, without the prefix, whose files have other values than the stored ones.
+        edits: The keys, without the prefix, whose files have edits that were not applied.
     """
 
     summary: str
@@ -41,18 +55,29 @@ class ExportResult(NamedTuple):
     hint: str = _PRUNE_HINT
     ignored: Sequence[str] = ()
     files: Mapping[bytes, Path] = {}
+    values: Mapping[bytes, bytes] = {}
+    left: Collection[bytes] = ()
+    edits: Sequence[bytes] = ()
+
+    def with_values(
+        self, values: Mapping[bytes, bytes], stored: Document, edits: Sequence[bytes]
+    ) -> ExportResult:
+        """Add the values that the files have afterward."""
+        left = [name for name, it in values.items() if it not in (stored.values.get(name), MASK)]
+        return self._replace(values=values, left=left, edits=edits)
 
 
 def export_files(
     location: Path,
     document: Document,
+    find_edits: FindEdits,
     *,
     prune: bool,
     dry_run: bool,
     confirm: Callable[[Sequence[str]], None] | None = None,
     secrets: Collection[bytes] = (),
 ) -> ExportResult:
-    """Write one file per key.
+    """Write one file per key, except over unapplied edits.
 
     ``confirm`` receives the files to be removed before anything is changed, and may raise.
     The keys in ``secrets`` are masked, unless they already have a file.
@@ -64,7 +89,9 @@ def export_files(
     for path in _excluded(location, existing):
         if keys.get(path) not in document.values:
             del existing[path]
-    plan = plan_export(existing, str(location), document, prune=prune, secrets=secrets)
+    before = folder_values(existing, str(location))
+    edits = _edits(find_edits, before, document, secrets) if SETTINGS in existing else []
+    plan = plan_export(existing, str(location), document, prune=prune, secrets={*secrets, *edits})
     removed = [printable(path) for path in plan.removed if f"{path}/{VALUE}" not in plan.written]
     ignored = []
     if not dry_run:
@@ -85,12 +112,28 @@ def export_files(
     if SETTINGS in plan.written:
         long_keys = read_document(plan.written[SETTINGS], SETTINGS).values
         files |= dict.fromkeys(long_keys, location / SETTINGS)
-    return ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored, files)
+    result = ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored, files)
+    remaining = {path: existing[path] for path in existing.keys() - plan.removed}
+    after = folder_values({**remaining, **plan.written}, str(location))
+    return result.with_values(after, document, edits)
+
+
+def _edits(
+    find_edits: FindEdits,
+    values: Mapping[bytes, bytes],
+    stored: Document,
+    secrets: Collection[bytes],
+) -> Sequence[bytes]:
+    """Return the edits that an export would overwrite. Only --prune removes other files."""
+    return find_edits(
+        {name: values[name] for name in values.keys() & stored.values.keys() - {*secrets}}
+    )
 
 
 def export_yaml(
     location: Path,
-    document: Document,
+    stored: Document,
+    find_edits: FindEdits,
     *,
     prune: bool,
     dry_run: bool,
@@ -99,11 +142,12 @@ def export_yaml(
     """Write all keys to one YAML file. The keys in ``secrets`` are masked, unless it has them."""
     # Write through a link rather than replacing it, since the user named it.
     target = location.resolve()
-    existing = Document(document.prefix, {})
+    existing = Document(stored.prefix, {})
     if target.exists():
         existing = read_document(target.read_bytes(), str(location))
-    document = replacing(existing, str(location), document, prune=prune)
-    document = with_masks(document, secrets, existing.values)
+    document = replacing(existing, str(location), stored, prune=prune)
+    edits = _edits(find_edits, existing.values, stored, secrets)
+    document = with_masks(document, {*secrets, *edits}, existing.values)
     others = only_in(existing, document)
     kept = {} if prune else others
     document = document._replace(values={**document.values, **kept}, is_exact=False)
@@ -112,26 +156,52 @@ def export_yaml(
         KeyFolder(target.parent).write(target.name, write_document(document))
     names = [escape_bytes(key) for key in sorted(others)]
     summary = f"written to {printable(str(location))}"
-    return ExportResult(summary, names if prune else [], [] if prune else names)
+    result = ExportResult(summary, names if prune else [], [] if prune else names)
+    return result.with_values(document.values, stored, edits)
 
 
 def export_document(
-    location: Path, prefix: bytes, text: bytes, *, replace: bool, dry_run: bool
+    location: Path,
+    prefix: bytes,
+    text: bytes,
+    find_edits: FindEdits,
+    *,
+    replace: bool,
+    dry_run: bool,
 ) -> ExportResult:
     """Write an ordinary YAML file.
 
     Raises:
-        ConfigError: That would overwrite a file that is not an export of this prefix.
+        ConfigError: That would overwrite an edit, or a file that is not an export of this prefix.
     """
     target, name = location.resolve(), printable(str(location))
-    if not replace and target.exists() and target.read_bytes() not in (b"", text):
+    exported = _document_values(text, prefix)
+    if target.exists() and (content := target.read_bytes()) not in (b"", text):
         baseline = read_baseline(location)
-        if baseline is None or baseline.prefix != prefix:
+        is_export = baseline is not None and baseline.prefix == prefix
+        if not (is_export or replace):
             raise ConfigError(f"{name} has other content: pass --yes to replace it")
+        values = _document_values(content, prefix) if is_export else exported
+        names = [each for each in {*values, *exported} if values.get(each) != exported.get(each)]
+        # Text cannot be merged by key.
+        if edits := find_edits({each: values.get(each) for each in names}):
+            keys = some_of([escape_bytes(prefix + each) for each in edits])
+            raise ConfigError(
+                f"{name} has edits that were not applied ({keys}): apply them, export to another "
+                "file, or pass --force to discard them"
+            )
     if not dry_run:
         target.parent.mkdir(parents=True, exist_ok=True)
         KeyFolder(target.parent).write(target.name, text)
-    return ExportResult(f"written to {name}", [], [])
+    return ExportResult(f"written to {name}", [], [], values=exported)
+
+
+def _document_values(text: bytes, prefix: bytes) -> Mapping[bytes, bytes]:
+    """Return the values of a document. Other text is one value, like a file stored whole."""
+    try:
+        return read_file(text, "", prefix=prefix, file_format="yaml").document.values
+    except ConfigError:
+        return {b"": text}
 
 
 def _excluded(location: Path, paths: Iterable[str]) -> list[str]:

@@ -94,6 +94,16 @@ def only_in(existing: Document, document: Document) -> dict[bytes, bytes]:
     }
 
 
+def folder_values(existing: Mapping[str, bytes], source: str) -> dict[bytes, bytes]:
+    """Return the values in a folder's files, by key without the prefix."""
+    settings = Document(b"", {})
+    if SETTINGS in existing:
+        settings = read_document(existing[SETTINGS], f"{source}/{SETTINGS}")
+    keys = keys_of(existing.keys() - {SETTINGS})
+    values = {key: _value_in(path, existing[path], settings) for path, key in keys.items()}
+    return {**settings.values, **values}
+
+
 def with_masks(
     document: Document, secrets: Collection[bytes], existing: Mapping[bytes, bytes]
 ) -> Document:
@@ -104,6 +114,7 @@ def with_masks(
 
 
 def _value_in(path: str, content: bytes, document: Document) -> bytes:
+    """Return the value in a file of a folder, or its bytes if it has no valid one."""
     if not document.is_exact and not key_of(path)[1]:
         with suppress(ConfigError):
             return value_of(content)

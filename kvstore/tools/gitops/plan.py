@@ -24,8 +24,6 @@ from kvstore.documents.planning.listing import Listing
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvError, KvstoreError
-from kvstore.tools.gitops.baseline import is_baseline_of
-from kvstore.tools.gitops.drift import find_drift
 from kvstore.tools.gitops.past import read_listing
 from kvstore.types import UpgradeRequest, calls
 from kvstore.util.quoting import escape_bytes
@@ -84,10 +82,8 @@ def plan_for(
     plan = _with_file_warnings(plan, source, listing, activity, is_rollout=is_rollout)
     if not plan.changes:
         return plan
-    plan = plan._replace(notices=[*plan.notices, *consequences_of(store, plan.value_changes)])
-    plan = _with_drift(store, plan, source)
-    # Filling an empty prefix is a restore.
-    return plan._replace(stale_keys=()) if result.is_filling else plan
+    notices = [*plan.notices, *consequences_of(store, plan.value_changes)]
+    return plan._replace(notices=notices, is_filling=result.is_filling)
 
 
 def default_message(source: SourceKeys) -> str:
@@ -116,19 +112,6 @@ def _with_file_warnings(
         # The other keys are the program's files, so pruning them must not be suggested.
         plan = plan._replace(kept_keys=())
     return plan._replace(notices=[*plan.notices, *(f"warning: {each}" for each in warnings)])
-
-
-def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
-    baseline = source.baseline
-    if baseline is not None and not is_baseline_of(baseline, store, plan.prefix):
-        baseline = None
-    retyped = plan.retyped()
-    changes = [each for each in plan.changes if not each.is_marker or each.subject in retyped]
-    # A first hint undoes nobody's change.
-    changes = [each for each in changes if each.changes_value or each.is_marker or each.old_hint]
-    drift = find_drift(store, changes, plan.policies, baseline, is_in_git=bool(source.commit))
-    notices = [*plan.notices, *(f"warning: {each}" for each in drift.warnings)]
-    return plan._replace(notices=notices, baseline=baseline, stale_keys=drift.stale_keys)
 
 
 def consequences_of(store: Store, changes: Sequence[PlannedChange]) -> list[str]:

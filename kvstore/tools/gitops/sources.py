@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -12,19 +12,20 @@ from typing import Final, NamedTuple
 from kvstore.changes.folders.tree import SETTINGS, keys_of, read_tree
 from kvstore.documents.file_names import printable
 from kvstore.documents.parsing.reader import FileSyntaxError, read_file
-from kvstore.documents.planning.source import SourceKeys
+from kvstore.documents.planning.baseline import Stamp
+from kvstore.documents.planning.source import DIRTY, SourceKeys
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.commits import Commit
 from kvstore.tools.gitops.directory import KeyFolder, Scan
+from kvstore.tools.gitops.file_history import FileHistory
 from kvstore.tools.gitops.git import GitError, Repository
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.util.quoting import some_of
+from kvstore.util.text_encoding import decode_text
 
 HEAD: Final = "HEAD"
-DIRTY: Final = "-dirty"
-"""Follows the commit hash if the files differ from the commit, as in ``git describe``."""
 
 
 class ReadOptions(NamedTuple):
@@ -139,10 +140,25 @@ def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> So
     with suppress(GitError):
         commit = Commit.find(location, HEAD)
         if commit.is_tracked():
+            keys = keys._replace(history=_history(commit, snapshot, location, options))
             if commit.is_modified():
                 return keys._replace(commit=commit.id + DIRTY)
             return keys._replace(commit=commit.id, subject=commit.subject)
+    if isinstance(snapshot.content, bytes) and not snapshot.work_tree.is_in_unreadable_repository():
+        with suppress(ConfigError):
+            if stamp := Stamp.find(decode_text(snapshot.content, snapshot.label)):
+                # A baseline describes an earlier export to this path.
+                return keys._replace(stamp=stamp, commit=stamp.id, baseline=None)
     return keys
+
+
+def _history(
+    commit: Commit, snapshot: _Snapshot, location: Path, options: ReadOptions
+) -> FileHistory:
+    def values_in(content: bytes) -> Mapping[bytes, bytes]:
+        return snapshot._replace(content=content).keys(location, options).values
+
+    return FileHistory(commit, values_in if isinstance(snapshot.content, bytes) else None)
 
 
 def _read_commit(commit: Commit, location: Path, options: ReadOptions) -> SourceKeys:
@@ -152,6 +168,7 @@ def _read_commit(commit: Commit, location: Path, options: ReadOptions) -> Source
         keys = snapshot.keys(location, options)
         # Git does not record who may read a file.
         keys = keys._replace(commit=commit.id, subject=commit.subject, modes={})
+        keys = keys._replace(history=_history(commit, snapshot, location, options))
         if not checkout.path.is_dir():
             return keys
     # The checkout may hold decrypted secrets, so it is not kept while the store is contacted.
@@ -211,7 +228,7 @@ class SourcePoller:
         report: Callable[[str], None],
         options: ReadOptions = DEFAULTS,
     ) -> None:
-        self._location = location
+        self.location = location
         self._branch = branch
         self._uncommitted = uncommitted
         self._report = report
@@ -228,7 +245,7 @@ class SourcePoller:
         """
         if not self._uncommitted:
             try:
-                commit = Commit.find(self._location, self._branch or HEAD)
+                commit = Commit.find(self.location, self._branch or HEAD)
             except GitError as error:
                 if self._branch:
                     raise ConfigError(f"--branch {self._branch}: {error}") from error
@@ -240,14 +257,14 @@ class SourcePoller:
                     self._report(f"applying the files, because commits cannot be read ({error})")
             else:
                 self._has_commits = True
-                read = partial(_read_commit, commit, self._location, self._options)
+                read = partial(_read_commit, commit, self.location, self._options)
                 return State(f"commit {commit.id[:12]}", commit, read)
-        snapshot = _Snapshot.take(self._location, str(self._location))
+        snapshot = _Snapshot.take(self.location, str(self.location))
         if snapshot.content != self._seen:
             self._seen = snapshot.content
             return None
         # An editor's swap file does not count as a change.
         token = snapshot.content if isinstance(snapshot.content, bytes) else snapshot.content.files
         return State(
-            "the files", token, partial(_read_files, snapshot, self._location, self._options)
+            "the files", token, partial(_read_files, snapshot, self.location, self._options)
         )

@@ -78,6 +78,10 @@ class WorkTree:
                 ignored |= {path for path, name in pairs if name in matches}
         return ignored
 
+    def is_in_unreadable_repository(self) -> bool:
+        """Check whether the root is in a repository that Git cannot read, or Git is missing."""
+        return self._repository(self.root) is None and bool(self.warnings)
+
     def _repository(self, folder: Path) -> Repository | None:
         """Find the innermost repository of a folder."""
         for top in (folder, *folder.parents):

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
+
 import pytest
 
 from kvstore.client import attributed
 from kvstore.tools.gitops import drift
+from kvstore.tools.gitops.apply_watch import ApplyLoop
+from kvstore.tools.gitops.sources import ReadOptions, SourcePoller
 from tests.kvstore.cli.support import set_policy
-from tests.kvstore.tools.gitops.repositories import commit, isolate, write
+from tests.kvstore.tools.gitops.repositories import commit, git, isolate, write
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -77,13 +82,336 @@ def test_checkout_wins_but_names_changes_outside_git(run, db, folder, monkeypatc
             f"warning: {warning}, and this plan undoes that\n"
         )
     monkeypatch.setattr(drift, "LOOKUPS_MAX", 0)
-    assert "who last changed 1 more key" in run("apply", "-y", str(folder))[2]
+    commit(folder, {"new": "1"})
+    assert (
+        "whether someone deleted 1 more added key"
+        in run("apply", "-y", "--branch=HEAD", str(folder))[2]
+    )
     assert db.get("app/rps").text == "100"
 
 
-def test_other_files_name_an_emergency_change(run, db, tmp_path):
-    set_policy(db, require_rollout=True)
+def stored(db):
+    return {item.key.removeprefix("app/"): item.text for item in db.items("app/")}
+
+
+class Clone:
+    """A repository with the keys in a folder, or in one file."""
+
+    def __init__(self, run, top, *, is_file):
+        self.run, self.top, self.is_file = run, top, is_file
+        self.location = top / ("app.yaml" if is_file else "app")
+
+    def commit(self, **values):
+        if self.is_file:
+            commit(self.top, {"app.yaml": "".join(f"{k}: {v}\n" for k, v in values.items())})
+            return
+        for path in self.location.glob("*"):
+            path.unlink()
+        commit(self.top, {f"app/{name}": f"{value}\n" for name, value in values.items()})
+
+    def command(self, *arguments):
+        return self.run(*arguments, "--prefix=app/", str(self.location))
+
+    def apply(self, *options, **values):
+        if values:
+            self.commit(**values)
+        return self.command("apply", "-y", "--prune", *options)[::2]
+
+    def clone(self, *options):
+        git(self.top, "clone", *options, self.top.as_uri(), self.top.with_name("second"))
+        return Clone(self.run, self.top.with_name("second"), is_file=self.is_file)
+
+
+@pytest.fixture(params=["folder", "file"])
+def first(request, run, db, tmp_path, monkeypatch):
+    isolate(monkeypatch, tmp_path)
+    clone = Clone(run, tmp_path / "first", is_file=request.param == "file")
+    assert clone.apply(mode="one", rps=100) == (0, "")
+    return clone
+
+
+@pytest.mark.parametrize(
+    "values", [{"mode": "one", "rps": 50}, {"mode": "one"}, {"mode": "one", "rps": 100, "z": 1}]
+)
+def test_stale_clone_does_not_undo_a_commit(db, first, values):
+    second = first.clone()
+    assert first.apply(**values) == (0, "")
+    before = stored(db)
+    second.commit(mode="two", rps=100)
+    for command in (["apply", "-y"], ["apply", "-y", "--branch=main"], ["rollout"], ["diff"]):
+        code, _, err = second.command(*command, *(["--prune"] if command != ["diff"] else []))
+        assert (code, stored(db)) == (1, before)
+        assert f"in commit {git(first.top, 'rev-parse', 'HEAD')[:12]}" in err
+        assert "'git pull'" in err
+    git(second.top, "fetch")
+    assert second.apply()[0] == 1
+    assert second.apply("--force")[0] == 0
+    assert stored(db) == {"mode": "two", "rps": "100"}
+
+
+def test_watch_waits_until_a_stale_clone_has_pulled(db, first, caplog):
+    second = first.clone()
+    first.apply(mode="one", rps=50)
+    options = ReadOptions(b"app/")
+    states = SourcePoller(second.location, "", uncommitted=False, report=print, options=options)
+    loop = ApplyLoop(db, states, prune=True)
+    loop.poll()
+    assert "app/rps changed in commits that" in caplog.text
+    assert stored(db)["rps"] == "50"
+    git(second.top, "pull", "--ff-only")
+    second.commit(mode="two", rps=60)
+    loop.poll()
+    assert stored(db) == {"mode": "two", "rps": "60"}
+
+
+@pytest.mark.parametrize("merge", ["squash", "rebase"])
+def test_squashed_or_rebased_branch_passes(db, first, merge):
+    git(first.top, "switch", "--create", "feature")
+    assert first.apply(rps=50) == (0, "")
+    git(first.top, "switch", "main")
+    commit(first.top, {"README": "unrelated"})
+    if merge == "squash":
+        git(first.top, "merge", "--squash", "feature")
+        commit(first.top, {})
+    else:
+        git(first.top, "cherry-pick", "feature")
+    assert first.clone("--single-branch").apply(mode="two", rps=60) == (0, "")
+    assert stored(db) == {"mode": "two", "rps": "60"}
+
+
+def test_clone_without_evidence_overwrites(db, first, monkeypatch):
+    first.commit(mode="two", rps=100)
+    shallow = first.clone("--depth=1")
+    git(first.top, "switch", "--create", "feature")
+    first.apply(mode="two", rps=50)
+    assert (shallow.apply(), stored(db)["rps"]) == ((0, ""), "100")
+    first.apply()
+    git(first.top, "switch", "main")
+    assert first.apply()[0] == 1
+    monkeypatch.setenv("PATH", "")
+    assert (first.apply()[0], stored(db)["rps"]) == (0, "100")
+
+
+def test_deliberate_rollback_passes(db, first):
+    first.apply(mode="one", rps=50)
+    assert (first.apply("--branch=HEAD~1"), stored(db)["rps"]) == ((0, ""), "100")
+    first.apply()
+    git(first.top, "revert", "--no-edit", "HEAD")
+    assert (first.apply(), stored(db)["rps"]) == ((0, ""), "100")
+
+
+def test_branch_that_forked_earlier_is_stale(first):
+    git(first.top, "switch", "--create", "feature")
+    first.commit(mode="two", rps=100)
+    git(first.top, "switch", "main")
+    first.apply(mode="one", rps=50)
+    assert first.apply("--branch=feature")[0] == 1
+
+
+@pytest.mark.parametrize(
+    "content", [{"app/rps": Path("%2Evalue")}, {".gitattributes": "app/* filter=sealed"}]
+)
+def test_squashed_link_or_filtered_file_passes(run, db, tmp_path, monkeypatch, content):
+    isolate(monkeypatch, tmp_path)
+    clone = Clone(run, tmp_path / "first", is_file=False)
+    target = "app/%2Evalue" if "app/rps" in content else "app/rps"
+    commit(clone.top, {target: "1", **content})
+    assert clone.apply()[0] == 0
+    git(clone.top, "commit", "--amend", "--message=reworded")
+    commit(clone.top, {target: "2"})
+    assert (clone.apply()[0], stored(db)["rps"]) == (0, "2")
+
+
+def fix(db, *values, key="app/rps"):
     with attributed("overload", emergency=True):
-        db.put("app/rps", "5")
-    write(tmp_path, {"rps": "100"})
-    assert "app/rps was changed in an emergency" in run("diff", "--prefix=app/", str(tmp_path))[2]
+        for value in values:
+            db.delete(key) if value is None else db.put(key, value)
+
+
+@pytest.mark.parametrize("values", [["5"], ["7", "5"], [None]])
+def test_emergency_fix_is_kept_while_the_source_has_the_old_value(db, first, values):
+    fix(db, *values)
+    fix(db, "on", key="app/shed")
+    fixed = stored(db)
+    code, err = first.apply(rps=100, mode="two")
+    assert (code, stored(db)) == (0, fixed | {"mode": "two"})
+    assert "keeping an emergency fix: app/rps was" in err
+    assert db.history("app/rps")[-1].message == "[emergency] overload"
+    code, out, _ = first.command("diff", "-w", "json")
+    assert (code, json.loads(out)["changes"]) == (1, [])
+    assert json.loads(out)["kept_fixes"] == [{"key": "app/rps"}, {"key": "app/shed"}]
+    assert first.command("rollout", "--prune")[:2] == (0, b"nothing to change\n")
+    assert first.apply("--force")[0] == 0
+    assert stored(db) == {"mode": "two", "rps": "100"}
+
+
+def test_new_value_replaces_an_emergency_fix(db, first):
+    fix(db, "5")
+    assert (first.apply(mode="one", rps=20)[0], stored(db)["rps"]) == (0, "20")
+
+
+def test_reverting_the_commit_of_an_emergency_fix_undoes_it(db, first):
+    fix(db, "5")
+    first.apply(mode="one", rps=5)
+    git(first.top, "revert", "--no-edit", "HEAD")
+    assert (first.apply()[0], stored(db)["rps"]) == (0, "100")
+
+
+def test_emergency_return_to_an_earlier_commits_value_is_kept(db, first):
+    first.apply(mode="one", rps=200)
+    fix(db, "100")
+    assert (first.apply(mode="two", rps=200)[0], stored(db)["rps"]) == (0, "100")
+
+
+def test_plain_files_and_exports_keep_an_emergency_fix(run, db, folder, tmp_path):
+    fix(db, "5")
+    write(tmp_path / "plain", {"rps": "100"})
+    assert "keeping an emergency" in run("apply", "-y", "--prefix=app/", str(tmp_path / "plain"))[2]
+    write(folder, {"mode": "two"})
+    assert (run("apply", "-y", str(folder))[0], stored(db)) == (0, {"mode": "two", "rps": "5"})
+    run("export", "app/", str(folder))
+    write(folder, {"rps": "100"})
+    assert (run("apply", "-y", str(folder))[::2], stored(db)["rps"]) == ((0, ""), "100")
+
+
+@pytest.fixture(params=["folder", "yaml"])
+def export(request, run, db, folder):
+    """Return the path of an export, and a function that replaces one of its values."""
+    path = folder if request.param == "folder" else folder.with_suffix(".yaml")
+    run("export", "app/", str(path))
+
+    def edit(name, old, new):
+        file = path / name if path.is_dir() else path
+        assert old in file.read_text()
+        file.write_text(file.read_text().replace(old, new))
+
+    return str(path), edit
+
+
+def test_second_export_does_not_vouch_for_a_secret_that_it_left(run, db, export):
+    path, edit = export
+    set_policy(db, prefix=b"app/rps", secret=True)
+    assert run("export", "app/", path)[0] == 0
+    edit("mode", "one", "two")
+    assert run("apply", "-y", path)[0] == 0
+    db.put("app/rps", "5")
+    assert run("export", "app/", path)[0] == 0
+    assert "--reveal" in run("apply", "-y", path)[2]
+    assert stored(db)["rps"] == "5"
+    run("export", "--reveal", "app/", path)
+    assert run("apply", "-y", path)[:2] == (0, b"nothing to change\n")
+
+
+def test_second_export_does_not_vouch_for_a_deleted_key(run, db, export):
+    db.delete("app/rps")
+    run("export", "app/", export[0])
+    assert "app/rps was deleted after the export" in run("apply", "-y", export[0])[2]
+    assert stored(db) == {"mode": "one"}
+
+
+def test_export_keeps_an_unapplied_edit(run, db, export):
+    path, edit = export
+    edit("mode", "one", "two")
+    db.put("app/rps", "5")
+    assert "kept edits that were not applied: mode" in run("export", "app/", path)[2]
+    assert run("apply", "-y", path)[::2] == (0, "")
+    assert stored(db) == {"mode": "two", "rps": "5"}
+    edit("mode", "two", "one")
+    db.put("app/mode", "three")
+    assert "kept edits" in run("export", "app/", path)[2]
+    assert run("apply", "-y", path)[0] == 1
+    assert run("export", "--force", "app/", path)[::2] == (0, "")
+    assert run("diff", path)[0] == 0
+
+
+def test_export_overwrites_an_edit_that_another_copy_applied(run, db, export):
+    path, edit = export
+    edit("mode", "one", "two")
+    db.put("app/mode", "two")
+    db.put("app/mode", "three")
+    assert run("export", "app/", path)[::2] == (0, "")
+    assert run("diff", path)[0] == 0
+
+
+def test_export_into_a_fresh_clone_keeps_only_uncommitted_edits(run, db, folder):
+    commit(folder, {})
+    git(folder, "clone", ".", clone := folder.with_name("clone"))
+    write(clone, {"mode": "two\n"})
+    db.put("app/rps", "5")
+    assert "kept edits that were not applied: mode" in run("export", "app/", str(clone))[2]
+    assert [(clone / name).read_text() for name in ("mode", "rps")] == ["two\n", "5"]
+
+
+def test_baseline_of_an_earlier_release_still_protects(run, db, folder):
+    record = folder / ".kvstore/baseline.json"
+    fields = json.loads(record.read_text())
+    del fields["unedited"]
+    record.write_text(json.dumps(fields))
+    write(folder, {"mode": "two"})
+    assert run("apply", "-y", str(folder))[::2] == (0, "")
+    db.put("app/rps", "5")
+    assert run("apply", "-y", str(folder))[0] == 1
+    assert run("export", "app/", str(folder))[::2] == (0, "")
+    assert run("diff", str(folder))[0] == 0
+
+
+def test_document_export_does_not_overwrite_an_unapplied_edit(run, db, folder):
+    file = folder.with_suffix(".yaml")
+    export = ("export", "--format=document", "app/", str(file))
+    run(*export)
+    db.put("app/rps", "5")
+    assert run(*export)[0] == 0
+    for text in (file.read_text().replace("one", "two"), "mode: one\n", "mode: [\n"):
+        file.write_text(text)
+        assert "has edits that were not applied" in run(*export, "--yes")[2]
+        assert file.read_text() == text
+    assert run(*export, "--force")[0] == 0
+    assert "one" in file.read_text()
+
+
+@pytest.fixture(params=["yaml", "document"])
+def printed(request, run, folder):
+    """Return a function that exports to standard output. Its result edits and applies that."""
+
+    def export():
+        text = run("export", f"--format={request.param}", "app/", "-")[1].decode()
+
+        def apply(mode, location=None):
+            file = location or folder.with_name(f"{mode}.yaml")
+            file.write_text(text.replace("one", mode))
+            return run("apply", "-y", "--prune", "--prefix=app/", str(file))[::2]
+
+        return apply
+
+    return export
+
+
+def test_stamp_accepts_only_the_versions_from_its_own_file(db, printed):
+    mine, theirs = printed(), printed()
+    assert mine("two") == mine("three") == (0, "")
+    code, err = theirs("four")
+    assert (code, "app/mode was changed after the export" in err) == (1, True)
+    db.delete("app/rps")
+    assert "app/rps was deleted after the export" in mine("five")[1]
+    assert stored(db) == {"mode": "three"}
+
+
+def test_stamp_is_ignored_in_git_even_without_the_command(db, printed, tmp_path, monkeypatch):
+    apply = printed()
+    commit(tmp_path / "repository", {"app.yaml": ""})
+    db.put("app/rps", "5")
+    assert apply("two", tmp_path / "repository/app.yaml")[0] == 0
+    db.put("app/rps", "5")
+    monkeypatch.setenv("PATH", "")
+    assert apply("three", tmp_path / "repository/app.yaml")[0] == 0
+    assert stored(db) == {"mode": "three", "rps": "100"}
+
+
+def test_stamp_does_not_apply_to_another_prefix_or_to_the_past(run, db, folder):
+    file = folder.with_suffix(".yaml")
+    file.write_bytes(run("export", "app/", "-")[1])
+    revision = db.put("prod/rps", "1")
+    assert run("apply", "-y", "--prefix=prod/", str(file))[::2] == (0, "")
+    db.put("app/rps", "5")
+    file.write_bytes(run("export", f"--rev={revision}", "app/", "-")[1])
+    assert run("apply", "-y", str(file))[::2] == (0, "")
