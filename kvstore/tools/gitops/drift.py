@@ -94,7 +94,7 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
             )
     if rest := len(added) - len(histories):
         notices.append(f"not checking whether someone deleted {counted(rest, 'more added key')}")
-    return Drift(*([*dict.fromkeys(each)] for each in (notices, stale_keys, fixes)))
+    return Drift([*dict.fromkeys(notices)], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)])
 
 
 def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:
@@ -135,8 +135,8 @@ def _is_pending_fix(
     """Check whether a change restores what an emergency fix, or a series of them, replaced."""
     if not _is_emergency(fix):
         return False
-    replaced, version = [], fix
-    older = list(earlier)
+    replaced: list[bytes | None] = []
+    version, older = fix, list(earlier)
     while _is_emergency(version):
         if version.version == 1:
             replaced.append(None)

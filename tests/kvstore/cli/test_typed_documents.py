@@ -56,7 +56,7 @@ def test_flag_added_to_a_document_export_is_a_boolean(run, db, tmp_path):
     apply = ("apply", "-y", "--prune", "--prefix=app/", str(file))
     assert run(*apply)[0] == 0
     printed = run("export", "--format=document", "--reveal", "app/", "-")[1]
-    assert printed.decode() == SHOP + "maintenance: false\n"
+    assert printed.decode().partition("# stamp ")[0] == SHOP + "maintenance: false\n"
     db.put("app/debug", "false")
     assert "app/debug changed after" in run(*apply)[2]
     assert run(*export)[0] == 0
