@@ -20,4 +20,10 @@ class Intended(NamedTuple):
 CORRECTED_STEPS: Final[dict[str, str]] = {}
 """The steps of ``test_lifecycles.py`` that the release got wrong, and their correct results."""
 
-INTENDED: Final[list[Intended]] = []
+INTENDED: Final[list[Intended]] = [
+    Intended(
+        r"^kvstore export \S+ -( |$)",
+        "A comment ends the export, so that applying it cannot undo later changes.",
+        added=r"# stamp export-.*\n",
+    ),
+]
