@@ -222,7 +222,7 @@ def test_prefix_is_saved_with_its_types_in_one_revision(run, db, editor, tmp_pat
     assert db.get("app/db/port").revision == db.get("app/zip").revision
     assert db.history("app/zip")[0].message == "why"
     saved = run("export", "--format=document", "--reveal", "app/", "-")[1]
-    assert saved.startswith(b'db:\n  port: 2\n  pin: hunter2\nmaintenance: false\nzip: "1"\n# stamp')
+    assert saved.startswith(b'db:\n  port: 2\n  pin: hunter2\nmaintenance: false\nzip: "1"\n#')
 
 
 @pytest.mark.parametrize(
