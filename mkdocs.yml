@@ -153,7 +153,7 @@ nav:
           - docs/internals/decisions/0014-rest-bodies-are-reused-for-equal-lists.md
           - docs/internals/decisions/0015-encryption-is-below-the-checksums.md
           - docs/internals/decisions/0016-one-time-benchmarks-are-retired.md
-          - docs/internals/decisions/0017-types-are-stored-in-empty-keys.md
+          - docs/internals/decisions/0017-old-formats-rise-through-the-log.md
           - docs/internals/decisions/0018-types-belong-to-key-versions.md
           - docs/internals/decisions/0019-rollouts-commit-on-evidence.md
           - docs/internals/decisions/0020-members-combine-health-but-never-probe.md

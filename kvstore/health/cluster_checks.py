@@ -31,6 +31,7 @@ from kvstore.health.restore_checks import with_missing_joins
 from kvstore.health.split_checks import deferred, find_split
 from kvstore.health.token_checks import check_tokens
 from kvstore.util.version_order import version_order
+from kvstore.version import PREVIOUS_VERSION
 
 SEVERITIES: Final = ("critical", "warning", "info")
 """Most severe first."""
@@ -42,16 +43,8 @@ UPGRADE_SECONDS: Final = DAY
 """Versions that differ for longer than this indicate an unfinished upgrade."""
 LEADER_CHANGES_MAX: Final = 3
 FUTURE_SECONDS_MAX: Final = 60.0
-OLDEST_VERSIONS: Final = {
-    2: "0.1.0",
-    3: "the later builds of 0.1.0",
-    4: "0.2.0",
-    5: "0.3.0",
-    6: "0.4.0",
-    7: "0.5.0",
-    8: "0.8.0",
-}
-"""The first version that supports each state format."""
+OLDEST_VERSIONS: Final = dict.fromkeys(range(2, 9), PREVIOUS_VERSION)
+"""The oldest release that can run beside this one, at each state format."""
 
 CHECKED: Final = (
     "leader and majority",
@@ -294,14 +287,29 @@ def _versions(cluster: ClusterHealth) -> Iterator[Problem]:
     starts = [member.up_seconds for member in reachable if member.up_seconds is not None]
     seconds = min(starts, default=0.0)
     labels = [version or "an older version" for version in versions]
+    unsupported = skipped_release_advice(versions[0], versions[-1])
+    compatible = (
+        "Finish or roll back the upgrade. The members are compatible, but new features stay off "
+        "until every member is upgraded."
+    )
     yield Problem(
         id="versions-differ",
-        severity="warning" if seconds > UPGRADE_SECONDS else "info",
+        severity="warning" if unsupported or seconds > UPGRADE_SECONDS else "info",
         title=f"The members run different versions: {listed(labels)}",
-        advice="Finish or roll back the upgrade. The members are compatible, but new features "
-        "stay off until every member is upgraded.",
+        advice=f"Writes may fail: {unsupported}." if unsupported else compatible,
         command="kvstore upgrade status",
         runbook="docs/runbooks/members.md#kvstoreversionsdiffer",
+    )
+
+
+def skipped_release_advice(oldest: str, target: str) -> str:
+    """Return what to do if two versions cannot run together, or else an empty string."""
+    previous = version_order(PREVIOUS_VERSION)
+    if not (oldest and version_order(oldest) < previous < version_order(target)):
+        return ""
+    return (
+        f"{target} cannot run beside {oldest}; stop all members and start {target}, or upgrade "
+        f"them to {PREVIOUS_VERSION} first"
     )
 
 
@@ -337,7 +345,7 @@ def _future_times(cluster: ClusterHealth) -> Iterator[Problem]:
             id="times-in-future",
             title=f"Revision times are {format_duration(seconds)} ahead of the members' clocks",
             advice="New writes get that time, and reads by time return old values. Check the "
-            "clocks. If they are right, finalize any upgrade, and run 'kvstore repair-times'.",
+            "clocks. If they are right, run 'kvstore repair-times'.",
             command="kvstore repair-times --dry-run",
             runbook="docs/runbooks/members.md#kvstorerevisiontimesinfuture",
         )

@@ -11,56 +11,36 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import inspect
 
-from kvstore.store.commands import SYSTEM_AUTH_REVISION, Body, Kind, WriteMetadata
-from kvstore.types import FORMAT_WITH_HINTS
-
-# Version 0.2.0 added state format 4, and 0.3.0 added format 5.
-FORMAT_WITH_POLICIES: Final = 4
-FORMAT_WITH_REPLICAS: Final = 4
-FORMAT_WITH_CREDENTIALS: Final = 4
-FORMAT_WITH_ROTATION: Final = 5
-FORMAT_WITH_REWINDS: Final = 5
+from kvstore.store.commands import Body, Kind
 
 
 class Need(NamedTuple):
-    """A state format, and the feature that needs it, as the log names it."""
+    """A state format, and the feature that needs it, as an error names it."""
 
     state_format: int
     feature: str
 
 
 NO_NEED: Final = Need(0, "")
-_ANY_FORMAT: Final = Need(1, "")
-"""Waits only until a new cluster has chosen its format."""
-REPLICAS: Final = Need(FORMAT_WITH_REPLICAS, "read replicas")
-_POLICIES: Final = Need(FORMAT_WITH_POLICIES, "policies")
-_TOKENS: Final = Need(FORMAT_WITH_CREDENTIALS, "service tokens")
-_ISSUERS: Final = Need(FORMAT_WITH_CREDENTIALS, "trusted issuers")
+BASELINE: Final = Need(8, "writes")
+"""The format that code outside the state machine assumes. An older cluster raises itself to it."""
 
-SINCE_FORMAT: Final[dict[Kind, Need]] = {
-    Kind.POLICY_SET: _POLICIES,
-    Kind.POLICY_DELETE: _POLICIES,
-    Kind.TOKEN_ADD: _TOKENS,
-    Kind.TOKEN_REVOKE: _TOKENS,
-    Kind.TOKEN_ROTATE: Need(FORMAT_WITH_ROTATION, "token rotation"),
-    Kind.ISSUER_SET: _ISSUERS,
-    Kind.ISSUER_DELETE: _ISSUERS,
-    Kind.REWIND_TIME: Need(FORMAT_WITH_REWINDS, "the repair of revision times"),
-}
-"""The command kinds that were added after the first release."""
+BEFORE_BASELINE: Final = frozenset(
+    {
+        Kind.CLUSTER_VERSION,
+        Kind.PUBLISH_MEMBER,
+        Kind.ALARM,
+        Kind.COMPACT,
+        Kind.LEASE_EXPIRE,
+        Kind.LEASE_CHECKPOINT,
+        Kind.AUTH_TOKEN,
+    }
+)
+"""The kinds that do not wait for ``BASELINE``. Every format has them, and a member needs them to
+start, to protect its disk, to time leases, and to let readers log in."""
 
-
-def need_of_envelope(auth_revision: int, metadata: WriteMetadata) -> Need:
-    """Return what a command's identity and metadata need. A Git commit alone is optional."""
-    if metadata.hints:
-        return Need(FORMAT_WITH_HINTS, "the types and order of documents")
-    if auth_revision < SYSTEM_AUTH_REVISION:
-        return Need(FORMAT_WITH_POLICIES, "rollouts")
-    if metadata.message:
-        return Need(FORMAT_WITH_POLICIES, "a message on a write")
-    if metadata.policy_revision:
-        return _POLICIES
-    return _ANY_FORMAT if metadata.commit else NO_NEED
+SINCE_FORMAT: Final[dict[Kind, Need]] = {}
+"""The command kinds that need a later format than ``BASELINE``."""
 
 
 def encode_body(kind: Kind, body: Body) -> tuple[msgspec.Raw, Need]:

@@ -2,10 +2,14 @@
 
 from collections.abc import Sequence
 
-from kvstore.health.cluster_checks import differing_builds, state_formats
+from kvstore.health.cluster_checks import (
+    OLDEST_VERSIONS,
+    differing_builds,
+    skipped_release_advice,
+    state_formats,
+)
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import member_fault, member_problem
-from kvstore.types.batch import FORMAT_WITH_HINTS
 from kvstore.util.version_order import version_order
 
 
@@ -13,18 +17,14 @@ def other_programs(current_format: int, newest_format: int) -> list[str]:
     """Return the programs to upgrade besides the members, which cannot see their versions."""
     programs = []
     # Until a member is upgraded, none of them reports the newer format.
-    if current_format < max(newest_format, FORMAT_WITH_HINTS):
+    if current_format < max(newest_format, *OLDEST_VERSIONS):
         programs.append(
             "every host that runs 'kvstore backup' or 'kvstore snapshot': older versions cannot "
             "verify or restore backups in the new state format, and 'kvstore backup' fails"
         )
-    if current_format < FORMAT_WITH_HINTS:
-        programs.append(
-            "pipelines that run 'kvstore apply' or 'kvstore export': version 0.4.0 writes marker "
-            "keys, and exports values without their types"
-        )
     programs.append(
-        "gateways, agents and services: older versions keep working, but lack the new features"
+        "gateways, agents and services: those of the previous release keep working, but "
+        "lack the new features"
     )
     return programs
 
@@ -65,6 +65,8 @@ def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
             f"rolling back, the next member is {_next_member(members, versions[-1]).display_name}"
         )
     target = max(own_version, versions[-1], key=version_order)
+    if advice := skipped_release_advice(versions[0], target):
+        return advice
     if versions != [target]:
         step = _install_step(members, target)
         # A finished rollback looks like an upgrade that has not begun.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
@@ -53,7 +53,7 @@ NO_MEMBER = -1
 UPGRADED_FROM = 4
 """The oldest state format with policies. An upgrade from it passes all later rules."""
 UPGRADE_EVERY = 7
-"""One seed in this many starts at the previous state format."""
+"""One seed in this many starts at ``UPGRADED_FROM``."""
 ENCRYPT_EVERY = 5
 """One seed in this many has encrypted disks, whose keys change at some restarts."""
 UPGRADE_PAUSE_SECONDS_MAX = 5.0
@@ -243,23 +243,23 @@ class World(Site):
         Raises:
             ViolationError: A guarantee was violated.
         """
-        living = self.loop.create_task(self._run_phases())
-        both: list[asyncio.Future[Any]] = [living, self.violated]
-        await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
+        with ExitStack() as old_release:
+            living = self.loop.create_task(self._run_phases(old_release))
+            both: list[asyncio.Future[Any]] = [living, self.violated]
+            await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
         if self.violated.done():
             living.cancel()
             raise self.violated.result()
         await living
 
-    async def _run_phases(self) -> None:
+    async def _run_phases(self, old_release: ExitStack) -> None:
         for host in self.cluster.hosts:
             self.situation_observer.follow_disk(host)
         is_upgraded = self.seed % UPGRADE_EVERY == UPGRADE_EVERY - 1
+        if is_upgraded:
+            old_release.enter_context(created_at(UPGRADED_FROM))
         async with asyncio.timeout(READY_SECONDS_MAX):
-            with created_at(UPGRADED_FROM if is_upgraded else FORMAT):
-                await self.cluster.start()
-                if is_upgraded:
-                    await self.cluster.wait(lambda: 0 not in formats(self.cluster))
+            await self.cluster.start()
             for _ in range(random.Random(f"replicas {self.seed}").choice(self.profile.replicas)):
                 host = self.cluster.new_host()
                 self.replicas.add(host)
@@ -267,8 +267,9 @@ class World(Site):
         self.working = True
         clients = self._start_workloads()
         if is_upgraded:
-            clients.append(self.loop.create_task(self._finalize_upgrade(), name="upgrade"))
+            clients.append(self.loop.create_task(self._upgrade(old_release), name="upgrade"))
         await self._work()
+        old_release.close()
         await self._recover()
         self.working = False
         if clients:
@@ -278,10 +279,12 @@ class World(Site):
             client.result()
         await self._check()
 
-    async def _finalize_upgrade(self) -> None:
-        """Try to raise the state format at random moments, amid the workloads and faults."""
+    async def _upgrade(self, old_release: ExitStack) -> None:
+        """Amid the workloads and faults, let the cluster raise itself, and then finalize."""
         rng = random.Random(f"upgrade {self.seed}")
         client = Client(self, rng)
+        await asyncio.sleep(rng.uniform(0, self.profile.seconds / 2))
+        old_release.close()
         while self.working and FORMAT not in formats(self.cluster):
             await asyncio.sleep(rng.uniform(0, UPGRADE_PAUSE_SECONDS_MAX))
             await client.call(UpgradeRequest(finalize=True))

@@ -2,28 +2,48 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Any
 from unittest import mock
 
 import msgspec
 
 from kvstore.member.node.membership import cluster_version
+from kvstore.member.node.replication import proposals
+from kvstore.store.command_formats import BASELINE, Need
 from tests.support.cluster import Cluster, Scenario
 from tests.support.host import Host
 from tests.support.scenario import run_scenario
 
 
-def created_at(state_format: int) -> AbstractContextManager[object]:
+@contextmanager
+def baseline_at(state_format: int) -> Iterator[None]:
+    """Make all members accept writes at an earlier format, so that only finalizing raises it."""
+    baseline = min(BASELINE, Need(state_format, BASELINE.feature))
+    with (
+        mock.patch.object(cluster_version, "BASELINE", baseline),
+        mock.patch.object(proposals, "BASELINE", baseline),
+    ):
+        yield
+
+
+@contextmanager
+def created_at(state_format: int) -> Iterator[None]:
     """Make all members support only an earlier format, which a new cluster then starts at."""
-    return mock.patch.object(cluster_version, "FORMAT", state_format)
+    with baseline_at(state_format), mock.patch.object(cluster_version, "FORMAT", state_format):
+        yield
 
 
-def run_upgraded(scenario: Scenario, state_format: int, **settings: Any) -> None:
-    """Create a cluster at an earlier format, upgrade all members, and run a scenario."""
+def run_upgraded(
+    scenario: Scenario, state_format: int, before: Scenario | None = None, **settings: Any
+) -> None:
+    """Create a cluster at an earlier format, run ``before``, upgrade it, and run a scenario."""
 
     async def upgrade(cluster: Cluster) -> None:
         await cluster.wait(lambda: formats(cluster) == {state_format})
+        if before is not None:
+            await before(cluster)
         earlier.close()
         await scenario(cluster)
 

@@ -61,7 +61,6 @@ from kvstore.member.node.transport.peers import Peers
 from kvstore.shared.http.intake import Intake
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.store.apply import StateMachine
-from kvstore.store.command_formats import Need
 from kvstore.store.watch.hub import WatchHub
 from kvstore.util.time_slicing import ClockBudget, RoundRobin
 from raft.node import RaftNode
@@ -80,7 +79,6 @@ class Replication:
 
     Args:
         fail: Stops the member after a fatal error, and completes ``failed``.
-        request_format: Asks for the state format that a proposal needs.
     """
 
     def __init__(
@@ -96,7 +94,6 @@ class Replication:
         apply_budget: ClockBudget,
         fail: Callable[[BaseException], None],
         failed: asyncio.Future[BaseException],
-        request_format: Callable[[Need], None],
     ) -> None:
         loop, member_id = asyncio.get_running_loop(), recovery.identity.member_id
         self.wal, self.clock, self.wall_clock, self.fail = recovery.wal, clock, wall_clock, fail
@@ -127,7 +124,6 @@ class Replication:
             first_sequence=rng.getrandbits(SEQUENCE_BITS),
             wall_clock=self.voter_clocks.now,
             state_format=lambda: self.applier.machine.agreed_format,
-            request_format=request_format,
         )
         self.reads = Reads(
             is_current=raft.is_current,

@@ -37,7 +37,6 @@ from kvstore.member.node.transport.framing import UNSENT_BYTES_MAX
 from kvstore.member.node.transport.interfaces import Network
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.store.apply import StateMachine
-from kvstore.store.command_formats import Need
 from kvstore.store.watch.hub import WatchHub
 from kvstore.store.watch.limits import WatchLimits
 from kvstore.util.time_slicing import ClockBudget, RoundRobin
@@ -154,7 +153,6 @@ class Node:
             apply_budget=apply_budget,
             fail=self.fail,
             failed=self.failed,
-            request_format=self._request_format,
         )
         # Shortcuts to the components on the path of every request.
         self.view, self.driver, self.applier = core.view, core.driver, core.applier
@@ -197,9 +195,6 @@ class Node:
     def credential_time(self) -> float:
         """Return the Unix time by which credentials are issued and expire."""
         return self.replication.voter_clocks.for_credentials()
-
-    def _request_format(self, need: Need) -> None:
-        self.coordination.version_negotiator.request_format(need)
 
     def _on_replaced(self, before: StateMachine, machine: StateMachine) -> None:
         self.storage.rebuild.installed()

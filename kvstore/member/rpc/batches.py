@@ -42,12 +42,11 @@ def _single_key(operation: t.RequestOp) -> bytes:
     return b"" if ranged is None or ranged.range_end else ranged.key
 
 
-def checked_hints(hints: Iterable[t.KeyHint], txn: t.TxnRequest, state_format: int) -> Hints:
+def checked_hints(hints: Iterable[t.KeyHint], txn: t.TxnRequest) -> Hints:
     """Return the hints that the command for a transaction carries.
 
     Raises:
-        KvError: A hint is invalid, or needs a newer state format. The format is not raised, because
-            storing a file must not make an upgrade permanent.
+        KvError: A hint is invalid.
     """
     puts = {op.request_put.key for op in (*txn.success, *txn.failure) if op.request_put}
     by_key: dict[bytes, str] = {}
@@ -59,12 +58,4 @@ def checked_hints(hints: Iterable[t.KeyHint], txn: t.TxnRequest, state_format: i
             problem = "a key can have only one hint in a transaction"
         if problem:
             raise KvError(Code.INVALID_ARGUMENT, f"kvstore: {key_text(each.key)}: {problem}")
-    if state_format >= t.FORMAT_WITH_HINTS:
-        return tuple(by_key.items())
-    if any(by_key.values()):
-        raise KvError(
-            Code.FAILED_PRECONDITION,
-            f"kvstore: storing types and order needs state format {t.FORMAT_WITH_HINTS}; upgrade "
-            "all members, and run 'kvstore upgrade finalize'",
-        )
-    return ()
+    return tuple(by_key.items())

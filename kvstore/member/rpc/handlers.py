@@ -114,7 +114,6 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     access = SystemAccess(
         backend,
         node.coordination.leases,
-        node.coordination.version_negotiator,
         layer_cache_bytes(node.memory_limit),
     )
     documents = Documents(access, checker, tasks)

@@ -214,20 +214,10 @@ class KvHandlers:
         self, request: t.BatchRequest, caller: CallContext, reply: Reply[t.TxnResponse]
     ) -> None:
         """Run a transaction that may be as large as a document, and set the hints of its keys."""
-        here = partial(self._batch_here, request, caller, reply)
-        if request.hints and self._applier.machine.state_format < t.FORMAT_WITH_HINTS:
-            # The format may just have been raised.
-            self._backend.read(caller, reply, here)
-        else:
-            here()
-
-    def _batch_here(
-        self, request: t.BatchRequest, caller: CallContext, reply: Reply[t.TxnResponse]
-    ) -> None:
         txn = t.TxnRequest(request.compare, request.success, request.failure)
         try:
             ops_max = operations_max(txn, self._config.max_txn_ops)
-            hints = checked_hints(request.hints, txn, self._applier.machine.state_format)
+            hints = checked_hints(request.hints, txn)
         except KvError as error:
             reply(error)
             return

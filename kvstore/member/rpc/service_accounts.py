@@ -14,11 +14,8 @@ from kvstore.member.rpc.credentials.tokens import is_token
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.service_accounts import check_token
 from kvstore.store.auth.store import AuthStore
-from kvstore.store.command_formats import FORMAT_WITH_CREDENTIALS
-from kvstore.store.commands import Body, Kind, ServiceToken, TokenRotation
+from kvstore.store.commands import Kind, ServiceToken, TokenRotation
 
-FORMAT_WITH_CREATORS: Final = 5
-"""The state format of 0.3.0, from which tokens record their creators."""
 TTL_SECONDS_MAX: Final = 100 * 365 * 86_400
 
 
@@ -44,9 +41,7 @@ class CredentialHandlers:
             expires_at = request.ttl and math.ceil(now) + request.ttl
             roles = sorted(set(request.roles))
             token = ServiceToken(request.name, digest, roles, int(now), expires_at)
-            machine = self._backend.machine
-            if machine.state_format >= FORMAT_WITH_CREATORS:
-                token.creator = machine.auth.services.person_of(identity.user)
+            token.creator = self._backend.machine.auth.services.person_of(identity.user)
             try:
                 _check_ttl(request.ttl)
                 if is_token(request.name):
@@ -71,9 +66,6 @@ class CredentialHandlers:
             services = self._backend.machine.auth.services
             try:
                 _check_rotation(request)
-                if request.name not in services.tokens:
-                    # Proposing it would raise the state format for nothing.
-                    raise ErrorKind.TOKEN_NOT_FOUND.error()
             except KvError as error:
                 reply(error)
                 return
@@ -137,7 +129,7 @@ class CredentialHandlers:
             # Proposing it would write a valid secret to every member's log.
             self._backend.admit(request, caller, reply, lambda _: reply(_secret_as_name()))
         else:
-            self._remove(Kind.TOKEN_REVOKE, request, caller, reply, ErrorKind.TOKEN_NOT_FOUND)
+            self._auth.change_users(Kind.TOKEN_REVOKE, request, caller, reply)
 
     def issuer_set(
         self, request: t.IssuerSetRequest, caller: CallContext, reply: Reply[t.IssuerSetResponse]
@@ -189,26 +181,7 @@ class CredentialHandlers:
         reply: Reply[t.IssuerDeleteResponse],
     ) -> None:
         """Stop trusting an issuer, which ends the streams of its JWTs."""
-        self._remove(Kind.ISSUER_DELETE, request, caller, reply, ErrorKind.ISSUER_NOT_FOUND)
-
-    def _remove(
-        self, kind: Kind, request: Body, caller: CallContext, reply: Reply[Any], missing: ErrorKind
-    ) -> None:
-        """Remove a credential. The state of 0.1.0 has none, so its format is not raised."""
-
-        def is_supported() -> bool:
-            return self._backend.machine.state_format >= FORMAT_WITH_CREDENTIALS
-
-        def caught_up() -> None:
-            if is_supported():
-                self._auth.change_users(kind, request, caller, reply)
-            else:
-                self._backend.admit(request, caller, reply, lambda _: reply(missing.error()))
-
-        if is_supported():
-            caught_up()
-        else:
-            self._backend.read(caller, reply, caught_up)
+        self._auth.change_users(Kind.ISSUER_DELETE, request, caller, reply)
 
 
 def _with_secret(secret: str, reply: Reply[Any]) -> Reply[Any]:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.lease_manager import LeaseManager
-from kvstore.member.node.membership.cluster_version import Support, VersionNegotiator
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
@@ -19,7 +18,6 @@ from kvstore.member.rpc.stored_layers import StoredLayers
 from kvstore.shared.http.intake import OVERLOAD_SECONDS
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import SYSTEM, Identity
-from kvstore.store.command_formats import FORMAT_WITH_POLICIES
 from kvstore.store.commands import (
     EXEMPT,
     NO_METADATA,
@@ -47,13 +45,11 @@ class SystemAccess:
         self,
         backend: Backend,
         leases: LeaseManager,
-        versions: VersionNegotiator,
         layer_cache_bytes: int,
     ) -> None:
         self.backend = backend
         self.layers = StoredLayers(layer_cache_bytes)
         self.leases = leases
-        self._versions = versions
 
     @property
     def store(self) -> Store:
@@ -90,16 +86,6 @@ class SystemAccess:
     async def catch_up(self, caller: CallContext = ANONYMOUS_CALLER) -> None:
         """Wait until this member has applied all acknowledged writes."""
         await self.outcome(lambda reply: self.backend.read(caller, reply, partial(reply, None)))
-
-    async def require_support(self) -> None:
-        """Raise UPGRADE_REQUIRED unless every member supports reports and rollouts.
-
-        Instances cannot report through a 0.1.0 member, so a list of them would be incomplete.
-        """
-        if self.backend.machine.state_format < FORMAT_WITH_POLICIES:
-            support: Support = await self.outcome(self._versions.survey)
-            if obstacles := support.obstacles(FORMAT_WITH_POLICIES):
-                raise ErrorKind.UPGRADE_REQUIRED.detailed(", ".join(obstacles))
 
     async def sliced(self, work: Callable[[Budget], Sliced[T]]) -> T:
         """Run long work without stalling the member."""
@@ -144,7 +130,6 @@ class SystemAccess:
         ``observe`` receives the response or the error, even if the waiting task is canceled.
         """
         backend = self.backend
-        # A member's own commands are always exempt, so reports fit every state format.
         metadata = NO_METADATA if identity is SYSTEM else _EXEMPT
 
         def begin(reply: Reply[Any]) -> None:

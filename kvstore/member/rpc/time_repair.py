@@ -9,13 +9,12 @@ import logging
 from typing import Final
 
 from kvstore import types as t
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, KvError
 from kvstore.member.node.formatting import duration
 from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.replication.voter_clocks import VoterClocks
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
-from kvstore.store.command_formats import FORMAT_WITH_REWINDS
 from kvstore.store.commands import Kind, RewindTime
 
 log = logging.getLogger("kvstore.server")
@@ -59,8 +58,6 @@ class TimeHandlers:
                     "make retained history expire early; correct the clocks first"
                 )
                 reply(KvError(Code.FAILED_PRECONDITION, message))
-            elif backend.machine.state_format < FORMAT_WITH_REWINDS:
-                reply(ErrorKind.UPGRADE_REQUIRED.detailed("run 'kvstore upgrade finalize' first"))
             elif request.dry_run:
                 reply(t.RepairTimesResponse(backend.header(), now, ahead))
             else:

@@ -286,12 +286,10 @@ def _end_bake(state: State, rollout: t.Rollout, doubts: list[Finding]) -> list[E
 
 def _is_check_due_between_restarts(state: State, observation: Observation, now: float) -> bool:
     """Return whether one more canary has restarted, while others still take their turns."""
-    rollout, running = observation.rollout, len(running_canaries(observation))
-    # A command of version 0.3.0 would pass the restarting canaries to its check too.
-    is_able = state.has_check and (rollout.checks_restarts or not rollout.by_leader)
+    running = len(running_canaries(observation))
     is_restarting = any(e.report.turn and not e.is_confirmed for e in state.canaries.values())
     is_due = running > state.checked_canaries or (running > 0 and now >= state.check_due_at)
-    return is_able and is_restarting and is_due
+    return state.has_check and is_restarting and is_due
 
 
 def _start_check(state: State, observation: Observation, now: float) -> list[Effect]:

@@ -31,5 +31,5 @@ def check_markers(store: Store, skipped: list[str]) -> Iterator[Problem]:
         title=f"Some files have type markers, such as {escape_bytes(example)}",
         advice=advice,
         command="kvstore apply --force --prefix PREFIX FILE",
-        runbook="docs/reference/versions.md#from-040-to-050",
+        runbook="docs/reference/documents.md#type-markers",
     )

@@ -1,4 +1,4 @@
-"""Rollouts that real gateways judge, also together with processes of earlier versions."""
+"""Rollouts that real gateways judge, also together with processes of the previous release."""
 
 from __future__ import annotations
 
@@ -14,14 +14,12 @@ from pathlib import Path
 
 import pytest
 
-import kvstore.types as t
 from kvstore import connect
-from kvstore.client import Client
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import kvstore
-from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import wait_for
-from tests.e2e.versions import source_of
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -47,11 +45,11 @@ def free_address() -> str:
 
 
 class Fleet:
-    """Processes of this version or of an earlier commit."""
+    """Processes of this version or of the previous release."""
 
-    def __init__(self, url: str, directory: Path, stack: contextlib.ExitStack, commit: str) -> None:
+    def __init__(self, url: str, directory: Path, stack: contextlib.ExitStack) -> None:
         self.url, self._directory, self._stack = url, directory, stack
-        self._former = source_of(commit, directory / "former")
+        self._former = source_of(PREVIOUS_RELEASE, directory / "former")
 
     def start(self, *arguments: str, is_old: bool = False) -> subprocess.Popen[str]:
         source = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(self._former)} if is_old else {}
@@ -115,14 +113,12 @@ class Fleet:
 
 
 @pytest.fixture
-def fleet(
-    new_cluster: ClusterMaker, tmp_path: Path, request: pytest.FixtureRequest
-) -> Iterator[Fleet]:
+def fleet(new_cluster: ClusterMaker, tmp_path: Path) -> Iterator[Fleet]:
     url = new_cluster(size=1, flags=["--bcrypt-cost=4"]).members[0].client_url
     with contextlib.ExitStack() as stack:
         with connect(url) as db:
             db.put("shop/mode", "good")
-        yield Fleet(url, tmp_path, stack, getattr(request, "param", "55abdc3f"))
+        yield Fleet(url, tmp_path, stack)
 
 
 def test_failing_requests_roll_back_unless_health_is_ignored(fleet: Fleet) -> None:
@@ -153,17 +149,7 @@ def test_program_that_reads_a_rendered_file_is_judged(fleet: Fleet, tmp_path: Pa
     assert " on stable instances" in fleet.roll_out("bad", "--bake", "60s")
 
 
-@pytest.mark.parametrize("fleet", ["9e9facf2"], indirect=True)
-@pytest.mark.parametrize("old", ["gateway", "command"])
-def test_failing_requests_roll_back_with_0_4_0(fleet: Fleet, old: str) -> None:
-    fleet.gateway(is_old=old == "gateway")
-    fleet.serve("shop-1", is_old=True)
-    fleet.serve("shop-2", is_old=True)
-    assert " requests failed, " in fleet.roll_out("bad", "--bake", "60s", is_old=old == "command")
-
-
-@pytest.mark.parametrize("fleet", ["a65fbefd"], indirect=True)
-def test_instances_gateways_and_commands_of_0_5_0_keep_working(fleet: Fleet) -> None:
+def test_instances_gateways_and_commands_of_the_previous_release_keep_working(fleet: Fleet) -> None:
     fleet.gateway(is_old=True)
     fleet.serve("shop-1", is_old=True)
     fleet.serve("shop-2")
@@ -171,59 +157,3 @@ def test_instances_gateways_and_commands_of_0_5_0_keep_working(fleet: Fleet) -> 
     assert re.search(r"in total: shop: \d+ of \d+ requests failed on canaries", output), output
     assert "was committed" in fleet.output("rollout", "list", "shop/", is_old=True)
     assert " on stable instances" in fleet.roll_out("bad", "--bake", "60s", is_old=True)
-
-
-def test_instances_gateways_and_commands_of_0_3_0_keep_working(fleet: Fleet) -> None:
-    fleet.gateway(is_old=True)
-    fleet.serve("old", is_old=True)
-    fleet.serve("new")
-    output = fleet.roll_out("second", "--bake", "0s", "--steps", "100%")
-    assert "was committed" in output
-    assert "old (no registration is known)" in output
-    assert "new (gateways or members need an upgrade)" in output
-    assert "was committed" in fleet.roll_out("third", "--bake", "0s", is_old=True)
-    assert fleet.output("rollout", "status", "shop/", is_old=True).count("applied revision") == 2
-
-
-def test_approvals_and_history_work_with_0_3_0(fleet: Fleet) -> None:
-    def run(user: str, command: str, *, is_old: bool = True) -> str:
-        process = fleet.start(f"--user={user}:{user}-secret", *command.split(), is_old=is_old)
-        output = process.communicate(timeout=WAIT_SECONDS)[0]
-        assert process.returncode == 0, output
-        return output
-
-    def wait_status(text: str) -> None:
-        wait(text, lambda: text in fleet.query("--user=bob:bob-secret", "rollout", "status"))
-        assert text in run("bob", "rollout status")
-
-    with Client([fleet.url]) as client:
-        add_users(
-            client, *((name, t.PermissionType.READWRITE, b"shop/") for name in ("ann", "bob"))
-        )
-    fleet.start(
-        *[
-            "--user=ann:ann-secret",
-            "run",
-            "--prefix",
-            "shop/",
-            "--min-uptime",
-            "0s",
-            "sleep",
-            "600",
-        ],
-        is_old=True,
-    )
-    run("root", "policy set shop/ --require-approval --min-bake 1s", is_old=False)
-    wait_status("applied")
-
-    run("ann", "put shop/mode declined --detach", is_old=False)
-    assert "was aborted" in run("bob", "rollout abort")
-    source = f"{fleet.folder('approved')} --prefix shop/ --check true"
-    author = fleet.start(
-        "--user=ann:ann-secret", "rollout", *source.split(), "--bake=1s", is_old=True
-    )
-    wait_status("awaiting")
-    run("bob", "rollout approve --yes")
-    assert "was committed" in author.communicate(timeout=WAIT_SECONDS)[0]
-    committed, declined, _ = run("bob", "rollout list", is_old=False).split("\n\n")
-    assert ("approved by: bob" in committed, "was aborted by bob" in declined) == (True, True)

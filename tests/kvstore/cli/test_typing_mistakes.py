@@ -11,7 +11,7 @@ from kvstore.cli.keys import kv
 from kvstore.testing import MemoryServer
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import COMMANDS
-from tests.support.upgrades import created_at
+from tests.support.upgrades import baseline_at, created_at
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -143,6 +143,7 @@ def test_ending_the_rollback_asks_at_a_terminal_and_warns_in_a_script(run, monke
         raise click.Abort
 
     with contextlib.ExitStack() as stack:
+        stack.enter_context(baseline_at(3))
         with created_at(3):
             store = stack.enter_context(stack.enter_context(MemoryServer()).connect())
             store.put("k", "0")

@@ -25,7 +25,6 @@ from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.rollout_fleet import Fleet, ScriptedCheck, running
 from tests.support.scenario import scenario
-from tests.support.upgrades import formats, run_upgraded
 
 Action, State = t.RolloutAction, t.RolloutState
 RULE = t.PolicySetRequest(t.Policy(b"shop/", require_rollout=True))
@@ -68,7 +67,7 @@ async def test_rule_leaves_steps_and_commit_to_the_leader(cluster: Cluster) -> N
         await host.call("policy_set", RULE)
         earlier = await update(host, Action.COMMIT)
         assert (earlier.state, "now requires" in earlier.reason) == (State.ABORTED, True)
-        with pytest.raises(KvError, match="upgrade the kvstore command"):
+        with pytest.raises(KvError, match="requires that the leader drives"):
             await start(host, planned(host, {b"shop/rps": b"2"}))
         with pytest.raises(KvError, match="requires canaries"):
             await detach(host, b"2", steps=["none"])
@@ -183,17 +182,3 @@ async def test_leader_needs_instances_and_has_a_limit(cluster: Cluster) -> None:
             await detach(host, b"2", bake_ms=60_000)
             with pytest.raises(KvError, match="already has 1 rollouts"):
                 await start(host, planned(host, {b"a/b": b""}, b"a/", by_leader=True))
-
-
-def test_leader_drives_only_after_the_upgrade_is_finalized() -> None:
-    async def check(cluster: Cluster) -> None:
-        host = await cluster.wait_leader()
-        with pytest.raises(KvError, match="kvstore upgrade finalize"):
-            await detach(host, b"2", steps=["none"])
-        await start(host, planned(host, {b"shop/rps": b"2"}))
-        with pytest.raises(KvError, match="kvstore upgrade finalize"):
-            await update(host, Action.RESUME)
-        assert (await update(host, Action.COMMIT)).state is State.COMMITTED
-        assert formats(cluster) == {4}
-
-    run_upgraded(check, 4, size=1)

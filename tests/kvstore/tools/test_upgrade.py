@@ -1,16 +1,14 @@
 """The advice of ``kvstore upgrade status``."""
 
 import itertools
-import re
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kvstore.health.cluster_checks import OLDEST_VERSIONS
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import LAG_ENTRIES_MAX
 from kvstore.tools.upgrade import next_step, other_programs, stop_obstacle
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
 NEW = {"version": "0.10.0", "newest_format": 7}
 DOWN = {"reachable": False}
@@ -68,7 +66,8 @@ def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
         (({}, DOWN, {}), "wait, because n2 does not respond"),
         (({}, NEW, {}), "install 0.10.0 on n3,"),
         (({}, NEW, NEW), "install 0.10.0 on n1,"),
-        (({}, {"version": "1.0.0"}, {}), "install 1.0.0 on n3,"),
+        (({}, {"version": "0.11.0"}, {}), "install 0.11.0 on n3,"),
+        (({}, {"version": "9.0.0"}, {}), "stop all members and start 9.0.0, or upgrade them to"),
         (({}, NEW, NEW | {"not_linked": ("n2",)}), "wait, because n1 cannot be stopped"),
         (({}, {"startup_errors": ("no key",)}, {}), "n2, which would not restart: no key"),
         (({},), "briefly unavailable"),
@@ -98,10 +97,10 @@ def test_next_step_follows_the_direction_of_the_restarts(changes, step):
     assert next_step(cluster(*changes), "0.10.0").startswith(step)
 
 
-def test_versions_page_names_the_same_oldest_version_for_each_format():
-    page = (Path(__file__).parents[3] / "docs/reference/versions.md").read_text()
-    rows = re.findall(r"^\| (\d+) \|.*\| (.+) \|$", page, re.MULTILINE)
-    assert {int(number): version for number, version in rows} == OLDEST_VERSIONS
+def test_only_the_previous_release_is_upgraded_one_member_at_a_time():
+    previous = {"version": PREVIOUS_VERSION}
+    assert next_step(cluster(previous, previous, previous), KVSTORE_VERSION).startswith("install")
+    assert "cannot run beside 0.9.0" in next_step(cluster(previous, {}, previous), KVSTORE_VERSION)
 
 
 def test_finished_rollback_is_not_mistaken_for_an_upgrade():
@@ -112,15 +111,12 @@ def test_finished_rollback_is_not_mistaken_for_an_upgrade():
 @pytest.mark.parametrize(
     ("current", "newest", "programs"),
     [
-        (6, 6, ["every host", "pipelines", "gateways"]),
-        (6, 7, ["every host", "pipelines", "gateways"]),
-        (7, 7, ["gateways"]),
-        (7, 8, ["every host", "gateways"]),
+        (7, 7, ["every host", "gateways"]),
+        (8, 8, ["gateways"]),
+        (8, 9, ["every host", "gateways"]),
     ],
 )
-def test_only_a_new_state_format_requires_upgrading_backups_and_pipelines(
-    current, newest, programs
-):
+def test_only_a_new_state_format_requires_upgrading_backups(current, newest, programs):
     advice = other_programs(current, newest)
     assert len(advice) == len(programs)
     assert all(map(str.startswith, advice, programs))

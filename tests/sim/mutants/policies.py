@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from kvstore.store.apply import attribution, hints, policies, snapshot_sections
+from kvstore.store.apply.snapshot_format import FORMAT
+from kvstore.store.apply.snapshot_loader import SnapshotLoader
 from kvstore.store.commands import Command, Kind
 from kvstore.store.mvcc.restore import Restoration
 from kvstore.store.mvcc.retained import PastVersion, RetainedHistory
@@ -76,8 +78,16 @@ def deletion_has_no_author(original: Original, state: Any, command: Command) -> 
 
 @mutant("author", attribution.author_of, "auth")
 def authors_do_not_wait_for_the_format(original: Original, state: Any, command: Command) -> Any:
-    """Users are recorded before the upgrade is finalized, unlike on the previous release."""
+    """Users are recorded before the format is raised, unlike on an older release."""
     return original(state, command) or (attribution._author(command.user) if command.user else None)
+
+
+@mutant("equality", SnapshotLoader.finish, "auth")
+def format_is_raised_on_open(original: Original, loader: SnapshotLoader) -> Sliced[Any]:
+    """An old snapshot gets the newest format, so members switch rules at different entries."""
+    machine = yield from original(loader)
+    machine.state_format = FORMAT
+    return machine
 
 
 @mutant("author", Restoration._attribute, "auth")

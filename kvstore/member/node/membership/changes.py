@@ -19,7 +19,6 @@ from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.apply.members import MemberList
 from kvstore.store.auth.identity import ANONYMOUS, Identity
-from kvstore.store.command_formats import REPLICAS
 from kvstore.store.commands import Kind, MembershipAction, MembershipChange
 from kvstore.types import Member, MemberListResponse
 from kvstore.util.cycles import copy_of
@@ -31,8 +30,6 @@ RESPONSE_MARGIN_SECONDS = 0.25
 
 The caller then receives "unhealthy cluster", which is safe to retry, instead of timing out.
 """
-FORMAT_WAIT_SECONDS = 3.0
-"""How long a replica's addition waits for the state format that it needs."""
 CHANGES_MAX = 64
 """The limit on pending changes, and on pending checks; further ones get a retryable error."""
 
@@ -155,24 +152,7 @@ class MembershipChanges:
         self._last_request = number = self._last_request + 1
         check_deadline = deadline - min(RESPONSE_MARGIN_SECONDS, (deadline - self._view.now()) / 2)
         self._changes[number] = _PendingChange(request, reply, check_deadline, deadline, identity)
-        if request.action is MembershipAction.ADD_REPLICA:
-            halfway = (self._view.now() + check_deadline) / 2
-            self._await_format(number, min(halfway, self._view.now() + FORMAT_WAIT_SECONDS))
-        else:
-            self._attempt(number)
-
-    def _await_format(self, number: int, until: float) -> None:
-        """Attempt a change once all members support replicas; 0.1.0 could not decode it."""
-        view = self._view
-        if number not in self._changes:
-            return
-        if view.machine.state_format >= REPLICAS.state_format:
-            self._attempt(number)
-        elif view.now() >= until:
-            self._settle(number, ErrorKind.UPGRADE_REQUIRED.error())
-        else:
-            self._proposals.request_format(REPLICAS)
-            view.loop.call_later(RETRY_SECONDS, self._await_format, number, until)
+        self._attempt(number)
 
     def _attempt(self, number: int) -> None:
         pending = self._changes.get(number)

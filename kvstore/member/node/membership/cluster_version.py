@@ -1,8 +1,12 @@
 """Negotiates the cluster version and the state format.
 
 A new cluster starts at the newest format. An existing one keeps its format, so that an upgrade can
-be rolled back, until an administrator finalizes the upgrade or uses a feature that needs a newer
-one. The format is raised only after every member has confirmed that it supports it.
+be rolled back, until an administrator finalizes the upgrade. That needs every member to confirm
+that it supports the new format.
+
+A cluster below ``BASELINE`` raises itself to it, and ``Proposals`` holds writes back until then.
+The raise is a log entry, never a migration at startup: the format selects the rules of the state
+machine, and members resume from different snapshots, so they must all switch at the same index.
 """
 
 import logging
@@ -18,7 +22,7 @@ from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import PeerResponses, Peers
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES
-from kvstore.store.command_formats import Need
+from kvstore.store.command_formats import BASELINE
 from kvstore.store.commands import ClusterVersion, Kind
 from kvstore.version import CLUSTER_VERSION
 from raft.effects import RoleChange
@@ -32,10 +36,10 @@ QUERY_SECONDS: Final = 2.0
 """How long a member may take to reconnect, and then to report the format that it supports."""
 LINK_POLL_SECONDS: Final = 0.05
 RETRY_SECONDS: Final = 0.5
-"""The pause between attempts to raise the format for a waiting command."""
+"""The pause between attempts to raise the format to ``BASELINE``."""
 
 _READS: Final = "state.reads"
-"""The peer call that returns a member's newest format. Early builds of 0.1.0 lack it."""
+"""The peer call that returns a member's newest format."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode
@@ -58,7 +62,7 @@ class Support(NamedTuple):
 
 
 class VersionNegotiator:
-    """Proposes the cluster version on the leader, and raises the state format on request."""
+    """Proposes the cluster version on the leader, and raises the state format."""
 
     def __init__(
         self, view: NodeStatus, peers: Peers, proposals: InternalProposals, reads: Reads
@@ -71,6 +75,7 @@ class VersionNegotiator:
         self._is_raising = False
         self._next_attempt = 0.0
         self._logged_format = 0
+        self._logged_obstacles: list[str] = []
         peers.serve(_READS, lambda _, reply: reply(_encode(FORMAT)))
         view.on_tick(self._tick)
         view.on_role(self._on_role)
@@ -78,12 +83,13 @@ class VersionNegotiator:
     def _tick(self, _: float) -> None:
         self._settle()
         current = self._view.machine.agreed_format
+        if 0 < current < BASELINE.state_format:
+            self._reach_baseline()
         if current != self._logged_format:
             self._logged_format = current
             hint = f"; 'kvstore upgrade finalize' raises it to {FORMAT}, which cannot be undone"
-            log.info(
-                "the cluster uses state format %d%s", current, hint if current < FORMAT else ""
-            )
+            can_finalize = BASELINE.state_format <= current < FORMAT
+            log.info("the cluster uses state format %d%s", current, hint if can_finalize else "")
 
     # --- the cluster version, on the leader -------------------------------------------------------
 
@@ -148,6 +154,7 @@ class VersionNegotiator:
                 if not isinstance(response, KvError):
                     support.formats[view.named(member)] = _decode(response)
                 elif response.code == Code.UNIMPLEMENTED:
+                    # This call was added together with the next format.
                     support.formats[view.named(member)] = FORMAT_WITHOUT_TIMES
                 else:
                     support.silent.append(view.named(member))
@@ -187,20 +194,35 @@ class VersionNegotiator:
             body = ClusterVersion(machine.cluster_version or CLUSTER_VERSION, target)
             self._proposals.submit(Kind.CLUSTER_VERSION, body, done)
 
-    def request_format(self, need: Need) -> None:
-        """Try to raise the format for a feature. The caller repeats this while it waits."""
-        view = self._view
-        # A new cluster is about to get the newest format anyway.
-        if self._is_raising or view.now() < self._next_attempt or not view.machine.agreed_format:
+    def _reach_baseline(self) -> None:
+        """Raise the format to ``BASELINE``, unless a member responds with a lower one.
+
+        Every member tries, because the leader may run the previous release, which does not. A
+        silent member is no obstacle, or one dead member would block all writes.
+        """
+        view, target = self._view, BASELINE.state_format
+        if self._is_raising or view.now() < self._next_attempt:
             return
         self._is_raising = True
 
         def caught_up(error: KvError | None) -> None:
-            if error is not None:
+            if error is None and view.machine.agreed_format < target:
+                self.survey(surveyed)
+            else:
                 done(error)
-                return
-            target, reason = need.state_format, f"for the first use of {need.feature}"
-            self.survey(lambda support: self.raise_format(target, support, reason, done))
+
+        def surveyed(support: Support) -> None:
+            support = support._replace(silent=[])
+            obstacles = support.obstacles(target)
+            if obstacles and obstacles != self._logged_obstacles:
+                log.warning(
+                    "rejecting writes until the cluster can use state format %d: %s; upgrade or "
+                    "stop those members",
+                    target,
+                    ", ".join(obstacles),
+                )
+            self._logged_obstacles = obstacles
+            self.raise_format(target, support, "as this version requires", done)
 
         def done(_: KvError | None) -> None:
             self._is_raising = False

@@ -24,13 +24,7 @@ from kvstore.member.node.sliced_task import deliver
 from kvstore.store import commands
 from kvstore.store.apply import RunOutcome
 from kvstore.store.auth.identity import ANONYMOUS, SYSTEM, Identity
-from kvstore.store.command_formats import (
-    FORMAT_WITH_POLICIES,
-    NO_NEED,
-    Need,
-    encode_body,
-    need_of_envelope,
-)
+from kvstore.store.command_formats import BASELINE, BEFORE_BASELINE, Need, encode_body
 from kvstore.store.commands import NO_METADATA, WriteMetadata
 from kvstore.types import PutRequest
 from raft.errors import RejectReason
@@ -48,7 +42,8 @@ RESEND_TICKS_MAX = 64
 FORMAT_WAIT_TIMEOUTS = 3
 """How long a command waits for the state format that it needs, in election timeouts.
 
-Raising the format takes a few round trips, and a member that is restarting delays it.
+Raising the format takes a few round trips, and a member that is down delays it. This member may
+also not have applied the raise yet.
 """
 
 ENVELOPE_BYTES = 64
@@ -88,10 +83,9 @@ class Pending(msgspec.Struct):
 
 
 class _Deferred(msgspec.Struct):
-    """A command that waits for all members to support a state format."""
+    """A command that waits for the cluster to reach a state format."""
 
     need: Need
-    internal: bool
     size: int
     submit: Callable[[], None]
     reply: Callable[["CommandOutcome | KvError"], None]
@@ -120,9 +114,19 @@ def _too_large_after_resending() -> KvError:
     return error
 
 
-def _upgrade_required() -> KvError:
-    error = ErrorKind.UPGRADE_REQUIRED.error()
-    error.hint = "'kvstore upgrade finalize --dry-run' names the members"
+def _format_error(need: Need) -> KvError:
+    """Return the error for a command that was not proposed, because its format is not in use."""
+    if need.state_format > BASELINE.state_format:
+        return ErrorKind.UPGRADE_REQUIRED.detailed(
+            f"state format {need.state_format} is needed for {need.feature}; once every member is "
+            "upgraded, run 'kvstore upgrade finalize'"
+        )
+    # The raise is automatic, so clients should retry.
+    error = ErrorKind.UNHEALTHY.error()
+    error.hint = (
+        f"this member accepts writes once it has reached state format {need.state_format}; if "
+        "this persists, run 'kvstore upgrade status'"
+    )
     return error
 
 
@@ -134,8 +138,8 @@ class Proposals:
     through when clients saturate the limits.
 
     ``state_format`` returns the cluster's format. A command that needs a later one waits, because a
-    member without that format would stop, or drop part of it. For example, a client's ``put -m`` at
-    format 3 calls ``request_format``, and is proposed once the format is 4.
+    member without that format would stop, or drop part of it. It fails if the format is not raised
+    in time (``membership/cluster_version.py``). Most commands need at least ``BASELINE``.
     """
 
     def __init__(
@@ -150,7 +154,6 @@ class Proposals:
         first_sequence: int,
         wall_clock: Callable[[], float],
         state_format: Callable[[], int],
-        request_format: Callable[[Need], None],
     ) -> None:
         self._member = member
         self._incarnation = incarnation
@@ -158,7 +161,8 @@ class Proposals:
         self._election_ticks = election_ticks
         self._wall_clock = wall_clock
         self._state_format = state_format
-        self.request_format = request_format
+        self._known_format = 0
+        """The last result of ``state_format``. A cluster's format never decreases."""
         self._count_max = count_max
         self._bytes_max = bytes_max
         # Start at a random number, so that a late message about an earlier process's proposal does
@@ -223,28 +227,25 @@ class Proposals:
         if type(body) is PutRequest:
             data: commands.Body | msgspec.Raw = body
             size = ENVELOPE_BYTES + len(body.key) + len(body.value)
-            joins, need = True, NO_NEED
+            joins, need = True, BASELINE
         else:
             joins = commands.may_join(body)
             data, need = encode_body(kind, body)
             size = ENVELOPE_BYTES + len(bytes(data))
-        if metadata is not NO_METADATA or identity.revision < commands.SYSTEM_AUTH_REVISION:
-            need = max(need, need_of_envelope(identity.revision, metadata))
+            if need < BASELINE and kind not in BEFORE_BASELINE:
+                need = BASELINE
+        if metadata is not NO_METADATA:
             size += len(metadata.message) + len(metadata.commit)
             for key, hint in metadata.hints:
                 size += len(key) + len(hint)
-        if need is not NO_NEED:
-            state_format = self._state_format()
-            if need.state_format > state_format:
+        if need.state_format > self._known_format:
+            self._known_format = self._state_format()
+            if need.state_format > self._known_format:
                 again = partial(self.submit, kind, body, reply, deadline, identity=identity)
                 again = partial(again, internal=internal, once=once, metadata=metadata)
                 ticks = FORMAT_WAIT_TIMEOUTS * self._election_ticks
-                self._defer(_Deferred(need, internal, size, again, reply, deadline, ticks))
+                self._defer(_Deferred(need, size, again, reply, deadline, ticks))
                 return
-            if state_format < FORMAT_WITH_POLICIES:
-                # Clients attach their Git commit automatically. Drop it, because raising the
-                # format for it would prevent a rollback to 0.1.0.
-                metadata = NO_METADATA
         self._sequence = sequence = self._sequence + 1
         pause = self._election_ticks
         resend = self._tick + pause
@@ -279,12 +280,10 @@ class Proposals:
 
     def _defer(self, deferred: _Deferred) -> None:
         if len(self._deferred) >= self._count_max:
-            deferred.reply(ErrorKind.UPGRADE_REQUIRED.error())
+            deferred.reply(_format_error(deferred.need))
         else:
             self._deferred.append(deferred)
             self.bytes_waiting += deferred.size
-            if not deferred.internal:
-                self.request_format(deferred.need)
 
     def _retry_deferred(self, now: float) -> None:
         """Submit the commands whose format is now in use, and fail those that waited too long."""
@@ -296,9 +295,10 @@ class Proposals:
                 deferred.submit()
             elif deferred.ticks_left > 0 and now < deferred.deadline:
                 self._defer(deferred)
+            elif self._has_leader:
+                deliver(deferred.reply, _format_error(deferred.need))
             else:
-                error = _upgrade_required() if self._has_leader else ErrorKind.NO_LEADER.error()
-                deliver(deferred.reply, error)
+                deliver(deferred.reply, ErrorKind.NO_LEADER.error())
 
     @property
     def unsent_count(self) -> int:

@@ -1,16 +1,15 @@
 """Proposes policy changes, which depend on the policies that they replace.
 
 A change is planned on the member's state, and proposed as a complete policy. The state machine
-rejects it if another change came first (``kvstore/store/apply/policy_conflicts.py``). Older state
-formats apply it regardless, so a member serializes its own changes, and reports if one of them
-overwrote that of another member.
+rejects it if another change came first (``kvstore/store/apply/policy_conflicts.py``). A member
+serializes its own changes, so that they do not reject each other.
 """
 
 import asyncio
 from typing import Any
 
 from kvstore import types as t
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.waiter import call_async
@@ -56,12 +55,12 @@ class PolicyProposer:
             caller: The caller.
 
         Raises:
-            KvError: The change failed, or overwrote a concurrent one.
+            KvError: The change failed.
         """
         prefix = _prefix_of(request)
         async with self._lock:
-            response, around = self.preview(request), self._around(prefix)
-            policy, revision = response.policy, self._backend.machine.policies.revision + 1
+            response = self.preview(request)
+            policy = response.policy
             if checked and policy and _checks(checked) != _checks(policy):
                 return None
             try:
@@ -71,9 +70,6 @@ class PolicyProposer:
                     return None
                 raise
         response.header, response.policy_revision = applied.header, applied.policy_revision
-        if applied.policy_revision != revision and applied.previous != response.previous:
-            response.previous = applied.previous
-            response.losses = _replan(request, policy, applied.previous, around)
         return response
 
     def _around(self, prefix: bytes) -> list[t.Policy]:
@@ -108,34 +104,3 @@ def _checks(policy: t.Policy) -> tuple[str, str, bool]:
 
 def _prefix_of(request: t.PolicyChangeRequest) -> bytes:
     return b"" if request.policy is None else request.policy.prefix
-
-
-def _replan(
-    request: t.PolicyChangeRequest,
-    written: t.Policy | None,
-    replaced: t.Policy | None,
-    around: list[t.Policy],
-) -> list[t.PolicyLoss]:
-    """Return the losses of a change that replaced another policy than it was planned on.
-
-    Raises:
-        KvError: The change would have kept a part of that policy.
-    """
-    actual = [each for each in around if each.prefix != _prefix_of(request)]
-    actual += [] if replaced is None else [replaced]
-    if replaced is None and request.action == t.PolicyAction.UPDATE:
-        undone = "the deletion of the policy"
-    else:
-        plan = t.plan_policy(request, sorted(actual, key=lambda each: each.prefix))
-        if plan.policy == written:
-            return plan.losses
-        undone = ", ".join(
-            name if name == "schema" else f"{name}={getattr(plan.policy, name)!r}"
-            for name in t.POLICY_RULES
-            if getattr(plan.policy, name) != getattr(written, name)
-        )
-    raise KvError(
-        Code.ABORTED,
-        f"kvstore: the policy change was applied, but undid a concurrent one ({undone})",
-        hint="repeat the other change; after 'kvstore upgrade finalize', this cannot happen",
-    )

@@ -8,7 +8,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.type_markers import counted_keys
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
@@ -123,8 +122,8 @@ class RolloutControl:
         if rollout.by_leader and not given.by_leader and not request.dry_run:
             raise KvError(
                 Code.FAILED_PRECONDITION,
-                "a policy requires that the leader drives this rollout; upgrade the kvstore "
-                "command, or run it again if the policy is new",
+                "a policy requires that the leader drives this rollout; start it again, or set "
+                "by_leader in the request",
             )
         await _yield_if_large(rollout.changes)
         plain = transactions.plain(rollout.changes)
@@ -253,7 +252,6 @@ class RolloutControl:
     async def _admit(self, request: t.Record, caller: CallContext) -> Identity:
         identity = await self._access.admit_current(request, caller)
         revision = self._access.backend.machine.auth.revision
-        await self._access.require_support()
         return Identity(identity.user, revision)
 
     async def _in_progress(self, prefix: bytes) -> list[StoredRollout]:
@@ -308,7 +306,7 @@ class RolloutControl:
                 "only the leader advances and commits this rollout; to follow it, upgrade the "
                 "kvstore command",
             )
-        requirements.check_driver(rollout, request)
+        requirements.check_verdict(request)
         key = DRIVERS + rollout.prefix
         driver = access.store.get(key)
         guards = [transactions.unchanged(key, 0 if driver is None else driver.mod_revision)]
@@ -362,7 +360,6 @@ class RolloutControl:
         """Return the record after a step, an approval or a handover to the leader."""
         machine, rollout = self._access.backend.machine, stored.rollout
         if request.action == t.RolloutAction.APPROVE:
-            requirements.check_review(stored.rollout, request)
             return requirements.approved(machine, stored, request.digest, identity)
         if request.action == t.RolloutAction.RESUME:
             return requirements.resumed(machine, rollout, request, identity)
@@ -561,24 +558,11 @@ class RolloutControl:
     ) -> CallContext:
         await _yield_if_large(changes)
         hints = transactions.hints_of(changes)
-        state_format = self._access.backend.machine.state_format
-        return replace(caller, hints=checked_hints(hints, txn, state_format))
+        return replace(caller, hints=checked_hints(hints, txn))
 
     async def _check_size(self, rollout: t.Rollout, txn: t.TxnRequest) -> None:
         """Check that the change would be accepted as one batch."""
-        backend = self._access.backend
-        ops_max = backend.config.max_txn_ops
-        if backend.machine.state_format >= t.FORMAT_WITH_HINTS:
-            ops_max = operations_max(txn, ops_max)
-        elif (count := counted_keys([each.key for each in rollout.changes])) > ops_max:
-            # A member before 0.5.0 could not drive it after a leader change or a rollback.
-            error = ErrorKind.TOO_MANY_OPS.error()
-            error.hint = (
-                f"a rollout is one transaction, and --max-txn-ops allows {ops_max} keys, not "
-                f"{count}; run 'kvstore upgrade finalize', or roll the change out in parts"
-            )
-            raise error
-        check_txn(txn, ops_max)
+        check_txn(txn, operations_max(txn, self._access.backend.config.max_txn_ops))
         await _yield_if_large(rollout.changes)
         self._check_bytes(txn_bytes(txn) + sum(len(each.hint) for each in rollout.changes))
 

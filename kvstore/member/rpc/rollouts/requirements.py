@@ -18,9 +18,6 @@ from kvstore.store.auth.identity import Identity, name_of
 from kvstore.store.mvcc.policies import PolicyTable
 
 STEPS_MAX: Final = 100
-# Version 0.3.0 added state format 5, and 0.5.0 added format 7.
-FORMAT_WITH_LEADER_ROLLOUTS: Final = 5
-FORMAT_WITH_TRAFFIC_OPTIONS: Final = 7
 TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")
 
 
@@ -51,15 +48,12 @@ def new_rollout(
         ignore=sorted(set(given.ignore)),
         require_traffic=given.require_traffic,
     )
-    if rollout.has_traffic_options:
-        _require_format(machine, FORMAT_WITH_TRAFFIC_OPTIONS, "--ignore and --require-traffic work")
     policy = _strictest(machine.policies, rollout)
     if policy is not None:
         auth = machine.auth
         rollout.emergency = caller.emergency and (not auth.enabled or auth.is_root(identity.user))
         rollout.needs_approval = policy.require_approval and not rollout.emergency
     if policy is not None or given.by_leader or given.steps == [t.NO_STEPS]:
-        _require_format(machine)
         rollout.by_leader, rollout.author = True, author_of(machine.auth, identity.user)
     if rollout.needs_approval:
         _person(machine, identity)
@@ -76,7 +70,6 @@ def check_independent(rollout: t.Rollout, other: t.Rollout) -> None:
         return
     advice = "wait for it, or use 'kvstore rollout resume' or 'kvstore rollout abort'"
     if shared is None:
-        # Commands up to version 0.4.0 recognize this ending.
         advice += f", or {t.NARROW_THE_PREFIX}"
     else:
         advice += f": it also changes {text_of(shared)}"
@@ -135,28 +128,11 @@ def check_canary_step(
             )
 
 
-def check_driver(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
-    """Reject an unknown verdict, and a command before 0.5.0, which ignores newer options."""
+def check_verdict(request: t.RolloutUpdateRequest) -> None:
+    """Reject an unknown verdict."""
     verdicts = [each.value for each in Verdict]
     if request.verdict and request.verdict not in verdicts:
         raise KvError(Code.INVALID_ARGUMENT, f"verdict must be one of {', '.join(verdicts)}")
-    advances = request.action in (t.RolloutAction.STEP, t.RolloutAction.COMMIT)
-    if advances and rollout.has_traffic_options and not request.verdict:
-        raise KvError(
-            Code.FAILED_PRECONDITION,
-            "this rollout has --ignore or --require-traffic; to resume it, upgrade the kvstore "
-            "command, or use --detach",
-        )
-
-
-def check_review(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
-    """Reject an approval from a command before 0.5.0, which does not show ignored signals."""
-    if rollout.ignore and not request.reviewed_ignore:
-        raise KvError(
-            Code.FAILED_PRECONDITION,
-            f"this rollout ignores {' and '.join(rollout.ignore)}, which the review did not show; "
-            "upgrade the kvstore command, or approve it in the console",
-        )
 
 
 def approved(
@@ -183,7 +159,6 @@ def resumed(
     machine: StateMachine, rollout: t.Rollout, request: t.RolloutUpdateRequest, identity: Identity
 ) -> t.Rollout:
     """Return a rollout as the leader's, with or without a check."""
-    _require_format(machine)
     if rollout.has_check and not (request.has_check or request.no_check):
         raise KvError(
             Code.FAILED_PRECONDITION,
@@ -244,21 +219,6 @@ def _strictest(policies: PolicyTable, rollout: t.Rollout) -> t.Policy | None:
     each_key = (policies.rollout_policy(change.key) for change in rollout.changes)
     ruling = [policy for policy in each_key if policy is not None]
     return max(ruling, key=lambda policy: policy.require_approval, default=None)
-
-
-def _require_format(
-    machine: StateMachine,
-    state_format: int = FORMAT_WITH_LEADER_ROLLOUTS,
-    feature: str = "the leader drives rollouts",
-) -> None:
-    """Keep a record from members that lack a state format, and would drop its newer fields."""
-    if machine.state_format < state_format:
-        raise KvError(
-            Code.FAILED_PRECONDITION,
-            f"{feature} only from state format {state_format}, and "
-            f"this cluster uses {machine.state_format}; upgrade all members, and run "
-            "'kvstore upgrade finalize'",
-        )
 
 
 def _person(machine: StateMachine, identity: Identity) -> str:

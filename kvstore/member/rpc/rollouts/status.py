@@ -85,12 +85,12 @@ class StatusReader:
             routing = await self._routed.read() if reads_routes else Routing()
             read = t.RangeRequest(GATEWAYS, prefix_end(GATEWAYS))
             self._gateways.update((await access.read(read)).kvs)
-            await access.sliced(partial(self._add_health, request, registered, routing))
+            await access.sliced(partial(self._add_health, registered, routing))
         visible = [rollout for rollout in rollouts if rollout.changes]
         header = access.backend.header(revision)
         skipped = self._visibility.skipped(request.prefix)
         return t.RolloutStatusResponse(
-            header, instances, visible, exits, request.own_checks, skipped
+            header, instances, visible, exits, own_checks=True, skipped=skipped
         )
 
     async def history(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
@@ -101,7 +101,7 @@ class StatusReader:
         records: dict[int, t.KeyValue | StoredRollout] = {}
         results = await access.rollouts(RESULTS, [prefix], revision)
         for result in self._recent(results, prefix):
-            # Version 0.3.0 writes only the result, which has no values.
+            # Version 0.3.0 wrote only the result, which has no values.
             changes = [replace(each, truncated=True) for each in result.rollout.changes]
             bare = result._replace(rollout=replace(result.rollout, changes=changes))
             records[result.record.mod_revision] = bare
@@ -196,7 +196,6 @@ class StatusReader:
 
     def _add_health(
         self,
-        request: t.RolloutStatusRequest,
         instances: list[t.InstanceReport],
         routing: Routing,
         budget: Budget,
@@ -210,8 +209,6 @@ class StatusReader:
                 each.health = self._gateways.health_of(store, each.registration, state)
                 each.health.is_drained = registered_status(item.key, item.value) == DRAINING
                 each.health.is_standby = each.affected and _is_standby(item, routing)
-                if not (request.own_checks or each.health.has_gateway):
-                    each.health.state = ""
             else:
                 departures = Departures(self._access.backend.machine, store.revision)
                 each.departure = departures.manner(each.registration.encode())

@@ -7,6 +7,7 @@ from typing import Any
 from kvstore.member.node.replication.proposals import Proposals
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import ANONYMOUS, Identity
+from kvstore.store.command_formats import BASELINE
 from kvstore.store.commands import NO_METADATA, RUN_FORMAT, Kind, WriteMetadata, decode, decode_run
 from kvstore.types import PutRequest, PutResponse
 from raft.effects import Rejected
@@ -27,7 +28,7 @@ class Rig:
         count_max: int = 100,
         bytes_max: int = 1 << 20,
         election_ticks: int = ELECTION_TICKS,
-        state_format: int = 2,
+        state_format: int = BASELINE.state_format,
     ) -> None:
         self.wakes = 0
         self.responses: list[tuple[int, Any]] = []
@@ -41,7 +42,6 @@ class Rig:
             first_sequence=0,
             wall_clock=lambda: 1.5,
             state_format=lambda: state_format,
-            request_format=lambda _: None,
         )
 
     def _wake(self) -> None:

@@ -9,7 +9,6 @@ from kvstore.errors import KvError
 from kvstore.member.node.backup.replay import ReplayBound, replay
 from kvstore.member.node.replication import steady_clock
 from kvstore.member.node.transport.peers import CallReply
-from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.commands import decode
 from kvstore.store.mvcc.history import versions_of
 from raft.types import Index
@@ -18,7 +17,6 @@ from tests.kvstore.store.apply.support import Rig
 from tests.support.cluster import Cluster
 from tests.support.host import EPOCH_SECONDS, Host
 from tests.support.scenario import run_scenario, scenario
-from tests.support.upgrades import run_upgraded
 
 KEY = b"config/a"
 DAY = 86_400
@@ -384,7 +382,7 @@ def test_repair_by_clocks_that_are_behind_does_not_shorten_retention(
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_cluster_that_is_dated_ahead_is_repaired_once_its_upgrade_is_finalized(size: int) -> None:
+def test_cluster_that_is_dated_ahead_is_repaired(size: int) -> None:
     async def run(cluster: Cluster) -> None:
         host = cluster[0]
         for each in cluster.hosts:
@@ -395,12 +393,8 @@ def test_cluster_that_is_dated_ahead_is_repaired_once_its_upgrade_is_finalized(s
             each.wall_offset_seconds = 0
         await asyncio.sleep(5)
         await host.put(KEY, b"4")
-        assert host.machine.state_format < FORMAT
         assert min(time for _, time in history(host)) > now(cluster)
-        with pytest.raises(KvError, match="run 'kvstore upgrade finalize' first"):
-            await host.call("repair_times", t.RepairTimesRequest())
 
-        await host.call("upgrade", t.UpgradeRequest(finalize=True))
         await host.call("repair_times", t.RepairTimesRequest())
         await asyncio.sleep(1)
         await check_write(host, b"5")
@@ -412,7 +406,7 @@ def test_cluster_that_is_dated_ahead_is_repaired_once_its_upgrade_is_finalized(s
         assert all(history(each) == history(host) for each in cluster.hosts)
         assert max(time for _, time in history(host)) <= now(cluster)
 
-    run_upgraded(run, 4, size=size)
+    run_scenario(run, 1, size=size)
 
 
 @pytest.mark.parametrize("offset", [WRONG, -WRONG])

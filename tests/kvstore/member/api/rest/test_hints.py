@@ -24,7 +24,6 @@ from tests.kvstore.member.rpc.rollouts.support import (
 )
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
-from tests.support.upgrades import formats, run_upgraded
 
 WARNING = "X-Kvstore-Warning"
 FILE = {
@@ -148,22 +147,6 @@ def test_revert_past_a_compaction_restores_hints_and_folds_markers() -> None:
             assert (await client("GET", SHOP)).body == DOCUMENT
 
     run_scenario(work, 1)
-
-
-def test_hints_and_large_rollouts_wait_for_the_upgrade_to_be_finalized() -> None:
-    async def work(cluster: Cluster) -> None:
-        client = RestClient(host := await upgraded(cluster))
-        assert b"upgrade finalize" in (await write(client, FILE)).body
-        assert (await write(client, {str(n): ("1", "") for n in range(200)})).status == 200
-        typed = planned(host, {b"shop/a": b"1"})
-        typed.changes[0].hint, typed.changes[0].sets_hint = "number", True
-        for rollout in (typed, planned(host, {b"shop/%d" % n: b"2" for n in range(200)})):
-            with pytest.raises(KvError) as rejected:
-                await start(host, rollout)
-            assert "upgrade finalize" in rejected.value.message + rejected.value.hint
-        assert formats(cluster) == {6}
-
-    run_upgraded(work, 6)
 
 
 def test_invalid_hints_are_rejected() -> None:

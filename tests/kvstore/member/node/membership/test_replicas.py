@@ -12,7 +12,6 @@ from kvstore.health.models import ClusterHealth
 from kvstore.member import metrics
 from kvstore.member.node.backup.file import new_machine
 from kvstore.member.node.backup.quorum_recovery import examine
-from kvstore.member.node.membership import cluster_version
 from kvstore.member.node.membership.freshness import STALE_ELECTIONS
 from kvstore.member.node.membership.reconfig_check import REPLICAS_MAX
 from kvstore.member.node.state_hashes import NOTE_EVERY
@@ -93,20 +92,6 @@ async def test_replicas_have_their_own_limit_and_are_never_promoted(cluster: Clu
     await voter.call("member_update", t.MemberUpdateRequest(added.ID, ["http://moved:2380"]))
     assert voter.machine.roster.is_replica(added.ID)
     assert voter.node.driver.raft.configuration.voters == (voter.member_id,)
-
-
-def test_replicas_are_rejected_until_all_members_support_them(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def upgrade(cluster: Cluster) -> None:
-        rejection = await error_of(cluster[0].call("member_add", addition(0)))
-        assert rejection == ErrorKind.UPGRADE_REQUIRED.error()
-        assert len(cluster[0].machine.roster.members) == 3
-        monkeypatch.undo()
-        assert (await cluster[0].call("member_add", addition(0))).member.isReplica
-
-    monkeypatch.setattr(cluster_version, "FORMAT", 3)
-    run_scenario(upgrade, seed=1)
 
 
 @scenario(1, size=1, snapshot_count=10, snapshot_catchup_entries=2)

@@ -368,22 +368,22 @@ def test_proposal_carries_its_identity() -> None:
 
 
 def test_run_shares_one_policy_revision() -> None:
-    rig = Rig(state_format=4)
+    rig = Rig()
     for number, revision in enumerate((1, 1, 2)):
         rig.submit(number, metadata=WriteMetadata(revision))
     assert rig.runs() == [[1, 2], [3]]
 
 
 def test_commands_that_wait_for_a_format_are_bounded_and_never_sent() -> None:
-    rig = Rig(count_max=2)
+    rig = Rig(count_max=2, state_format=7)
     rig.proposals.on_leader(known=True, here=True)
     for number in range(3):
-        rig.submit(number, metadata=WriteMetadata(message="why"))
+        rig.submit(number)
     rig.tick(FORMAT_WAIT_TIMEOUTS * ELECTION_TICKS - 1)
-    error = ErrorKind.UPGRADE_REQUIRED.error()
+    error = ErrorKind.UNHEALTHY.error()
     assert rig.responses == [(2, error)]
     rig.tick()
-    rig.submit(3, metadata=WriteMetadata(message="why"))
+    rig.submit(3)
     rig.proposals.fail_all(ErrorKind.STOPPED)
     assert rig.responses[1:] == [(0, error), (1, error), (3, ErrorKind.STOPPED.error())]
     assert (rig.sent(), rig.proposals.bytes_waiting) == ([], 0)

@@ -3,12 +3,9 @@
 import asyncio
 
 import msgspec
-import pytest
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind
-from kvstore.member.node.membership import cluster_version
-from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
+from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.credentials.tokens import IN_USE_SECONDS
 from kvstore.store.apply.snapshot_sections import SECTIONS
 from kvstore.store.auth.service_accounts import RETIRED_MAX
@@ -25,7 +22,7 @@ from tests.kvstore.member.rpc.credentials.support import (
 )
 from tests.support.cluster import Cluster
 from tests.support.host import Host
-from tests.support.scenario import run_scenario, scenario
+from tests.support.scenario import scenario
 
 DAY = 86_400
 
@@ -112,22 +109,6 @@ async def test_rotation_keeps_the_lifetime_and_never_extends_a_secret(cluster: C
         (t.TokenRotateRequest(response.token), "not its secret"),
     ):
         assert expected in (await error_of(host, "token_rotate", request, root)).message
-
-
-def test_rotation_is_off_until_every_member_supports_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def upgrade(cluster: Cluster) -> None:
-        host = cluster[0]
-        await create(host, ANONYMOUS_CALLER, "web", role="root")
-        error = await error_of(host, "token_rotate", t.TokenRotateRequest("web"), ANONYMOUS_CALLER)
-        assert error == ErrorKind.UPGRADE_REQUIRED.error()
-        monkeypatch.undo()
-        await error_of(host, "token_rotate", t.TokenRotateRequest("absent"), ANONYMOUS_CALLER)
-        assert host.machine.state_format == 4
-        await rotate(host, ANONYMOUS_CALLER, 60)
-        assert host.machine.state_format == 5
-
-    monkeypatch.setattr(cluster_version, "FORMAT", 4)
-    run_scenario(upgrade, 1)
 
 
 @scenario(size=1)

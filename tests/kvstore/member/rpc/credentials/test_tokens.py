@@ -8,7 +8,6 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.node.membership import cluster_version
 from kvstore.member.node.peer_notes import PULL_SECONDS
 from kvstore.member.rpc.audit_record import line
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
@@ -33,7 +32,7 @@ from tests.kvstore.member.rpc.credentials.support import (
 from tests.kvstore.member.rpc.keyring import basic
 from tests.kvstore.member.rpc.watch_stream import Stream
 from tests.support.cluster import Cluster
-from tests.support.scenario import run_scenario, scenario
+from tests.support.scenario import scenario
 
 
 @scenario(1, 2, 3)
@@ -289,25 +288,6 @@ async def test_rest_manages_tokens_and_issuers(cluster: Cluster) -> None:
     assert (await rest("GET", "/v1/issuers")).json["issuers"][0]["mappings"] == issuer["mappings"]
     await host.put(b"app/k", b"v", caller=jwt(host, team="shop"))
     assert [(await rest("DELETE", "/v1/issuers/ci")).status for _ in range(2)] == [204, 404]
-
-
-def test_credentials_are_off_until_every_member_supports_them(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def upgrade(cluster: Cluster) -> None:
-        host = cluster[0]
-        for change in (
-            create(host, ANONYMOUS_CALLER, "web", role="root"),
-            trust(host, ANONYMOUS_CALLER),
-        ):
-            with pytest.raises(KvError) as raised:
-                await change
-            assert raised.value == ErrorKind.UPGRADE_REQUIRED.error()
-        monkeypatch.undo()
-        await create(host, ANONYMOUS_CALLER, "web", role="root")
-
-    monkeypatch.setattr(cluster_version, "FORMAT", 3)
-    run_scenario(upgrade, 1)
 
 
 @scenario(1, size=1)

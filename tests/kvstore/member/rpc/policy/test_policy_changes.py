@@ -9,11 +9,9 @@ from typing import Any
 import pytest
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
 from kvstore.member.rpc.audit import only_reads
 from kvstore.member.rpc.audit_record import line
-from kvstore.store.apply import policy_conflicts
-from kvstore.store.apply.snapshot_format import FORMAT
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.policy.support import set_policy
 from tests.support.cluster import Cluster
@@ -85,28 +83,6 @@ async def test_concurrent_changes_all_take_effect(cluster: Cluster) -> None:
     assert list(cluster[0].machine.policies) == [
         t.Policy(prefix=APP, keep_versions=50, keep_seconds=60)
     ]
-
-
-@scenario(1, 2, 3)
-async def test_older_format_reports_an_overwritten_change(cluster: Cluster) -> None:
-    first, second = await cluster.followers()
-    await set_policy(first, t.Policy(prefix=APP))
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(policy_conflicts, "FORMAT_WITH_POLICY_CONFLICTS", FORMAT + 1)
-        await asyncio.gather(update(first, secret=True), update(first, require_message=True))
-        assert list(first.machine.policies) == [
-            t.Policy(prefix=APP, secret=True, require_message=True)
-        ]
-        await asyncio.gather(update(first, schema="{}"), set_policy(second, t.Policy(b"other/")))
-        await cluster.wait_equal()
-        results = await asyncio.gather(
-            update(first, keep_versions=5), update(second, quota_bytes=5), return_exceptions=True
-        )
-        await cluster.wait_equal()
-    (error,) = [each for each in results if isinstance(each, KvError)]
-    undone = "keep_versions" if error is results[1] else "quota_bytes"
-    assert error.code == Code.ABORTED
-    assert error.message.endswith(f"undid a concurrent one ({undone}=5)")
 
 
 @scenario(size=1)

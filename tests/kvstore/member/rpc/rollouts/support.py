@@ -8,7 +8,7 @@ from typing import Any
 
 from kvstore import types as t
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
-from kvstore.store.command_formats import FORMAT_WITH_POLICIES
+from kvstore.store.command_formats import BASELINE
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 
@@ -18,9 +18,9 @@ SHOP = t.Reporter([b"shop/"], "a", "first")
 
 
 async def upgraded(cluster: Cluster) -> Host:
-    """Wait until every member supports rollouts, and return the leader."""
+    """Wait until every member accepts writes, and return the leader."""
     await cluster.wait(
-        lambda: all(host.machine.state_format >= FORMAT_WITH_POLICIES for host in cluster.hosts)
+        lambda: all(host.machine.state_format >= BASELINE.state_format for host in cluster.hosts)
     )
     return await cluster.wait_leader()
 

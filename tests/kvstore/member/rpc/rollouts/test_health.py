@@ -49,7 +49,7 @@ async def test_every_reader_sees_the_same_state(cluster: Cluster) -> None:
             await host.put(key, msgspec.json.encode(each), lease=lease)
 
         lookup = await host.call("lookup", t.LookupRequest(KEY))
-        health = (await status(host, own_checks=True)).instances[0].health
+        health = (await status(host)).instances[0].health
         assert health is not None
         state = health.state
         assert (state == "failing") == (lookup.statuses == ["failing"])
@@ -62,10 +62,6 @@ async def test_every_reader_sees_the_same_state(cluster: Cluster) -> None:
         if not own_fails:
             is_avoided = KEY in unhealthy_instances({KEY: VALUE}, running)
             assert is_avoided == (state not in ("", "passing"))
-        # Commands of version 0.5.0 take a state as proof of a gateway.
-        older = (await status(host)).instances[0].health
-        assert older is not None
-        assert older.state == (state if views else "")
         seen.add(state)
         await host.call("lease_revoke", t.LeaseRevokeRequest(lease))
     assert seen == {"", "starting", "passing", "ejected", "failing"}

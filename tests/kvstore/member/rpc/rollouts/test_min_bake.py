@@ -14,7 +14,6 @@ from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import ended, planned, report, start, upgraded
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
-from tests.support.upgrades import claim_support, formats, run_upgraded
 
 RULE = t.PolicySetRequest(t.Policy(b"shop/", min_bake_seconds=60))
 
@@ -63,21 +62,3 @@ def test_only_the_new_rule_changes_the_encoding() -> None:
         Kind.POLICY_SET, t.PolicySetRequest(t.Policy(b"p", min_bake_seconds=9))
     )
     assert (bytes(body).hex(), need.state_format) == ("939cc40170a00000c2c200a0c2c2c209c2c2", 6)
-
-
-def test_format_rises_only_for_the_rule_and_with_every_member() -> None:
-    async def check(cluster: Cluster) -> None:
-        host = await cluster.wait_leader()
-        other = next(each for each in cluster.up if each is not host)
-        await host.call("policy_set", t.PolicySetRequest(t.Policy(b"old/", require_rollout=True)))
-        claim_support(other, 5)
-        with pytest.raises(KvError, match="until every member supports it"):
-            await host.call("policy_set", RULE)
-        assert formats(cluster) == {5}
-        claim_support(other, 6)
-        await host.call("policy_set", RULE)
-        await cluster.wait(lambda: len(other.machine.policies) == 2)
-        assert other.machine.state_format == 6
-        assert [each.min_bake_seconds for each in other.machine.policies] == [0, 60]
-
-    run_upgraded(check, 5)

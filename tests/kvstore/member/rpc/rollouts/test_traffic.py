@@ -28,7 +28,6 @@ from tests.kvstore.member.rpc.rollouts.support import (
 from tests.support.cluster import Cluster
 from tests.support.rollout_fleet import running
 from tests.support.scenario import scenario
-from tests.support.upgrades import run_upgraded
 
 KEY = "services/shop/a"
 CHANGE = {b"shop/rps": b"2"}
@@ -153,7 +152,7 @@ async def test_every_rest_route_that_starts_a_rollout_returns_its_warnings(
 
 
 @scenario(size=1)
-async def test_invalid_options_and_older_commands_are_rejected(cluster: Cluster) -> None:
+async def test_invalid_options_and_verdicts_are_rejected(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     invalid: dict[str, dict[str, Any]] = {
         "unknown signal 'speed'": {"ignore": ["speed"]},
@@ -164,20 +163,8 @@ async def test_invalid_options_and_older_commands_are_rejected(cluster: Cluster)
         with pytest.raises(KvError, match=message):
             await start(host, planned(host, CHANGE, **options))
     await start(host, planned(host, CHANGE, require_traffic=True))
-    with pytest.raises(KvError, match="upgrade the kvstore command"):
-        await target_all(host)
     with pytest.raises(KvError, match="verdict must be one of"):
         await target_all(host, verdict="fine")
-
-
-@pytest.mark.parametrize("options", [{"ignore": ["latency"]}, {"require_traffic": True}], ids=str)
-def test_older_member_never_drops_an_option_silently(options: dict[str, Any]) -> None:
-    async def check(cluster: Cluster) -> None:
-        host = await cluster.wait_leader()
-        with pytest.raises(KvError, match="only from state format 7"):
-            await start(host, planned(host, CHANGE, **options))
-
-    run_upgraded(check, 6, size=1)
 
 
 @scenario(size=1)
