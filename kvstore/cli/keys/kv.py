@@ -63,14 +63,7 @@ def put(client: Client, **options: Any) -> None:
     """
     if options["ttl"] and (options["lease"] or options["ignore_lease"]):
         raise click.UsageError("--ttl creates a lease: omit --lease and --ignore-lease")
-    from_stdin = options["value"] in (None, "-") and not options["ignore_value"]
-    if from_stdin:
-        announce_input("the value")
-    content = sys.stdin.buffer.read() if from_stdin else None
-    if content == b"" and options["value"] is None:
-        raise click.UsageError(
-            "no VALUE, and standard input is empty; to store an empty value, pass '' as VALUE"
-        )
+    content = None if options["ignore_value"] else read_value(options["value"])
     value = options["value"] or ""
     if value.startswith("@") and is_interactive() and os.access(value[1:], os.F_OK):
         # Consul and curl read @FILE. etcdctl stores the text.
@@ -95,8 +88,25 @@ def put(client: Client, **options: Any) -> None:
         warn_about_types(client.transport, [(request.key, request.value)])
 
 
+def read_value(argument: str | None) -> bytes:
+    """Return the VALUE argument, or else standard input.
+
+    Raises:
+        click.UsageError: There is neither, as when an unquoted variable is unset.
+    """
+    if argument is not None and argument != "-":
+        return encoded(argument)
+    announce_input("the value")
+    value = sys.stdin.buffer.read()
+    if not value and argument is None:
+        raise click.UsageError(
+            "no VALUE, and standard input is empty; to store an empty value, pass '' as VALUE"
+        )
+    return value
+
+
 def put_request(options: Mapping[str, Any], content: bytes | None = None) -> t.PutRequest:
-    """Build a put request from the options. ``content`` is a value from standard input.
+    """Build a put request from the options. ``content`` replaces VALUE.
 
     Raises:
         click.UsageError: The value is missing, or conflicts with --ignore-value.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import sys
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -14,7 +13,6 @@ from kvstore.cli.common.consequences import warn_about, warn_about_types
 from kvstore.cli.common.global_options import client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client, Item, Store
@@ -57,10 +55,7 @@ def _put(client: Client, **options: Any) -> None:
         raise click.UsageError("a rollout cannot write a key that expires: omit --ttl")
     if options["lease"] or options["ignore_value"] or options["prev_kv"]:
         raise click.UsageError("a rollout cannot be used with --lease, --ignore-value or --prev-kv")
-    key, from_stdin = encoded(options["key"]), options["value"] in (None, "-")
-    if from_stdin:
-        announce_input("the value")
-    value = sys.stdin.buffer.read() if from_stdin else encoded(options["value"])
+    key, value = encoded(options["key"]), kv.read_value(options["value"])
     roll_out_key(client, options, key, Store(client.transport).get(key), value)
 
 

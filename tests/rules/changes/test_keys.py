@@ -1,5 +1,8 @@
 """The rules for writing one key."""
 
+import pytest
+
+from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
 NO_INPUT = Rule(
@@ -19,3 +22,8 @@ NO_INPUT = Rule(
 @rows(NO_INPUT)
 def test_rule(row, site):
     row.check(site)
+
+
+def test_rollout_without_input_is_rejected(site):
+    with pytest.raises(RejectedError, match="standard input is empty"):
+        site.cli("put password --rollout --steps none")
