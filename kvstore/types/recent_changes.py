@@ -39,6 +39,8 @@ class ChangedKey(Record):
         has_old_value: Whether the key had a value that is still known.
         truncated: Whether the values are only excerpts around their first difference.
         masked: Whether the values are secret and were replaced with ``MASK``.
+        old_type: The previous type of a key whose type changed. Otherwise, it is empty.
+        type: Its new type.
     """
 
     key: bytes = b""
@@ -48,6 +50,8 @@ class ChangedKey(Record):
     has_old_value: bool = False
     truncated: bool = False
     masked: bool = False
+    old_type: str = ""
+    type: str = ""
 
     def byte_fields(self) -> dict[str, bytes]:
         """Return the key and the values that the change has, by field name."""

@@ -117,4 +117,5 @@ def _key_object(changed: t.ChangedKey) -> dict[str, Any]:
     for name, value in changed.byte_fields().items():
         fields |= named(name, value)
     flags = {"truncated": changed.truncated, "masked": changed.masked}
-    return fields | {name: True for name, is_set in flags.items() if is_set}
+    types = {"old_type": changed.old_type, "type": changed.type}
+    return fields | {name: value for name, value in (flags | types).items() if value}

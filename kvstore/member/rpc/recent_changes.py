@@ -11,6 +11,7 @@ from operator import attrgetter, itemgetter
 from typing import Final
 
 from kvstore import types as t
+from kvstore.documents.hints import Hint
 from kvstore.member.rpc.records.rollouts import HISTORY, overlaps, rollout_in
 from kvstore.member.rpc.rollouts.history import excerpts
 from kvstore.member.rpc.rollouts.visibility import Visibility
@@ -166,6 +167,10 @@ class RecentChanges:
         changed = t.ChangedKey(record.key, action, record.value)
         if (previous := self._versions.replaced(record)) is not None:
             changed.old_value, changed.has_old_value = previous.value, True
+            hints = self._machine.store.hints
+            old, new = (Hint.decode(hints.of(it)).kind or "string" for it in (previous, record))
+            if record.version and old != new:
+                changed.old_type, changed.type = old, new
         return self._for_display(changed)
 
     def _for_display(self, changed: t.ChangedKey) -> t.ChangedKey:

@@ -131,6 +131,17 @@ def test_rendered_rows_are_bounded(page: Page, db: Store) -> None:
     expect(items).to_have_count(65)
 
 
+def test_change_of_type_is_not_the_same_value(page: Page, db: Store) -> None:
+    url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix=feed/&format=json"
+    page.request.put(url, data={"level": 1})
+    follow(page)
+    page.request.put(url, data={"level": "1"})
+    expect(changes(page).locator(".change")).to_contain_text("1 type: number → string")
+    expect(changes(page)).not_to_contain_text("same value")
+    db.put("feed/level", "1")
+    expect(changes(page).first).to_contain_text("same value")
+
+
 def test_undo_restores_types_and_keeps_later_changes(page: Page, db: Store) -> None:
     url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix=feed/&format=json"
     page.request.put(url, data={"port": 80, "debug": False, "host": "a"})

@@ -19,6 +19,8 @@ class _RecentKey(msgspec.Struct, kw_only=True):
     value_base64: Maybe[Base64] = UNSET
     truncated: Maybe[bool] = UNSET
     masked: Maybe[bool] = UNSET
+    old_type: Maybe[str] = UNSET
+    type: Maybe[str] = UNSET
 
 
 class _RecentRollout(msgspec.Struct):
@@ -63,5 +65,7 @@ def _changed_key(changed: t.ChangedKey) -> _RecentKey:
         action=changed.action,
         truncated=changed.truncated or UNSET,
         masked=changed.masked or UNSET,
+        old_type=changed.old_type or UNSET,
+        type=changed.type or UNSET,
         **fields,
     )

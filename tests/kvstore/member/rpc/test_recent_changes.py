@@ -25,6 +25,7 @@ from kvstore.member.rpc.recent_changes import (
 )
 from kvstore.member.rpc.rollouts.visibility import HIDDEN
 from kvstore.store.auth.identity import ANONYMOUS
+from kvstore.store.commands import WriteMetadata
 from kvstore.store.mvcc import change_index, recent_versions
 from kvstore.store.mvcc.revision_log import RevisionLog
 from kvstore.util.time_slicing import CountedBudget, finish
@@ -223,6 +224,15 @@ def test_index_omits_no_wanted_change(steps: list[tuple[str, bytes]]) -> None:
             assert set(indexed.skipped) >= set(scanned.skipped)
             logged = {each.mod_revision for each in store.history(key, store.oldest_revision)}
             assert logged <= {each.revision for each in everything.revisions}
+
+
+def test_only_a_change_of_type_has_types() -> None:
+    rig = PolicyRig()
+    for hint in ("number:G", "number:H", "string:H", ""):
+        metadata = WriteMetadata(rig.machine.policies.revision, hints=((b"a", hint),))
+        rig.ask(t.TxnRequest(success=[op.put(b"a", b"1")]), time=rig.time, metadata=metadata)
+    types = [(each.keys[0].old_type, each.keys[0].type) for each in page_of(rig).revisions]
+    assert types == [("", ""), ("number", "string"), ("", ""), ("", "")]
 
 
 def test_large_revisions_and_values_are_summarized() -> None:

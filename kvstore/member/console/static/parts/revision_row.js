@@ -3,6 +3,7 @@
 import { bytesField, printable } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
+import { typeChange } from "../lib/hints.js";
 import { versionsAround } from "../lib/history.js";
 import { wasWritten } from "../lib/revision_feed.js";
 import { link } from "../lib/router.js";
@@ -52,14 +53,15 @@ function changeLine(change, entry, { policies, signal, hidesValues }) {
     const versions = await versionsAround(change, entry.revision, signal);
     return maskIfSecret(policies, [key], valueDiff(...versions.map((version) => version?.value ?? null)));
   });
-  const brief = excerpts.some(Boolean) ? [shortDiff(...excerpts), change.truncated ? h("span.quiet", {}, " (excerpt)") : null] : null;
+  const retyped = change.type ? [h("span.warning", {}, typeChange(change.old_type, change.type)), " "] : null;
+  const brief = excerpts.some(Boolean) ? [shortDiff(...excerpts, Boolean(retyped)), change.truncated ? h("span.quiet", {}, " (excerpt)") : null] : null;
   // A change that was never written has no versions to compare.
   const request = wasWritten(entry) ? diff : hidesValues && brief && !change.masked ? expandButton("Diff", async () => brief) : null;
   return h(
     "div.change",
     {},
     h(`span.action.${TONES[change.action]}`, {}, change.action),
-    h("span", {}, h("a.mono.name", { href: link("key", key) }, printable(key)), " ", hidesValues ? null : change.masked ? mask() : brief, " ", request?.button),
+    h("span", {}, h("a.mono.name", { href: link("key", key) }, printable(key)), " ", hidesValues ? null : change.masked ? mask() : brief, " ", retyped, request?.button),
     request?.body,
   );
 }

@@ -18,7 +18,7 @@ export function changeDiff(rollout, change, signal) {
 
 /** Render a one-line summary of a change that expands to its diff. */
 export function changeDetails(rollout, change, signal) {
-  const summary = h("span.change-summary", {}, change.masked ? mask() : shortDiff(...valuesOf(change)), hintNote(change));
+  const summary = h("span.change-summary", {}, change.masked ? mask() : shortDiff(...valuesOf(change), Boolean(hintNote(change))), hintNote(change));
   return lazyDetails(summary, () => changeDiff(rollout, change, signal));
 }
 

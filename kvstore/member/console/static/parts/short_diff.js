@@ -21,14 +21,17 @@ export function oneLine(bytes) {
   return text === null || text.includes("\0") ? null : printable(text.trim().replace(/\s+/g, " "));
 }
 
-/** Summarize a change. `before` is null if there is no previous value, and `after` for a deletion. */
-export function shortDiff(before, after) {
-  return h("span.short-diff", {}, anyPrivateKey(before, after) ? mask() : summary(before, after));
+/**
+ * Summarize a change. `before` is null if there is no previous value, and `after` for a deletion.
+ * @param {boolean} isRetyped the caller shows a new type or position, so equal bytes are not the same value
+ */
+export function shortDiff(before, after, isRetyped = false) {
+  return h("span.short-diff", {}, anyPrivateKey(before, after) ? mask() : summary(before, after, isRetyped));
 }
 
-function summary(before, after) {
+function summary(before, after, isRetyped) {
   const values = [before, after].filter(Boolean);
-  if (values.length === 2 && equal(before, after)) return note("same value");
+  if (values.length === 2 && equal(before, after)) return isRetyped ? clip(oneLine(after) ?? "") : note("same value");
   const isBinary = values.some((bytes) => bytes.includes(0) || textOf(bytes) === null);
   if (isBinary || values.some(({ length }) => length > COMPARED_BYTES_MAX)) {
     return note(`${isBinary ? "binary, " : ""}${values.map(({ length }) => size(length)).join(" → ")}`);

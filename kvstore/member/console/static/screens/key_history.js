@@ -111,7 +111,7 @@ export class KeyHistory {
     const when = relativeTime(time);
     const before = this.versions[index + 1];
     const retyped = value && before?.value && typeChange(before.type, version.type);
-    const what = h("span.what", {}, this.#summary(value, before), " ", retyped ? h("span.warning", {}, retyped) : null, author(version));
+    const what = h("span.what", {}, this.#summary(value, before, Boolean(retyped)), " ", retyped ? h("span.warning", {}, retyped) : null, author(version));
     const summary = [h("span.revision", {}, `Revision ${count(revision)}`), when, what, isNow ? h("span.now", {}, "current") : null];
     const details = lazyDetails(summary, async () => this.#opened(version, index));
     details.dataset.revision = revision;
@@ -119,9 +119,9 @@ export class KeyHistory {
     return h("li", {}, details);
   }
 
-  #summary(value, before) {
+  #summary(value, before, isRetyped) {
     if (!value) return h("strong", {}, "Deleted");
-    return this.isMasked() ? mask() : shortDiff(before?.value ?? null, value);
+    return this.isMasked() ? mask() : shortDiff(before?.value ?? null, value, isRetyped);
   }
 
   /** Show a version alone, or diff it against the previous or current one. */
