@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from kvstore.changes.errors import ChangeConflictError
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity, abort_warning, describe
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.planner import ChangeSet
 from kvstore.documents.type_markers import type_changes
-from kvstore.errors import KvstoreError
-from kvstore.types import InstanceReport, Rollout
+from kvstore.types import ChangeResponse, InstanceReport, Notice, NoticeKind, Rollout
 
 
-class RolloutInProgressError(KvstoreError):
+class RolloutInProgressError(ChangeConflictError):
     """A rollout would keep instances on values other than the planned ones."""
 
 
@@ -40,7 +40,7 @@ class Plan(NamedTuple):
     changes: Sequence[PlannedChange]
     kept_keys: Sequence[PlannedChange]
     is_emptying: bool
-    notices: Sequence[str]
+    notices: Sequence[Notice]
     policies: Policies = Policies()
     rollouts: Sequence[Rollout] = ()
     unmanaged: frozenset[bytes] = frozenset()
@@ -69,14 +69,64 @@ class Plan(NamedTuple):
             result.notices,
             policies,
             unmanaged=frozenset(key for key in rolled_out if not result.manages(key, prune=prune)),
+            is_filling=result.is_filling,
         ).accounting_for(activity)
+
+    @classmethod
+    def of_named(
+        cls,
+        revision: int,
+        changes: Sequence[PlannedChange],
+        notices: Sequence[Notice],
+        policies: Policies,
+        activity: PrefixActivity,
+    ) -> Plan:
+        """Return a plan for keys without a common prefix, and the rollouts around those keys."""
+        rollouts = tuple(
+            rollout
+            for rollout in activity.rollouts
+            if any(change.key.startswith(rollout.prefix) for change in changes)
+        )
+        plan = cls(b"", revision, changes, (), False, notices, policies)
+        return plan.accounting_for(PrefixActivity(rollouts))
+
+    @classmethod
+    def of_response(cls, response: ChangeResponse) -> Plan:
+        """Return the plan that the engine has described, with its secret values."""
+        changes = [
+            PlannedChange(
+                each.key,
+                each.before,
+                None if each.change == "deleted" else each.value,
+                each.hint if each.sets_hint else None,
+                each.before.hint if each.before else "",
+            )
+            for each in response.changes
+        ]
+        return cls(
+            response.prefix,
+            response.base_revision,
+            changes,
+            [PlannedChange(key, None, None) for key in response.kept],
+            response.is_emptying,
+            response.notices,
+            Policies(response.policies),
+            response.rollouts,
+            rejecting=response.rejecting,
+            is_filling=response.is_filling,
+        )
 
     def accounting_for(self, activity: PrefixActivity) -> Plan:
         """Return the plan with the rollouts of its prefix, and warnings about them."""
         aborted = [each for each in activity.rollouts if self._aborts(each)]
-        others = tuple(each for each in activity.rollouts if each not in aborted)
-        warnings = [*map(abort_warning, aborted), *activity._replace(rollouts=others).warnings()]
-        notices = [*self.notices, *(f"warning: {each}" for each in warnings)]
+        others = [each for each in activity.rollouts if each not in aborted]
+        warnings = {
+            NoticeKind.ABORTS_ROLLOUT: list(map(abort_warning, aborted)),
+            NoticeKind.ROLLOUT: list(map(describe, others)),
+            NoticeKind.REJECTING: list(PrefixActivity(rejecting=activity.rejecting).warnings()),
+        }
+        notices = list(self.notices)
+        notices += [Notice.warning(kind, each) for kind in warnings for each in warnings[kind]]
         return self._replace(
             rollouts=activity.rollouts, rejecting=activity.rejecting, notices=notices
         )

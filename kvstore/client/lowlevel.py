@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from kvstore.client.lazy_exports import load_export
 from kvstore.client.rpc.lease import keep_alive
-from kvstore.client.transport.attribution import is_emergency
+from kvstore.client.transport.attribution import has_message, is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.order import BACKOFF_MAX, EndpointOrder, jittered
@@ -58,6 +58,7 @@ __all__ = [
     "async_store_factory",
     "describe_error",
     "error_from_response",
+    "has_message",
     "is_emergency",
     "is_stale_token",
     "is_unknown_call",

@@ -200,6 +200,12 @@ CONFIG_APPLY: Final = Rpc(
     access=Access.READ_PREFIX, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
+CHANGE: Final = Rpc(
+    "change", t.ChangeRequest, t.ChangeResponse, Shape.UNARY,
+    rpc="/kvstorepb.Documents/Change", path="/config/change", rest=(),
+    access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.IF_READ_ONLY,
+)
 CONFIG_EXPLAIN: Final = Rpc(
     "config_explain", t.ConfigExplainRequest, t.ConfigExplainResponse, Shape.UNARY,
     rpc="/kvstorepb.Documents/Explain", path="/config/explain", rest=(),

@@ -21,6 +21,8 @@ class ConfigApplyRequest(Record):
         if_none_match: Write only if it has none of these.
         rollout: Start a rollout with these settings, instead of writing directly.
         whole: Store the document as one key, which equals the prefix. Secret keys are kept.
+        prune: Delete the keys that the document lacks even if they are more than half.
+        force: Write it even if that breaks a reader.
     """
 
     prefix: bytes = b""
@@ -35,6 +37,8 @@ class ConfigApplyRequest(Record):
     if_none_match: list[str] = []
     rollout: Rollout | None = None
     whole: bool = False
+    prune: bool = False
+    force: bool = False
 
     @property
     def is_read_only(self) -> bool:

@@ -12,6 +12,18 @@ class NoticeKind:
     """A check failed, or the caller may not read what it needs."""
     TRUNCATED: Final = "truncated"
     """Further notices were omitted."""
+    PLAN: Final = "plan"
+    """The planner's warning about how the source is stored or read back."""
+    SKIPPED: Final = "skipped"
+    """A file or a key that the plan leaves out."""
+    ABORTS_ROLLOUT: Final = "aborts_rollout"
+    BROKEN_READER: Final = "broken_reader"
+    """A reader's document becomes unreadable. The engine rejects that, unless it is forced."""
+    MISSED_FILE: Final = "missed_file"
+    MESSAGE_REQUIRED: Final = "message_required"
+    ROLLOUT_REQUIRED: Final = "rollout_required"
+    REJECTING: Final = "rejecting"
+    """Instances reject the stored values."""
     ACCESS: Final = "access"
     CLUSTER: Final = "cluster"
     DELETED_FILE: Final = "deleted_file"
@@ -33,14 +45,16 @@ class Notice(Record):
     """One line of printable text about a change. Programs decide on its kind, never on its text.
 
     Attributes:
-        level: ``warning``, or ``note`` for an effect that may be intended.
+        level: ``warning``, ``note`` for an effect that may be intended, or ``info``.
         kind: One of ``NoticeKind``.
         text: The message, without the level.
+        key: For ``MISSED_FILE``, the key that holds the file whole.
     """
 
     level: str = ""
     kind: str = ""
     text: str = ""
+    key: bytes = b""
 
     @classmethod
     def warning(cls, kind: str, text: str) -> Self:
@@ -52,10 +66,15 @@ class Notice(Record):
         """Return a note."""
         return cls("note", kind, text)
 
+    @classmethod
+    def info(cls, kind: str, text: str) -> Self:
+        """Return a line that only describes the plan."""
+        return cls("info", kind, text)
+
     @property
     def is_warning(self) -> bool:
         """Whether the level is ``warning``."""
         return self.level == "warning"
 
     def __str__(self) -> str:
-        return f"{self.level}: {self.text}"
+        return self.text if self.level == "info" else f"{self.level}: {self.text}"

@@ -227,6 +227,8 @@ class PolicyValidateRequest(Record):
             make a stored file unreadable, or break a known reader of ``/v1/config``. A put with
             ``ignore_value`` names a folder, and asks whether it holds such a file.
         readers_only: Instead of validating the writes, warn about the readers that they break.
+        lists_broken: With either, the writes are not applied yet. List the readers whose documents
+            become unreadable in ``broken``, instead of in the warnings.
     """
 
     puts: list[PutRequest] = []
@@ -235,6 +237,7 @@ class PolicyValidateRequest(Record):
     hints: list[KeyHint] = []
     types_only: bool = False
     readers_only: bool = False
+    lists_broken: bool = False
 
     @property
     def common_prefix(self) -> bytes:
@@ -249,9 +252,11 @@ class PolicyValidateResponse(Record):
 
     Attributes:
         more: Whether there are more violations than listed.
+        broken: With ``lists_broken``, a line for each document that a reader can no longer read.
     """
 
     header: ResponseHeader | None = None
     violations: list[Violation] = []
     more: bool = False
     warnings: list[str] = []
+    broken: list[str] = []

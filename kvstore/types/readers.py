@@ -22,6 +22,7 @@ class ConfigReader(Record):
             counts only while it fails.
         revision: The revision of the last valid response that it got, or 0 if that is unknown.
         failed: Whether the last response was an error instead of a document.
+        is_instance: Whether it is known from its reports, and so only while it runs.
     """
 
     user: str = ""
@@ -32,6 +33,12 @@ class ConfigReader(Record):
     time: Int64 = 0
     revision: Int64 = 0
     failed: bool = False
+    is_instance: bool = False
+
+    @property
+    def display_name(self) -> str:
+        """Its user and its address, for a message."""
+        return f"{self.user or 'a client'} at {self.address or 'a Unix socket'}"
 
 
 class ConfigReadersRequest(Record):

@@ -7,14 +7,15 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from kvstore.changes.draft import Draft
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
+from kvstore.changes.sources.document import plan_write
 from kvstore.client import Item
 from kvstore.documents.editing.body import parse_body
 from kvstore.documents.editing.stored import document_keys, stored_text, stored_tree
 from kvstore.documents.planning.listing import Listing
-from kvstore.member.rpc.documents.write_plan import plan_write
-from kvstore.types import ConfigApplyRequest
+from kvstore.types import ChangeRequest, DocumentSource
 
 PREFIX = b"p/"
 NAMES = st.sampled_from(["c", "a", "b", "x.io/y", "/api/", "no", "f.json"])
@@ -54,11 +55,17 @@ class Prefix:
     def equals(self, document: Any) -> bool:
         return json.dumps(json.loads(self.text())) == json.dumps(document)
 
+    def plan(
+        self, data: bytes, name: str, policies: Policies | None = None, **options: Any
+    ) -> Draft:
+        source = DocumentSource(data, name, **options)
+        state = self.listing(), policies or Policies(), PrefixActivity()
+        body = parse_body(data, name, source.profile)
+        return plan_write(ChangeRequest(PREFIX, source, prune=True), body, *state, lambda _: False)
+
     def write(self, document: Any, name: str = "json", **options: Any) -> list[str]:
         data = (document if isinstance(document, str) else json.dumps(document)).encode()
-        request = ConfigApplyRequest(PREFIX, data, name, **options)
-        state = self.listing(), Policies(), PrefixActivity()
-        plan = plan_write(request, parse_body(data, name), *state, lambda _: False).plan
+        plan = self.plan(data, name, **options).plan
         for key, _, value, hint, _ in plan.changes:
             if value is None:
                 del self.values[key]

@@ -9,11 +9,10 @@ from typing import Final, NamedTuple
 import click
 
 from kvstore import types as t
-from kvstore.changes.consequences import KeyChanges, Reader, notes_for
+from kvstore.changes.client import run_change
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
-from kvstore.changes.rollouts import PrefixActivity
-from kvstore.cli.common.consequences import print_warnings
+from kvstore.changes.tags import state_tag
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.keys.edit_session import (
@@ -27,20 +26,16 @@ from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.plan_output import show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
-from kvstore.documents.editing.body import parse_body
 from kvstore.documents.keys import completed_prefix
-from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.listing import Listing
-from kvstore.errors import Code, ConfigError, ErrorKind, KvError
-from kvstore.member.rpc.documents.write_plan import WritePlan, plan_write, state_tag
+from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.tools.gitops.document_file import document_text
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan import consequences_of
-from kvstore.types import calls
 from kvstore.util.text_encoding import decode_text
 
 ATTEMPTS_MAX: Final = 8
 """How often to save again after concurrent writes that do not show in the text."""
+_CORRECTABLE: Final = (ErrorKind.POLICY_VIOLATION, ErrorKind.BREAKS_READER)
 
 
 class _Stored(NamedTuple):
@@ -58,6 +53,7 @@ class PrefixEditing:
         prefix: bytes,
         *,
         reveal: bool,
+        force: bool = False,
         roll_out: Callable[[Plan], object] | None = None,
     ) -> None:
         if current_options().hex or reveal:
@@ -68,6 +64,7 @@ class PrefixEditing:
         self._store = Store(client.transport)
         self._prefix = completed_prefix(prefix)
         self._roll_out = roll_out
+        self._force = force
         self._session = EditSession(escape_bytes(self._prefix))
         self._base = self._read().text
         """The stored text on which the draft is based."""
@@ -96,10 +93,8 @@ class PrefixEditing:
                 return True
             self._session.check_resolved(text)
             newer = self._session.with_message(partial(self._save, text))
-        except FormatError as error:
-            problem = f"line {error.line}: {error}" if error.line else str(error)
         except KvError as error:
-            if not ErrorKind.POLICY_VIOLATION.matches(error):
+            if not any(kind.matches(error) for kind in _CORRECTABLE):
                 raise
             problem = error.message
         except (ConfigError, ValueError) as error:
@@ -123,45 +118,34 @@ class PrefixEditing:
         for _ in range(ATTEMPTS_MAX):
             if stored.text != self._base:
                 return stored.text
-            tag = state_tag(stored.listing)
-            request = t.ConfigApplyRequest(self._prefix, text, "yaml", stored=True, if_match=[tag])
             try:
-                self._write(request, self._plan(request, stored))
+                self._write(text, state_tag(stored.listing))
             except KvError as error:
-                if error.code is not Code.FAILED_PRECONDITION or self._roll_out is not None:
+                if not ErrorKind.PRECONDITION_FAILED.matches(error):
                     raise
                 stored = self._read()
-                if state_tag(stored.listing) == tag:
-                    raise
             else:
                 return None
         raise click.ClickException("nothing was written: there are too many other writes; retry")
 
-    def _plan(self, request: t.ConfigApplyRequest, stored: _Stored) -> WritePlan:
-        """Plan as a member does, to show the changes or roll them out."""
-        body = parse_body(request.document, request.format)
-        activity = run(PrefixActivity.read(self._client.transport.invoke, self._prefix))
-        return plan_write(request, body, stored.listing, stored.policies, activity, lambda _: False)
-
-    def _write(self, request: t.ConfigApplyRequest, write: WritePlan) -> None:
-        plan = write.plan
+    def _write(self, text: bytes, tag: str) -> None:
+        is_rollout = self._roll_out is not None
+        request = t.ChangeRequest(
+            self._prefix,
+            t.DocumentSource(text, "yaml", stored=True),
+            dry_run=is_rollout,
+            for_rollout=is_rollout,
+            force=self._force,
+            if_match=[tag],
+        )
+        response = run_change(self._client.transport, request)
+        plan = Plan.of_response(response)
         if not plan.changes:
             report("no value has changed; nothing was written")
-        elif self._roll_out is not None:
-            show_plan(plan, keys_only=False)
-            print_warnings(write.response.warnings)
-            report(*consequences_of(self._store, plan.value_changes))
+            return
+        show_plan(plan, keys_only=False)
+        report(*map(str, plan.notices))
+        if self._roll_out is not None:
             self._roll_out(plan)
         else:
-            # The member's response has only the warnings.
-            changes = KeyChanges.of_plan(plan.value_changes)
-            reader = Reader.of(self._client.transport)
-            notes = [each.text for each in run(notes_for(reader, changes))]
-            response = self._client.call(calls.CONFIG_APPLY, request)
-            # The member skips the types and positions that the user may not write.
-            written = {change.key for change in response.changes}
-            plan = plan._replace(changes=[each for each in plan.changes if each.key in written])
-            show_plan(plan, keys_only=False)
-            print_warnings(list(map(escape_text, response.warnings)))
-            report(*(f"note: {each}" for each in notes))
-            write_lines(f"{plan.counts() or 'nothing changed'}, revision {response.revision}")
+            write_lines(f"{plan.counts()}, revision {response.revision}")

@@ -49,6 +49,11 @@ def attribution_headers() -> Mapping[str, str]:
     return _HEADERS.get({})
 
 
+def has_message() -> bool:
+    """Return whether an enclosing ``attributed`` block gives a message."""
+    return MESSAGE_HEADER in attribution_headers()
+
+
 def is_emergency() -> bool:
     """Return whether an enclosing ``attributed`` block declares an emergency."""
     return _EMERGENCY_HEADER in attribution_headers()

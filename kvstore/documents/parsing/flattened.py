@@ -4,7 +4,6 @@ Such a file often still parses, as one long value or comment.
 """
 
 import re
-from collections.abc import Iterable
 from typing import Final
 
 _SCANNED_BYTES: Final = 4096
@@ -41,12 +40,6 @@ def first_value(line: bytes, file_format: str) -> bytes:
     _, *values = re.split(rb"[=:]", line[:_SCANNED_BYTES], maxsplit=1)
     value = _QUOTED.sub(b'""', b"".join(values))
     return value if file_format in _JOINED and re.search(rb"=|:\s", value) else b""
-
-
-def assigns_any(value: bytes, keys: Iterable[bytes]) -> bool:
-    """Check whether the result of ``first_value`` contains an assignment to one of some keys."""
-    names = tuple(filter(None, (key.rpartition(b"/")[2] for key in keys)))
-    return any(head.endswith(names) for head in _heads(value))
 
 
 def may_assign(value: bytes) -> bool:

@@ -59,6 +59,11 @@ class PlannedChange(NamedTuple):
         return "moved" if old.kind == new.kind and old != new else "retyped"
 
     @property
+    def base_revision(self) -> int:
+        """The key's mod revision when the plan was made, or 0 if it did not exist."""
+        return _revision(self.before)
+
+    @property
     def changes_value(self) -> bool:
         """Whether it changes more than a type or a position."""
         return not self.is_marker and self.kind not in ("retyped", "moved")

@@ -33,7 +33,7 @@ from kvstore.documents.planning.safeguards import (
 from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
 from kvstore.documents.whole_file import may_have_comments
 from kvstore.errors import ConfigError
-from kvstore.types import MASK, SYSTEM_PREFIX
+from kvstore.types import MASK, SYSTEM_PREFIX, Notice, NoticeKind
 from kvstore.util.quoting import escape_bytes, noun_with_names, some_of
 from kvstore.util.text_encoding import decode_text
 
@@ -66,7 +66,7 @@ class ChangeSet(NamedTuple):
     kept_keys: Sequence[PlannedChange]
     is_emptying: bool
     is_filling: bool
-    notices: Sequence[str]
+    notices: Sequence[Notice]
     wanted: frozenset[bytes]
     omitted: frozenset[bytes]
 
@@ -91,7 +91,7 @@ def plan_changes(
     values = Layer.of(source.prefix, source.values, {}).values
     wanted = values_by_key(Document(source.prefix, values))
     stored, scope_notices = _managed_items(source._replace(values=values), listing, prune=prune)
-    notices = [*_source_notices(source), *(f"warning: {each}" for each in listing.warnings)]
+    notices = [*_source_notices(source), *map(_warning_notice, listing.warnings)]
     reserved, masked = _unwritable_keys(source, wanted, stored, policies)
     notices += [*scope_notices, *_omission_notices(reserved, masked, stored)]
     untouched = {source.prefix + name for name in source.untouched}
@@ -122,7 +122,7 @@ def plan_changes(
         source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
     )
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
-    notices += [f"warning: {each}" for each in (*syntax_warnings(files), *warnings)]
+    notices += map(_warning_notice, (*syntax_warnings(files), *warnings))
     return ChangeSet(
         changes,
         kept_keys,
@@ -307,7 +307,7 @@ def _folders_of(names: Iterable[bytes]) -> set[bytes]:
 
 def _managed_items(
     source: SourceKeys, listing: Listing, *, prune: bool
-) -> tuple[dict[bytes, StoredValue], list[str]]:
+) -> tuple[dict[bytes, StoredValue], list[Notice]]:
     """Return the stored keys that the source is responsible for, and notices about the others.
 
     ``--prune`` deletes only keys in this result.
@@ -333,10 +333,13 @@ def _managed_items(
         del stored[prefix + name]
         if prune:
             notices.append(
-                f"not pruning {escape_bytes(prefix + name)}: its file is skipped or ignored"
+                _skipped(
+                    f"not pruning {escape_bytes(prefix + name)}: its file is skipped or ignored"
+                )
             )
     suspects = [prefix + name for name in beyond_prefix(prefix, source.values, names - protected)]
-    notices += _check_prefix(source, suspects, is_new=names.isdisjoint(source.values), prune=prune)
+    is_new = names.isdisjoint(source.values)
+    notices += map(_warning_notice, _check_prefix(source, suspects, is_new=is_new, prune=prune))
     for key in suspects:
         del stored[key]
     return stored, notices
@@ -373,26 +376,36 @@ def _check_inner_masks(
             raise ConfigError(f"{problem}; send the real value")
 
 
-def _source_notices(source: SourceKeys) -> Iterator[str]:
-    yield from (f"warning: {warning}" for warning in source.warnings)
+def _warning_notice(text: str) -> Notice:
+    return Notice.warning(NoticeKind.PLAN, text)
+
+
+def _skipped(text: str) -> Notice:
+    return Notice.info(NoticeKind.SKIPPED, text)
+
+
+def _source_notices(source: SourceKeys) -> Iterator[Notice]:
+    yield from map(_warning_notice, source.warnings)
     for file in source.skipped:
         if not file.is_metadata:
             slash = "/" if file.may_be_folder and file.reason != SPARSE else ""
-            yield f"skipped {printable(file.path)}{slash} ({file.reason})"
+            yield _skipped(f"skipped {printable(file.path)}{slash} ({file.reason})")
     if any(file.reason == HIDDEN and not file.is_metadata for file in source.skipped):
-        yield "to store a hidden file, write its dot as %2E: the file %2Eenv becomes the key .env"
+        yield _skipped(
+            "to store a hidden file, write its dot as %2E: the file %2Eenv becomes the key .env"
+        )
 
 
 def _omission_notices(
     reserved: Sequence[bytes], masked: Sequence[bytes], stored: Mapping[bytes, StoredValue]
-) -> Iterator[str]:
+) -> Iterator[Notice]:
     if reserved:
-        yield f"skipped the reserved keys {some_of(list(map(escape_bytes, reserved)))}"
+        yield _skipped(f"skipped the reserved keys {some_of(list(map(escape_bytes, reserved)))}")
     if kept := [escape_bytes(key) for key in masked if key in stored]:
-        yield f"keeping the stored values of masked keys: {some_of(kept)}"
+        yield _skipped(f"keeping the stored values of masked keys: {some_of(kept)}")
     if missing := [escape_bytes(key) for key in masked if key not in stored]:
-        yield (
-            f"warning: not creating masked keys: {some_of(missing)}; store their real values, or "
+        yield _warning_notice(
+            f"not creating masked keys: {some_of(missing)}; store their real values, or "
             "export them with 'kvstore export --reveal'"
         )
 
@@ -415,9 +428,9 @@ def _check_prefix(
                 f"{problem}, so this would delete {names}: {fix}. If the prefix is right, "
                 "delete these keys first"
             )
-        return [f"warning: {problem}, so it also covers {names}: {fix} unless that is intended"]
+        return [f"{problem}, so it also covers {names}: {fix} unless that is intended"]
     joined = [name for name in source.values if joins_words(source.prefix, name)]
     if is_new and joined:
         key = escape_bytes(source.prefix + min(joined))
-        return [f"warning: {problem}, so keys are named like {key}: {fix} unless that is intended"]
+        return [f"{problem}, so keys are named like {key}: {fix} unless that is intended"]
     return []

@@ -35,8 +35,6 @@ from kvstore.util.prefixes import common_folder
 KEYS_MAX: Final = 100_000
 """The most stored keys that a plan reads. ``static/lib/listing.js`` has the same limit."""
 
-_WARNING: Final = "warning: "
-
 
 class _Import(msgspec.Struct):
     """The keys to import, by name without the prefix. A value of None equals the stored one."""
@@ -85,7 +83,7 @@ async def _plan_import(send: Send, request: _Import) -> dict[str, object]:
     source = _source(request, listing)
     plan = plan_changes(source, listing, policies, options)
     file_layers = await _file_layers(send, source)
-    warnings = [each.removeprefix(_WARNING) for each in plan.notices if each.startswith(_WARNING)]
+    warnings = [each.text for each in plan.notices if each.is_warning]
     warnings += folder_warnings(source, plan.changes, policies, file_layers)
     if missed := missed_file_key(source, listing.items, file_layers):
         warnings.append(missed_file_warning(missed, 'import its folder, or read it as "One value"'))

@@ -122,6 +122,13 @@ def line(
         outcome = "unknown" if isinstance(response, UnknownOutcomeError) else "refused"
         # The message of a violation quotes the value.
         reason = response.summary if isinstance(response, ViolationError) else response.message
+    elif isinstance(response, t.ChangeResponse) and (rejection := response.rejection):
+        outcome = "refused"
+        reason = (
+            ViolationError(rejection.violations).summary
+            if rejection.violations
+            else rejection.message
+        )
     elif (header := getattr(response, "header", None)) is not None:
         revision = header.revision
     if isinstance(request, t.PolicyChangeRequest) and request.action in list(t.PolicyAction):

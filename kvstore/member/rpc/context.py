@@ -72,18 +72,6 @@ class RefreshContext(CallContext, frozen=True, gc=False):
     is_idle: bool = False
 
 
-class PlannedContext(CallContext, frozen=True, gc=False):
-    """The check of readers that runs while its write commits. No protocol creates one.
-
-    Attributes:
-        revision: The revision that the write was planned on.
-        deadline: The loop time after which it checks no further readers.
-    """
-
-    revision: int = 0
-    deadline: float = 0.0
-
-
 ANONYMOUS_CALLER = CallContext()
 """A caller without credentials or options."""
 

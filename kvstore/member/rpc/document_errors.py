@@ -1,10 +1,7 @@
 """The errors of document writes that REST reports with their own status or fields."""
 
-from collections.abc import Mapping, Sequence
-
+from kvstore.changes.errors import ChangeConflictError
 from kvstore.errors import Code, KvError
-from kvstore.shared.policy.checker import ViolationError
-from kvstore.types import Violation
 
 
 class InvalidBodyError(KvError):
@@ -15,25 +12,5 @@ class InvalidBodyError(KvError):
         self.line = line
 
 
-class BodyViolationError(ViolationError):
-    """A document violates a policy. ``lines`` has the line of each of its keys."""
-
-    def __init__(
-        self, violations: Sequence[Violation], lines: Mapping[bytes, int], advice: str = ""
-    ) -> None:
-        super().__init__(violations, advice=f"; {advice}" if advice else "")
-        self.lines = lines
-
-
-class DocumentConflictError(KvError):
-    """The stored keys or a rollout prevent the request."""
-
-    def __init__(self, problem: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, problem)
-
-
-class StaleDocumentError(KvError):
-    """The stored document does not have the entity tag that the request requires."""
-
-    def __init__(self, state: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, f"precondition failed: {state}")
+class DocumentConflictError(ChangeConflictError):
+    """The stored keys do not form the requested document."""

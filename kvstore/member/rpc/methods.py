@@ -41,6 +41,7 @@ class RpcMethods:
         self.rollout_update = handlers.rollouts.rollout_update
 
         self.config_apply = partial(handlers.document_edits.config_apply, self)
+        self.change = partial(handlers.document_edits.change, self)
         self.config_explain = handlers.explanations.config_explain
         self.config_readers = handlers.readers.config_readers
 

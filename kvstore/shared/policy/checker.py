@@ -54,6 +54,7 @@ class ViolationError(KvError):
     Attributes:
         violations: The violations.
         summary: The message with only keys and rules, for logs.
+        lines: The line of each key in the document that it came from, if any.
     """
 
     def __init__(
@@ -63,6 +64,7 @@ class ViolationError(KvError):
         shown = violations[:SHOWN_MAX]
         super().__init__(kind.code, f"{kind.message}: {context}{summary_of(violations)}{advice}")
         self.violations = violations[:VIOLATIONS_MAX]
+        self.lines: Mapping[bytes, int] = {}
         rules = "; ".join(f"{key_text(each.key)}: {each.rule}" for each in shown)
         self.summary = f"{kind.message}: {rules}"
 

@@ -119,7 +119,7 @@ class ApplyLoop:
             )
         )
         plan = planned.plan
-        self._log_notices(state, list(plan.notices))
+        self._log_notices(state, list(map(str, plan.notices)))
         plan.check_rollouts(any_key=False)
         if not plan.changes:
             return f"nothing to change at revision {plan.revision}"

@@ -8,17 +8,14 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.changes.policies import Policies
-from kvstore.changes.rollouts import PrefixActivity
 from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.documents.editing.body import parse_body
 from kvstore.documents.layers import Layer
 from kvstore.documents.values import WrittenFloat, parse_exact_scalar
-from kvstore.member.rpc.documents.write_plan import plan_write
 from kvstore.shared.policy.document import build_document
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.shared.policy.validator import PolicyValidator
 from kvstore.tools.programs.environment import flat_keys
-from kvstore.types import ConfigApplyRequest, Policy
+from kvstore.types import Policy
 from tests.support.write_plans import PREFIX, Prefix
 
 LONG = "12345678901234567.89"
@@ -38,9 +35,8 @@ DECIMALS = st.from_regex(r"-?(0|[1-9][0-9]{0,3})\.[0-9]{1,20}", fullmatch=True)
 
 def warned(prefix, text, *policies, **options):
     """Store YAML, and return the names in its warning about digits."""
-    request = ConfigApplyRequest(PREFIX, text.encode(), "yaml", **options)
-    state = prefix.listing(), Policies(policies), PrefixActivity(), lambda _: False
-    warnings = plan_write(request, parse_body(text.encode(), "yaml"), *state).response.warnings
+    notices = prefix.plan(text.encode(), "yaml", Policies(policies), **options).plan.notices
+    warnings = [each.text for each in notices]
     prefix.write(text, "yaml", **options)
     return "|".join(each.partition(": ")[0] for each in warnings if "trailing zeros" in each)
 

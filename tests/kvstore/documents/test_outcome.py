@@ -11,19 +11,16 @@ from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.changes.policies import Policies
-from kvstore.changes.rollouts import PrefixActivity
-from kvstore.documents.editing.body import parse_body
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.layers import Layer
 from kvstore.documents.output import FORMATS
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning import outcome
 from kvstore.errors import ConfigError
-from kvstore.member.rpc.documents.write_plan import plan_write
 from kvstore.shared.policy.document import build_document
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.shared.policy.validator import PolicyValidator
-from kvstore.types import ConfigApplyRequest, Policy
+from kvstore.types import Policy
 from tests.support.write_plans import PREFIX, Prefix
 
 NAMES = st.sampled_from(
@@ -73,10 +70,8 @@ class Stored(Prefix):
 
     def send(self, document: Any, name: str = "json", **options: Any) -> list[str]:
         data = (document if isinstance(document, str) else json.dumps(document)).encode()
-        request = ConfigApplyRequest(PREFIX, data, name, **options)
-        state = self.listing(), Policies(self.policies), PrefixActivity(), lambda _: False
         try:
-            write = plan_write(request, parse_body(data, name, request.profile), *state)
+            write = self.plan(data, name, Policies(self.policies), **options)
         except (FormatError, ShapeError, ConfigError) as error:
             raise Rejected(str(error)) from None
         values, hints = dict(self.values), dict(self.hints)
@@ -97,7 +92,11 @@ class Stored(Prefix):
         self.values, self.hints = values, hints
         # These say nothing about readers.
         ignored = ("the type changes", "this deletes")
-        warnings = [it for it in write.response.warnings if not any(map(it.__contains__, ignored))]
+        warnings = [
+            it
+            for it in [each.text for each in write.plan.notices]
+            if not any(map(it.__contains__, ignored))
+        ]
         return warnings or self._variable_problems()
 
     def _variable_problems(self) -> list[str]:

@@ -9,7 +9,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.changes.policies import Policies
-from kvstore.changes.rollouts import PrefixActivity
 from kvstore.documents.editing.body import parse_body, source_of
 from kvstore.documents.editing.stored import (
     TEXT_FORMATS,
@@ -18,13 +17,9 @@ from kvstore.documents.editing.stored import (
 from kvstore.documents.planning.hint_plan import PlanOptions
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.errors import ConfigError
-from kvstore.member.rpc.documents.write_plan import plan_write
 from kvstore.types import (
     MASK,
-    ConfigApplyRequest,
     Policy,
-    Rollout,
-    RolloutChange,
 )
 from tests.support.write_plans import DOCUMENTS, PREFIX, Prefix, merge_patch
 
@@ -121,21 +116,12 @@ def test_edit_as_properties_keeps_types_nesting_and_digits():
     assert prefix.text("yaml") == expected
 
 
-def test_retried_rollout_is_not_reported_as_a_direct_write():
-    rollout = Rollout(PREFIX, "abcdef12", changes=[RolloutChange(b"p/a")])
-    state = Prefix().listing(), Policies(), PrefixActivity(rollouts=(rollout,))
-    for started, count in ((None, 1), (rollout, 0)):
-        request = ConfigApplyRequest(PREFIX, b"a: 1", "yaml", rollout=started)
-        write = plan_write(request, parse_body(b"a: 1", "yaml"), *state, lambda _: False)
-        assert len(write.response.warnings) == count
-
-
 @pytest.mark.parametrize(("types", "named"), [(True, ["p/b, p/c/d"]), (False, [])])
 def test_plan_for_etcd_names_the_keys_that_read_back_differently(types, named):
     source = source_of(PREFIX, parse_body(b"a: '1'\nb: 1\nc/d: x", "yaml").leaves, [])
     options = PlanOptions(prune=False, types=types, stores_hints=False)
     result = plan_changes(source, Prefix().listing(), Policies(), options)
-    assert [notice.split(": ")[1] for notice in result.notices] == named
+    assert [notice.text.split(": ")[0] for notice in result.notices] == named
 
 
 MASKED_TEXT = json.dumps({"password": MASK.decode()})

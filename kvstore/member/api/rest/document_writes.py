@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.parsing.flattened import assigns_any, first_value, is_flattened, may_assign
+from kvstore.documents.parsing.flattened import first_value, is_flattened, may_assign
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest import uploads
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
@@ -40,7 +40,7 @@ _FORMAT_OF: Final = {
     **dict.fromkeys(("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml"), "yaml"),
 }
 _ROLLOUT_OPTIONS: Final = "bake timeout id no_health ignore require_traffic"
-_PUT_OPTIONS: Final = "prefix dry_run format profile prune stored whole"
+_PUT_OPTIONS: Final = "prefix dry_run force format profile prune stored whole"
 
 
 def _text(value: bytes, _: str) -> str:
@@ -53,6 +53,7 @@ _Text = Annotated[str, Syntax(_text, {"type": "string"})]
 class _WriteQuery(Query, frozen=True):
     prefix: Annotated[Bytes, "the prefix of the document's keys, which is required"] = b""
     dry_run: Annotated[Flag, "only check the write, and return its changes"] = False
+    force: Annotated[Flag, "write it even if that breaks a reader"] = False
     steps: Annotated[_Text, "start a rollout with these steps (comma-separated) instead"] = ""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
     timeout: Annotated[Seconds, "with 'steps', how long canaries may take to confirm"] = 60.0
@@ -70,8 +71,8 @@ class _PatchQuery(_WriteQuery, frozen=True):
     ] = "json"
 
     modes = (
-        Mode("steps", f"prefix dry_run format {_ROLLOUT_OPTIONS}", "start a rollout"),
-        Mode("", "prefix dry_run format", "write one revision"),
+        Mode("steps", f"prefix dry_run force format {_ROLLOUT_OPTIONS}", "start a rollout"),
+        Mode("", "prefix dry_run force format", "write one revision"),
     )
 
 
@@ -82,7 +83,9 @@ class _PutQuery(_WriteQuery, frozen=True):
         "the body's format; by default, that of its Content-Type",
     ] = ""
     profile: Annotated[_Text, "the Spring profile to read from a file with several documents"] = ""
-    prune: Annotated[Flag, "if false, keep the keys that the document lacks"] = True
+    prune: Annotated[
+        Flag, "if false, keep the keys that the document lacks; if true, delete even most keys"
+    ] = True
     stored: Annotated[Flag, "the body is an edit of the text from GET with 'stored'"] = False
     whole: Annotated[Flag, "store a YAML or JSON body as one key, with its comments"] = False
 
@@ -133,7 +136,7 @@ class RestDocumentWrites(Handlers):
         file_format = query.format or _format_of(uploads.media_type_of(request))
         write = _write_of(request, query, _ALIASES.get(file_format, file_format))
         write.profile, write.keep, write.stored = query.profile, not query.prune, query.stored
-        write.whole = query.whole
+        write.whole, write.prune = query.whole, query.prune and "prune" in query.given
         if write.format != "json" and uploads.may_have_lost_lines(request):
             result = await self._apply_line(write, caller)
         else:
@@ -163,39 +166,24 @@ class RestDocumentWrites(Handlers):
     ) -> t.ConfigApplyResponse:
         """Write a body that may be a file without its line breaks."""
         line = write.document
-        if is_flattened(line, write.format):
+        if is_flattened(line, write.format) or may_assign(first_value(line, write.format)):
             raise uploads.flattened_error()
         try:
-            if not write.keep and (value := first_value(line, write.format)):
-                preview = replace(write, dry_run=True)
+            if not write.keep:
+                preview = replace(write, dry_run=True, prune=True, force=True, rollout=None)
                 planned = await response_to(self._service.config_apply, preview, caller)
-                if assigns_any(value, _deleted_keys(planned)):
-                    raise uploads.flattened_error()
-            result: t.ConfigApplyResponse
-            result = await response_to(self._service.config_apply, write, caller)
+                if any(change.change == "deleted" for change in planned.changes):
+                    raise uploads.deleting_line_error()
+            return await response_to(self._service.config_apply, write, caller)
         except InvalidBodyError as error:
             error.message += f". The body has no line break: {uploads.LOST_LINES}"
             raise
-        if _deleted_keys(result):
-            result.warnings.append(
-                f"the body has no line break, and deletes keys: {uploads.LOST_LINES}"
-            )
-        elif may_assign(first_value(line, write.format)):
-            result.warnings.append(
-                "the body has no line break, and its value may be several lines joined into one: "
-                f"{uploads.LOST_LINES}"
-            )
-        return result
 
 
 def _format_of(media_type: str) -> str:
     """Return the format of a media type, which may have a suffix such as ``+yaml``, or ""."""
     _, plus, suffix = media_type.rpartition("+")
     return _FORMAT_OF.get(f"application/{suffix}" if plus else media_type, "")
-
-
-def _deleted_keys(result: t.ConfigApplyResponse) -> list[bytes]:
-    return [change.key for change in result.changes if change.change == "deleted"]
 
 
 def _response(write: t.ConfigApplyRequest, result: t.ConfigApplyResponse) -> Response:
@@ -220,6 +208,7 @@ def _write_of(request: RestRequest, query: _WriteQuery, file_format: str) -> t.C
         request.body,
         file_format,
         dry_run=query.dry_run,
+        force=query.force,
         if_match=_tags(request.header("If-Match"), "If-Match"),
         if_none_match=_tags(request.header("If-None-Match"), "If-None-Match"),
         rollout=_rollout(query),

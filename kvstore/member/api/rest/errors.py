@@ -6,18 +6,14 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET
 
+from kvstore.changes.errors import ChangeConflictError
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.api.error_map import error_fields as common_fields
 from kvstore.member.api.error_map import error_status, reason
 from kvstore.member.api.response import NO_CACHE, HttpResponse, HttpStatusError
 from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
-from kvstore.member.rpc.document_errors import (
-    BodyViolationError,
-    DocumentConflictError,
-    InvalidBodyError,
-    StaleDocumentError,
-)
+from kvstore.member.rpc.document_errors import InvalidBodyError
 from kvstore.member.rpc.request_size import SIZE_FLAG, is_too_large
 from kvstore.shared.policy.checker import ViolationError
 from kvstore.types import Violation
@@ -143,7 +139,7 @@ def error_fields(error: KvError) -> RestError:
         detail = _RETRY
     elif not detail and status_of(error) == 412:
         detail = _READ_FIRST
-    lines = error.lines if isinstance(error, BodyViolationError) else {}
+    lines = error.lines if isinstance(error, ViolationError) else {}
     body = RestError(
         **common_fields(error.code, error.message, error.hint),
         title=title or reason(status_of(error)),
@@ -192,9 +188,9 @@ def status_of(error: KvError) -> int:
         return 413
     if isinstance(error, HttpStatusError):
         return error.status
-    if isinstance(error, StaleDocumentError):
+    if ErrorKind.PRECONDITION_FAILED.matches(error):
         return 412
-    if isinstance(error, DocumentConflictError):
+    if isinstance(error, ChangeConflictError):
         return 409
     if error.message == ErrorKind.USER_EMPTY.message:
         # Many clients send credentials only after a challenge.

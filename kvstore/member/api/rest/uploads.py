@@ -46,6 +46,14 @@ def flattened_error() -> KvError:
     )
 
 
+def deleting_line_error() -> KvError:
+    """Return the error for a body of one line that would replace more than it sets."""
+    return bad_request(
+        f"the body has no line break, and would delete keys: {LOST_LINES}. If it is one line, "
+        "end it with a line break, or keep the other keys with prune=false"
+    )
+
+
 def file_name_warnings(request: RestRequest) -> list[str]:
     """Warn if the URL ends in a prefix with a file's name, which older curl appends after ``/``."""
     name, _, prefix = request.query.rpartition("&")[2].partition("=")

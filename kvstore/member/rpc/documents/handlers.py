@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, TypeVar
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
-from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
@@ -40,7 +39,7 @@ class DocumentHandlers:
 
     def config_apply(
         self,
-        rpc: DocumentCalls,
+        rpc: object,
         request: t.ConfigApplyRequest,
         caller: CallContext,
         reply: Reply[t.ConfigApplyResponse],
@@ -48,9 +47,19 @@ class DocumentHandlers:
         """Make the keys under a prefix match a document, or apply a patch to them."""
         self._tasks.start(self._run(lambda editor: editor.apply(rpc, request, caller)), reply)
 
+    def change(
+        self,
+        rpc: object,
+        request: t.ChangeRequest,
+        caller: CallContext,
+        reply: Reply[t.ChangeResponse],
+    ) -> None:
+        """Plan, check and commit a change."""
+        self._tasks.start(self._run(lambda editor: editor.change(rpc, request, caller)), reply)
+
     def stored_text(
         self,
-        rpc: DocumentCalls,
+        rpc: object,
         text_format: str,
         request: t.PrefixStateRequest,
         caller: CallContext,

@@ -60,14 +60,14 @@ class KnownReaders(Protocol):
     async def under(self, prefix: bytes) -> list[t.ConfigReader]:
         """List the readers of any key under a prefix. It does not authorize."""
 
-    async def warnings(
+    async def check(
         self,
         readers: Sequence[t.ConfigReader],
         change: t.PolicyValidateRequest | t.Policy,
         caller: CallContext,
         identity: Identity,
         find_violations: Callable[..., Awaitable[list[t.Violation]]],
-    ) -> list[str]:
+    ) -> t.PolicyValidateResponse:
         """Describe the readers that some writes, or a proposed policy, break or do not reach."""
 
 
@@ -192,8 +192,7 @@ class PolicyHandlers:
         header, policies = self._backend.header(), self._backend.machine.policies
         access, client = self._access(identity), (identity.user, caller.address)
         if request.types_only or request.readers_only:
-            warnings = await self._warnings(request, caller, identity)
-            return t.PolicyValidateResponse(header, warnings=warnings)
+            return await self._warnings(request, caller, identity)
         store = self._backend.machine.store
         hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
         values = [
@@ -235,7 +234,8 @@ class PolicyHandlers:
 
     async def _warnings(
         self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
-    ) -> list[str]:
+    ) -> t.PolicyValidateResponse:
+        response = t.PolicyValidateResponse(self._backend.header())
         readers = await self._readers.under(request.common_prefix)
         access, warnings = self._access(identity), []
         if request.types_only:
@@ -249,9 +249,13 @@ class PolicyHandlers:
                 hints,
             )
         if readers:
-            check = self._readers.warnings
-            warnings += await check(readers, request, caller, identity, self.view_violations)
-        return warnings + await secret_write_warnings(self._backend, request.puts, identity)
+            check = self._readers.check
+            effects = await check(readers, request, caller, identity, self.view_violations)
+            warnings += effects.warnings
+            response.broken = effects.broken
+        warnings += await secret_write_warnings(self._backend, request.puts, identity)
+        response.warnings = warnings
+        return response
 
     async def _delete(
         self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity
@@ -312,9 +316,8 @@ class PolicyHandlers:
             return violations, warnings
         check = SpanningCheck(self._backend, self._checker, client)
         readers = await self._readers.under(policy.prefix)
-        warnings += await self._readers.warnings(
-            readers, policy, caller, identity, self.view_violations
-        )
+        effects = await self._readers.check(readers, policy, caller, identity, self.view_violations)
+        warnings += effects.warnings
         # A file that is stored whole is a layer too, but any other value must be valid on its own.
         in_files = [each for each in violations if each.key.endswith(b"/")]
         violations = [each for each in violations if each not in in_files]

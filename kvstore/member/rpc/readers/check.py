@@ -1,4 +1,4 @@
-"""Warnings about the readers that some writes or a policy would break. Such changes succeed.
+"""Finds the readers that some writes or a policy would break or surprise.
 
 The check builds each reader's response before and after the change, with the code that serves it.
 """
@@ -13,7 +13,7 @@ from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import describe_empty_layers
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.rpc.context import CallContext, PlannedContext
+from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.document_reads.snapshot import (
@@ -37,13 +37,13 @@ from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.keyrange import prefix_area
-from kvstore.util.quoting import counted, some_of
+from kvstore.util.quoting import NAMES_MAX, counted, some_of
 from kvstore.util.time_slicing import Budget, Sliced
 
 SELECTIONS_MAX: Final = 64
 """How many combinations of layers and format one check builds, the most recently read first."""
 CHECK_SECONDS_MAX: Final = 2.0
-"""A check starts on no further combination after this long, unless its caller has a deadline."""
+"""A check starts on no further combination after this long."""
 
 SHARED_BYTES_MAX: Final = 4 * 1024 * 1024
 """The memory in which a check keeps values for the other formats of the same layers."""
@@ -71,13 +71,12 @@ class ReaderCheck:
         self._documents = documents
         self._find_violations = find_violations
         self._client = caller.address
-        self._revision = caller.revision if isinstance(caller, PlannedContext) else 0
-        self._deadline = caller.deadline if isinstance(caller, PlannedContext) else 0.0
         self._policy = change if isinstance(change, t.Policy) else None
         request = t.PolicyValidateRequest() if isinstance(change, t.Policy) else change
         self._puts = {put.key: put.value for put in request.puts if not put.ignore_value}
         self._hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
-        self._may_be_applied = request.types_only
+        self._may_be_applied = request.types_only and not request.lists_broken
+        self._lists_broken = request.lists_broken
         deleted = [(each.key, each.range_end) for each in request.deletes]
         written = [(key, b"") for key in self._puts]
         if self._policy is not None:
@@ -90,19 +89,21 @@ class ReaderCheck:
         writable = write_coverage(auth, identity)
         self._may_write = all(writable.covers(*each) for each in deleted + written)
 
-    async def warnings(self, readers: Sequence[t.ConfigReader]) -> list[str]:
-        """Return one warning for each combination of layers and format that the change harms."""
+    async def run(self, readers: Sequence[t.ConfigReader]) -> t.PolicyValidateResponse:
+        """Return one line for each combination of layers and format that the change harms."""
         groups = await self._access.sliced(partial(self._affected, readers))
         clock = self._access.backend.loop.time
-        deadline = self._deadline or clock() + CHECK_SECONDS_MAX
+        deadline = clock() + CHECK_SECONDS_MAX
         warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
+        broken: list[str] = []
         unmasked: dict[bytes, bytes] = {}
         for position, group in enumerate(groups):
             if position == SELECTIONS_MAX or clock() > deadline:
                 skipped = counted(sum(map(len, groups[position:])), "more reader")
                 warnings.append(f"{skipped} not checked; 'kvstore readers' lists them")
                 break
-            if effect := await self._effect(first := group[0]):
+            effect, is_broken = await self._effect(first := group[0])
+            if effect:
                 layers = self._visibility.reader_layers(first.prefixes)
                 source = " + ".join(map(key_text, layers))
                 if first.format == t.FILES_FORMAT:
@@ -110,11 +111,26 @@ class ReaderCheck:
                 elif first.format:
                     source += f" in {first.format} format"
                 source += " (required)" if first.required else ""
-                names = some_of(list(map(_name, group)))
+                names = some_of([each.display_name for each in group])
                 verb = "read" if group[1:] else "reads"
-                warnings.append(f"{names} {verb} {source}: {effect}")
+                line = f"{names} {verb} {source}: {effect}"
+                if is_broken and self._lists_broken:
+                    broken.append(line + self._forget_advice(group))
+                else:
+                    warnings.append(line)
             unmasked |= await self._unmasked(first)
-        return describe_unmasked(unmasked, self._access.backend.machine.policies.match) + warnings
+        warnings[:0] = describe_unmasked(unmasked, self._access.backend.machine.policies.match)
+        return t.PolicyValidateResponse(warnings=warnings, broken=broken)
+
+    def _forget_advice(self, group: list[t.ConfigReader]) -> str:
+        """Give the command that forgets some readers, unless one of them is running."""
+        if any(each.is_instance for each in group):
+            return ""
+        layer = next(each for each in group[0].prefixes if self._changed.within(prefix_area(each)))
+        command = ["kvstore", "readers", key_text(layer)]
+        for address in [*dict.fromkeys(each.address for each in group)][:NAMES_MAX]:
+            command += ["--forget", address]
+        return f". To forget a reader that is gone, run '{shlex.join(command)}'"
 
     async def _unmasked(self, reader: t.ConfigReader) -> dict[bytes, bytes]:
         """Return the written keys that expose a reader's secret property, with its secret key."""
@@ -152,7 +168,7 @@ class ReaderCheck:
             if not count % _STEP and budget.spent():
                 yield
             may_read = self._visibility.may_read([key])
-            record = self._access.store.get(key, self._revision) if may_read else None
+            record = self._access.store.get(key) if may_read else None
             # The CLI asks after its put, which may have created the key.
             if record is not None and (record.version > 1 or record.value != value):
                 replaced.append(key)
@@ -179,8 +195,8 @@ class ReaderCheck:
         may_learn = self._may_write or self._visibility.may_read(layers)
         return may_learn and self._visibility.lists(b"", changed)
 
-    async def _effect(self, reader: t.ConfigReader) -> str:
-        """Describe what the writes do to a reader, if it is harmful."""
+    async def _effect(self, reader: t.ConfigReader) -> tuple[str, bool]:
+        """Describe any harm to a reader, and return whether it loses a document that it had."""
         may_read = self._visibility.may_read(reader.prefixes)
         try:
             snapshot, after = await self._outcome(tuple(reader.prefixes))
@@ -188,7 +204,7 @@ class ReaderCheck:
             surprises = [] if problem else await self._merge_warnings(reader, after)
             overrides = await self._overrides.find(after.layers, reader.format)
             if not (problem or empty or surprises or overrides):
-                return ""
+                return "", False
             before = await self._values(snapshot, self._undone(snapshot.revision), {})
             known = set(await self._merge_warnings(reader, before) if surprises else ())
             earlier = await self._overrides.find(before.layers, reader.format) if overrides else {}
@@ -196,7 +212,7 @@ class ReaderCheck:
         except KvError as error:
             if ErrorKind.STOPPED.matches(error):
                 raise
-            return f"cannot check this change: {error.message if may_read else HIDDEN}"
+            return f"cannot check this change: {error.message if may_read else HIDDEN}", False
         emptied = [
             key_text(each)
             for each in empty
@@ -209,18 +225,20 @@ class ReaderCheck:
                 reason = problem.removeprefix("kvstore: ")
             else:
                 reason = HIDDEN
-            return f"with this change, reading it fails: {reason}"
+            # Deleting a whole layer is how a service is retired.
+            is_retired = any(each not in _empty_layers(before) for each in empty)
+            return f"with this change, reading it fails: {reason}", not is_retired
         if emptied:
-            return f"with this change, {some_of(emptied)} has no keys"
+            return f"with this change, {some_of(emptied)} has no keys", False
         new = [each for each in surprises if each not in known]
         effects = _describe_merge(new, may_read=may_read), describe_overrides(earlier, overrides)
-        return "; ".join(filter(None, effects))
+        return "; ".join(filter(None, effects)), False
 
     async def _outcome(self, prefixes: tuple[bytes, ...]) -> tuple[Snapshot, Values]:
         """Return the stored keys of some layers, and their values after the change."""
         if known := self._outcomes.get(prefixes, None):
             return known
-        snapshot = Snapshot(self._access, prefixes, self._revision)
+        snapshot = Snapshot(self._access, prefixes)
         await snapshot.load_keys()
         changes = await self._access.sliced(partial(self._changes, snapshot))
         after = await self._values(snapshot, changes, self._hints, self._policy)
@@ -315,7 +333,3 @@ def _empty_layers(values: Values) -> list[bytes]:
         for layer in values.layers
         if all(is_marker(item.key, item.value) for item in layer.items)
     ]
-
-
-def _name(reader: t.ConfigReader) -> str:
-    return f"{reader.user or 'a client'} at {reader.address or 'a Unix socket'}"

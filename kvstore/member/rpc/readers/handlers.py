@@ -57,18 +57,18 @@ class ReaderHandlers:
         readers = (await self._registry.under(prefix)).readers
         return readers + await self._instances.under(prefix, readers)
 
-    async def warnings(
+    async def check(
         self,
         readers: Sequence[t.ConfigReader],
         change: t.PolicyValidateRequest | t.Policy,
         caller: CallContext,
         identity: Identity,
         find_violations: ViewViolations,
-    ) -> list[str]:
+    ) -> t.PolicyValidateResponse:
         """Describe the readers that an authorized change breaks, or does not reach."""
         access, documents = self._access, self._documents
         check = ReaderCheck(access, documents, find_violations, change, caller, identity)
-        return await check.warnings(readers)
+        return await check.run(readers)
 
     async def _list(
         self, request: t.ConfigReadersRequest, caller: CallContext

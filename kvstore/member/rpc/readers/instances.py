@@ -54,5 +54,6 @@ class InstanceReaders:
             identity = report.user, report.address, format_name, *layers
             if layers and identity not in seen:
                 seen.add(identity)
-                readers.append(t.ConfigReader(report.user, report.address, layers, format_name))
+                user, address = report.user, report.address
+                readers.append(t.ConfigReader(user, address, layers, format_name, is_instance=True))
         return readers

@@ -99,6 +99,13 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
         ("full", "root"),
     ),
     ("config_apply", t.ConfigApplyRequest(b"z"), ROOT),
+    (
+        "change",
+        t.ChangeRequest(b"k", t.DocumentSource(b"a: 1", "yaml", keep=True), dry_run=True),
+        ("full", "root"),
+    ),
+    ("change", t.ChangeRequest(b"z", keys=t.KeysSource()), ROOT),
+    ("change", t.ChangeRequest(b"z", revert=t.RevertSource(revision=1)), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),
     ("rollout_start", t.RolloutStartRequest(), ROOT),
     ("config_explain", t.ConfigExplainRequest([b"k"]), READERS),

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from typing import Any
+from unittest import mock
 
+from kvstore.member.rpc.documents.worker import on_loop
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
@@ -23,3 +27,13 @@ async def shop(cluster: Cluster) -> RestClient:
 def changes(response: Any) -> list[str]:
     assert response.status == 200, response.body
     return [f"{each['change']} {each['key']}" for each in response.json["changes"]]
+
+
+def before_commit(interfere: Callable[[], Awaitable[object]]) -> AbstractContextManager[object]:
+    """Run something on the event loop between each plan and its commit."""
+
+    async def check(*_: object) -> list[object]:
+        await on_loop(interfere)
+        return []
+
+    return mock.patch("kvstore.changes.planned.reader_notices", check)

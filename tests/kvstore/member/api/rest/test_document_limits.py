@@ -5,12 +5,11 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.changes import planned
+from kvstore.changes.planned import ATTEMPTS_MAX
 from kvstore.documents.editing.body import KEYS_BYTES_MAX, parse_body
 from kvstore.errors import KvError
-from kvstore.member.rpc.documents import prefix
-from kvstore.member.rpc.documents.editor import ATTEMPTS_MAX
-from kvstore.member.rpc.documents.prefix import PrefixReader
-from tests.kvstore.member.api.rest.document_writes import JSON, URL, shop
+from tests.kvstore.member.api.rest.document_writes import JSON, URL, before_commit, shop
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 
@@ -43,7 +42,7 @@ def test_size_of_the_stored_keys() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
         await client("PUT", JSON, b'{"a": 1}')
-        with mock.patch.object(prefix, "DOCUMENT_BYTES_MAX", len(b"shop/a" + b"1")):
+        with mock.patch.object(planned, "DOCUMENT_BYTES_MAX", len(b"shop/a" + b"1")):
             assert (await client("PATCH", URL, b'{"a": 10}')).status == 200
             assert (await client("PATCH", URL, b'{"a": 11}')).status == 413
 
@@ -63,7 +62,7 @@ def test_attempts(conflicts: int, status: int, port: int) -> None:
                 await client("PUT", "/v1/kv/shop/port", values.pop())
             return []
 
-        with mock.patch.object(PrefixReader, "consequences", interfere):
+        with before_commit(interfere):
             assert (await client("PATCH", URL, b'{"port": 1}')).status == status
         assert (values, (await client("GET", JSON)).json["port"]) == ([], port)
 
@@ -83,7 +82,7 @@ def test_checks_run_once_however_many_reads_they_make() -> None:
 
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        with mock.patch.object(prefix, "warnings_for", check):
+        with mock.patch.object(planned, "notices_for", check):
             assert (await client("PATCH", URL, b'{"port": 1}')).json["warnings"] == ["checked"]
         assert len(runs) == 1
         assert (await client("GET", JSON)).json["port"] == 1

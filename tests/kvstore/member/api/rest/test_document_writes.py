@@ -11,7 +11,6 @@ from kvstore.documents.editing.body import SEPARATORS_MAX
 from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents import editor
-from kvstore.member.rpc.documents.prefix import PrefixReader
 from tests.kvstore.member.api.rest.document_layers import PORT, put, set_schema
 from tests.kvstore.member.api.rest.document_writes import (
     JSON,
@@ -19,6 +18,7 @@ from tests.kvstore.member.api.rest.document_writes import (
     SHOP,
     URL,
     YAML,
+    before_commit,
     changes,
     shop,
 )
@@ -39,7 +39,7 @@ def test_file_reads_back_and_an_unchanged_one_writes_nothing() -> None:
         assert preview.json["warnings"] == ["shop/port: the type changes from number to string"]
         assert (changes(preview), preview.revision) == (["changed shop/port"], listing["revision"])
         assert (await client("GET", JSON)).body == MERGED
-        await client("PUT", YAML, b"prefix: other/\nkeys: {a: 1}")
+        await client("PUT", f"{YAML}&prune=true", b"prefix: other/\nkeys: {a: 1}")
         assert (await client("GET", JSON)).json == {"prefix": "other/", "keys": {"a": 1}}
 
     run_scenario(work, 1)
@@ -106,7 +106,7 @@ def test_write_between_the_plan_and_its_batch_is_noticed(method: str, key: str) 
             await client(method, f"/v1/kv/shop/{key}")
             return []
 
-        with mock.patch.object(PrefixReader, "consequences", interfere):
+        with before_commit(interfere):
             assert (await client("PATCH", URL, b'{"port": 1}', If_Match=tag)).status == 412
 
     run_scenario(work, 1)
@@ -145,12 +145,12 @@ def test_policies_apply_and_a_rollout_carries_types_and_order() -> None:
         rejected = await client("PUT", f"{YAML}&dry_run", b"a: 1\nport: http")
         assert rejected.json["violations"][0]["line"] == 2
         assert "violations" in (await client("PATCH", URL, b'{"port": null}')).json
-        file = b"z/y: true\nport: 81"
-        assert len((await client("PUT", f"{YAML}&dry_run", file)).json["warnings"]) == 3
+        file, pruning = b"z/y: true\nport: 81", f"{YAML}&prune=true"
+        assert len((await client("PUT", f"{pruning}&dry_run", file)).json["warnings"]) == 2
         client.caller = CallContext(message="why")
-        assert "rollout" in (await client("PUT", YAML, file)).json["message"]
+        assert "rollout" in (await client("PUT", pruning, file)).json["message"]
         await set_schema(client, PORT, require_message=True)
-        started = await client("PUT", f"{YAML}&steps=none", file, X_Kvstore_Message="why")
+        started = await client("PUT", f"{pruning}&steps=none", file, X_Kvstore_Message="why")
         assert started.json.get("rollout"), started.body
         await cluster.wait(lambda: all(host.machine.store.get(b"shop/z/y") for host in cluster.up))
         assert (await client("GET", JSON)).body == b'{"z/y":true,"port":81}\n'
@@ -171,7 +171,9 @@ def test_write_permission_on_the_changed_keys_is_enough() -> None:
         assert "needs write permission" in response.json["warnings"][0]
         denied = await client("PATCH", f"{URL}&dry_run", b'{"replicas": 4, "image": "v3"}')
         assert denied.status == 403
-        assert denied.json["detail"].endswith("write permission on shop/replicas")
+        assert denied.json["detail"].startswith(
+            "this change needs write permission on shop/replicas;"
+        )
         assert (await blind("PATCH", URL, b'{"image": "v3"}')).status == 403
         assert (await blind("GET", f"{JSON}&stored")).status == 403
 
@@ -224,7 +226,7 @@ def test_patch_sets_a_value_that_was_equal_until_a_concurrent_write() -> None:
                 await client("PUT", "/v1/kv/shop/port", values.pop())
             return []
 
-        with mock.patch.object(PrefixReader, "consequences", interfere):
+        with before_commit(interfere):
             response = await client("PATCH", URL, b'{"port": 80, "tls": false}')
         assert changes(response) == ["changed shop/port", "added shop/tls"]
 
@@ -238,7 +240,7 @@ def test_property_with_two_spellings_is_rejected_but_served_if_stored_ones_agree
         assert rejected.status == 400
         assert b"'a.b' and 'a/b' both set 'a.b'" in rejected.body
         assert (await client("GET", JSON)).body == MERGED
-        await client("PUT", YAML, b"a: {b: 1}")
+        await client("PUT", f"{YAML}&prune=true", b"a: {b: 1}")
         await client("PUT", "/v1/kv/shop/a.b", b"1")
         assert (await client("GET", properties)).body == b"a.b=1\n"
         assert (await client("GET", f"{properties}&stored")).status == 409
@@ -251,7 +253,8 @@ def test_property_with_two_spellings_is_rejected_but_served_if_stored_ones_agree
 def test_plain_string_is_not_checked_as_a_file() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        warning, _ = (await client("PUT", YAML, b"a.json: ./a.json\nb.json: '{'")).json["warnings"]
+        body = b"a.json: ./a.json\nb.json: '{'"
+        (warning,) = (await client("PUT", f"{YAML}&prune=false", body)).json["warnings"]
         assert warning.startswith("shop/b.json is not valid JSON")
 
     run_scenario(work, 1)

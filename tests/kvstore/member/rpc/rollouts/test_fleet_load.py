@@ -12,7 +12,6 @@ from kvstore.errors import KvError
 from kvstore.member.api.rest.request import RestRequest
 from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.documents.prefix import PrefixReader
 from kvstore.member.rpc.readers.check import ReaderCheck
 from kvstore.member.rpc.renewal_batches import UNBATCHED_BURST, RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
@@ -303,24 +302,20 @@ async def test_batched_poll_sees_every_earlier_write(cluster: Cluster) -> None:
 
 
 @scenario(size=1)
-async def test_change_is_delivered_before_its_writer_gets_the_warnings(cluster: Cluster) -> None:
+async def test_change_does_not_wait_long_for_the_check_of_its_readers(cluster: Cluster) -> None:
     client = Client(await upgraded(cluster))
-    await client("PATCH", "/v1/config?prefix=base/", b'{"a": 1, "b": 1}')
     await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 5}')
-    target = "/v1/config?prefix=base/&prefix=shop/&format=json"
-    revision = (await client("GET", target)).revision
-    delivered, check = asyncio.Event(), ReaderCheck.warnings
+    await client("GET", "/v1/config?prefix=shop/&format=json")
 
-    async def late_check(self: ReaderCheck, readers: Any) -> list[str]:
-        await delivered.wait()
-        return await check(self, readers)
+    async def endless_check(*_: object) -> None:
+        await asyncio.sleep(60)
 
-    with mock.patch.object(ReaderCheck, "warnings", late_check):
-        write = asyncio.create_task(client("PATCH", "/v1/config?prefix=base/", b'{"a": 2, "b": 2}'))
-        assert (await client("GET", f"{target}&wait=5s&revision={revision}")).json["b"] == 2
-        delivered.set()
-        (warning,) = (await write).json["warnings"]
-    assert "overridden by shop/a" in warning
+    with mock.patch.object(ReaderCheck, "run", endless_check):
+        (warning,) = (await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 2}')).json[
+            "warnings"
+        ]
+    assert "the member is too busy" in warning
+    assert (await client("GET", "/v1/config?prefix=shop/&format=json")).json == {"a": 2}
 
 
 @scenario()
@@ -349,21 +344,13 @@ def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) 
 
 
 @scenario(size=1)
-async def test_write_succeeds_with_a_warning_if_its_check_is_late(cluster: Cluster) -> None:
-    client = Client(await upgraded(cluster))
-    await client("GET", DOCUMENT)
-    with mock.patch.multiple(PrefixReader, rejections=lambda *_: asyncio.sleep(60)):
-        response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 1}')
-    assert "too busy to check" in response.json["warnings"][0]
-    assert (await client("GET", DOCUMENT)).json == {"a": 1}
-
-
-@scenario(size=1)
 async def test_slow_check_returns_the_warnings_that_it_has_found(cluster: Cluster) -> None:
     client = Client(await upgraded(cluster))
     for name in "abcdef":
         await client("GET", f"{DOCUMENT}&prefix={name}/")
-    with mock.patch.multiple(ReaderCheck, _effect=lambda *_: asyncio.sleep(1.5, "it breaks")):
+    with mock.patch.multiple(
+        ReaderCheck, _effect=lambda *_: asyncio.sleep(0.45, ("it breaks", False))
+    ):
         response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 1}')
     *found, rest = response.json["warnings"]
     assert [each.endswith("it breaks") for each in found] == [True] * 5
@@ -373,9 +360,7 @@ async def test_slow_check_returns_the_warnings_that_it_has_found(cluster: Cluste
 @scenario(size=1)
 async def test_write_lists_the_fleet_only_while_an_instance_rejects(cluster: Cluster) -> None:
     client = Client(host := await upgraded(cluster))
-    spy = mock.patch.object(
-        PrefixReader, "activity", autospec=True, side_effect=PrefixReader.activity
-    )
+    spy = mock.patch.object(host.service, "rollout_status", wraps=host.service.rollout_status)
     for revision, error in enumerate(("", "bad port", ""), 1):
         await report(host, SHOP, revision=revision, error=error)
         with spy as listing:

@@ -1,0 +1,186 @@
+"""Makes a change from a command: in a member if it can, or else with the same engine here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.changes.errors import is_too_large
+from kvstore.client.lowlevel import has_message, is_emergency, is_unknown_call, run
+from kvstore.errors import Code, ConfigError, ErrorKind, KvError
+from kvstore.types import calls
+from kvstore.util.quoting import escape_bytes, escape_text
+
+if TYPE_CHECKING:
+    from kvstore.changes.send import Send
+    from kvstore.client.lowlevel import Transport
+    from kvstore.types.rows import RequestT, ResponseT, Rpc
+
+Retry: TypeAlias = Callable[[Callable[[], Any]], Any]
+Progress: TypeAlias = Callable[[int, int], None]
+
+VIOLATIONS_SHOWN_MAX: Final = 100
+
+
+class RejectedError(KvError):
+    """A change was rejected, and nothing was written.
+
+    Attributes:
+        response: The plan and its notices, as far as they were known.
+    """
+
+    def __init__(self, rejection: t.Rejection, response: t.ChangeResponse) -> None:
+        super().__init__(Code(rejection.code), rejection.message, hint=rejection.hint)
+        self.response = response
+
+
+def run_change(
+    transport: Transport,
+    request: t.ChangeRequest,
+    *,
+    retry: Retry | None = None,
+    progress: Progress | None = None,
+    rollout_advice: str = "",
+) -> t.ChangeResponse:
+    """Make a change, or preview it. The response has the secret values.
+
+    Args:
+        transport: The caller's connection.
+        request: The change.
+        retry: Calls a function until a member responds. It is used where a repeat is harmless.
+        progress: Receives the number of transactions that are done, and of all of them, if the
+            change may take several. It is first called before any is written.
+        rollout_advice: How to roll this change out, if a policy requires that.
+
+    Raises:
+        RejectedError: A check or the store rejected the change.
+        ConfigError: The source is invalid.
+        KvError: A call failed.
+    """
+    request = replace(request, reveal=True, returns_rejection=True)
+    # A prefix that already matches its source stays as it is.
+    converges = request.keys or (request.revert and not request.revert.undo)
+    is_repeatable = request.dry_run or (converges and request.rollout is None)
+
+    async def send(
+        row: Rpc[RequestT, ResponseT], request: RequestT, /, *, idempotent: bool = False
+    ) -> ResponseT:
+        def call() -> ResponseT:
+            return run(transport.invoke(row, request, idempotent=idempotent))
+
+        response: ResponseT = retry(call) if retry and is_repeatable else call()
+        return response
+
+    host = ClientHost(send, progress, has_message=has_message(), is_emergency=is_emergency())
+    response = run(change(host, request))
+    if response.rejection is not None:
+        rejection = response.rejection
+        # An editor shows one line, and a put has the store's own error.
+        if rejection.violations and not (request.document or request.batch):
+            rejection = replace(rejection, message=_listed(rejection.violations, response))
+        raise _error(rejection, response, rollout_advice)
+    return response
+
+
+async def change(host: ClientHost, request: t.ChangeRequest) -> t.ChangeResponse:
+    """Call the member's engine. Run it here if the server lacks it, or the change is too large."""
+    try:
+        return await host.send(calls.CHANGE, request)
+    except KvError as error:
+        is_missing = is_unknown_call(error) and not ErrorKind.LEASE_NOT_FOUND.matches(error)
+        if not (is_missing or (is_too_large(error) and request.document is None)):
+            raise
+    # Imported lazily for startup time.
+    from kvstore.changes import engine
+
+    return await engine.run(host, request)
+
+
+def _error(rejection: t.Rejection, response: t.ChangeResponse, rollout_advice: str) -> Exception:
+    if rejection.is_invalid_source:
+        return ConfigError(rejection.message)
+    error = RejectedError(rejection, response)
+    if rollout_advice and ErrorKind.ROLLOUT_REQUIRED.matches(error):
+        from kvstore.changes.policies import Policies
+
+        try:
+            keys = (change.key for change in response.changes)
+            Policies(response.policies).check_direct(keys, rollout_advice)
+        except KvError as advised:
+            return RejectedError(t.Rejection(advised.code, advised.message, advised.hint), response)
+    return error
+
+
+def _listed(violations: Sequence[t.Violation], response: t.ChangeResponse) -> str:
+    """Describe each violation on its own line."""
+    from kvstore.shared.policy.missing import removal_advice
+
+    lines = ["the changes violate a policy:"]
+    for each in violations[:VIOLATIONS_SHOWN_MAX]:
+        details = ": ".join(filter(None, (each.location, each.message)))
+        lines.append(f"{escape_bytes(each.key)}: {escape_text(f'{details} ({each.rule})')}")
+    if len(violations) >= VIOLATIONS_SHOWN_MAX:
+        lines.append("and more")
+    deleted = (change.key for change in response.changes if change.change == "deleted")
+    return "\n  ".join(filter(None, [*lines, removal_advice(violations, deleted)]))
+
+
+class ClientHost:
+    """Implements ``Host`` with nothing but calls."""
+
+    may_split = True
+
+    def __init__(
+        self, send: Send, progress: Progress | None, *, has_message: bool, is_emergency: bool
+    ) -> None:
+        self.send = send
+        self._progress = progress
+        self.has_message = has_message
+        self.is_emergency = is_emergency
+
+    async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Probe the write permissions."""
+        from kvstore.changes.permissions import forbidden_keys
+
+        return await forbidden_keys(self.send, keys)
+
+    async def size_error(self, batch: t.BatchRequest) -> KvError | None:
+        """Send the batch with a condition that fails."""
+        from kvstore.changes.send import send_batch
+        from kvstore.documents.planning.changes import always_false
+
+        probe = replace(batch, compare=[always_false(batch.compare[0].key), *batch.compare[1:]])
+        try:
+            await send_batch(self.send, probe, idempotent=True)
+        except KvError as error:
+            if is_too_large(error):
+                return error
+            # The checks that follow name the keys, and give advice.
+            if error.code not in (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION):
+                raise
+        return None
+
+    async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
+        """Read the instances' reports."""
+        from kvstore.changes.rollouts import PrefixActivity
+
+        return (await PrefixActivity.read(self.send, prefix)).file_layers
+
+    async def has_merged_tag(self, _prefix: bytes, _tags: Sequence[str], /) -> bool:
+        """Return False: only a member knows these tags."""
+        return False
+
+    def check_read(self, _keys: Sequence[t.PastKey], /) -> None:
+        """Accept any number of keys."""
+
+    def has_time(self) -> bool:
+        """Return True: each call has its own timeout."""
+        return True
+
+    def progress(self, done: int, total: int) -> None:
+        """Report the progress."""
+        if self._progress is not None:
+            self._progress(done, total)

@@ -1,0 +1,46 @@
+"""A source's plan, with what the engine needs to check and commit it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from kvstore import types as t
+from kvstore.changes.plan import Plan
+from kvstore.documents.planning.changes import PlannedChange, batch_of
+from kvstore.documents.planning.listing import Listing
+from kvstore.errors import KvError
+
+
+class Draft(NamedTuple):
+    """A plan that is not checked yet.
+
+    Attributes:
+        listing: The keys that it was compared with, if they have an entity tag.
+        guards: The conditions of its one transaction. Without them, each change requires only
+            that its key is unchanged, and the plan may be split.
+        leases: The lease of each written key. Without them, each key keeps its lease.
+        origins: The source of each copied key.
+        lines: The line of each key in the request's document.
+        checks_whole: Whether the schemas' rules that span keys reject it, instead of warning.
+        restored_revision: The revision that it returns a prefix to.
+        objection: The error of a rule that only this source has.
+    """
+
+    plan: Plan
+    listing: Listing | None = None
+    guards: list[t.Compare] | None = None
+    leases: Mapping[bytes, int] | None = None
+    origins: Mapping[bytes, bytes] = {}
+    lines: Mapping[bytes, int] = {}
+    checks_whole: bool = True
+    restored_revision: int = 0
+    objection: KvError | None = None
+
+    def batch(self, changes: Sequence[PlannedChange]) -> t.BatchRequest:
+        """Return the transaction that makes some changes, unless the keys have changed."""
+        batch = batch_of(changes, self.guards or [change.condition() for change in changes])
+        if self.leases is not None:
+            for put in filter(None, (each.request_put for each in batch.success)):
+                put.lease, put.ignore_lease = self.leases.get(put.key, 0), False
+        return batch

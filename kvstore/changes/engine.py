@@ -1,0 +1,74 @@
+"""The engine: the one coroutine that reads, plans, checks and commits a change.
+
+It awaits only its ``Host``, whose calls are ordinary ones as the caller. Permissions, policies,
+scheduling and the audit log therefore apply, and a member and a command can both run it.
+
+Notices are collected before any check rejects, so a rejected plan can still be shown whole.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvstore import types as t
+from kvstore.changes.errors import is_too_large
+from kvstore.changes.host import Host
+from kvstore.changes.sources.batch import run_batch
+from kvstore.client.lowlevel import is_stale_token
+from kvstore.errors import Code, ErrorKind, KvError
+
+_REJECTING_CODES: Final = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
+_FORCEABLE: Final = (ErrorKind.BREAKS_READER, ErrorKind.PARTIAL_UPDATE)
+
+
+async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
+    """Make a change, or preview it.
+
+    Raises:
+        KvError: The change was rejected, or a call failed.
+        FormatError, ConfigError: The source is invalid.
+    """
+    _check_request(request)
+    response = t.ChangeResponse()
+    try:
+        if request.batch is not None:
+            await run_batch(host, request, request.batch, response)
+        else:
+            # Imported lazily, so that `kvstore put` starts quickly with etcd too.
+            from kvstore.changes.planned import run_planned
+
+            await run_planned(host, request, response)
+    except KvError as error:
+        if not (request.returns_rejection and _is_rejection(error)):
+            raise
+        violations = list(getattr(error, "violations", ()))
+        response.rejection = t.Rejection(error.code, error.message, error.hint, violations)
+        response.rejection.is_forceable = any(kind.matches(error) for kind in _FORCEABLE)
+    return response
+
+
+def _is_rejection(error: KvError) -> bool:
+    """Exclude the errors after which a client sends the request again, or in another way."""
+    return error.code in _REJECTING_CODES and not (is_stale_token(error) or is_too_large(error))
+
+
+def _check_request(request: t.ChangeRequest) -> None:
+    sources = (request.document, request.keys, request.batch, request.revert, request.copy)
+    problem = ""
+    if sum(source is not None for source in sources) != 1:
+        problem = "give exactly one of 'document', 'keys', 'batch', 'revert' and 'copy'"
+    elif (past := request.revert) and (
+        sum(map(bool, (past.undo, past.revision, past.time, past.backup))) != 1
+        or min(past.undo, past.revision, past.time) < 0
+    ):
+        problem = "a revert needs exactly one of 'undo', 'revision', 'time' and 'backup'"
+    elif (request.if_match or request.if_none_match) and not (request.document or request.keys):
+        problem = "only a document or a set of keys has an entity tag"
+    elif request.batch and (request.rollout or request.planned):
+        problem = "a batch is written as it is, without 'rollout' or 'planned'"
+    elif (request.for_rollout or (request.keys and request.keys.compare_only)) and (
+        not request.dry_run
+    ):
+        problem = "'for_rollout' and 'compare_only' need 'dry_run'"
+    if problem:
+        raise KvError(Code.INVALID_ARGUMENT, problem)

@@ -1,0 +1,46 @@
+"""The errors with which the engine rejects a change."""
+
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.util.quoting import escape_bytes, some_of
+
+FORCE = "pass --force, or 'force' over REST and in Python"
+"""How to override a check. The engine does not know which of them its caller uses."""
+
+_TOO_LARGE = (ErrorKind.TOO_MANY_OPS, ErrorKind.REQUEST_TOO_LARGE, ErrorKind.RESPONSE_TOO_LARGE)
+_TOO_LARGE_TO_RECEIVE = ("grpc: received message larger than", "kvstore: more than")
+
+
+class ChangeConflictError(KvError):
+    """The stored keys, their readers or a rollout prevent a change. REST responds with 409."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(Code.FAILED_PRECONDITION, problem)
+
+
+def conflict(kind: ErrorKind, detail: str) -> ChangeConflictError:
+    """Return a conflict that clients can recognize by its kind."""
+    return ChangeConflictError(kind.detailed(detail).message)
+
+
+def keys_changed(keys: list[bytes], progress: str = "nothing was written") -> KvError:
+    """Return the error for keys that changed between a plan and its commit."""
+    return ErrorKind.KEYS_CHANGED.detailed(
+        f"{some_keys(keys)} changed since the plan was made, and {progress}. Run the command "
+        "again to see the new plan"
+    )
+
+
+def contended() -> KvError:
+    """Return the error for a change that other writes keep invalidating."""
+    return KvError(Code.ABORTED, "nothing was written: there are too many other writes; retry")
+
+
+def some_keys(keys: list[bytes]) -> str:
+    """Name the first few keys."""
+    return some_of(list(map(escape_bytes, keys)))
+
+
+def is_too_large(error: KvError) -> bool:
+    """Check whether a request was rejected for its size or its number of operations."""
+    is_known = any(kind.matches(error) for kind in _TOO_LARGE)
+    return is_known or error.message.startswith(_TOO_LARGE_TO_RECEIVE)

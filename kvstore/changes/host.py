@@ -1,0 +1,50 @@
+"""The program in which the engine runs: a member, or a command whose server cannot run it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from kvstore import types as t
+    from kvstore.changes.send import Send
+    from kvstore.errors import KvError
+
+
+class Host(Protocol):
+    """The caller's access to the cluster, and the answers that a member has without a call.
+
+    Attributes:
+        has_message: Whether the caller gives a reason for the change.
+        is_emergency: Whether the caller asks to bypass the rollout rules.
+        may_split: Whether a plan may take several transactions.
+    """
+
+    has_message: bool
+    is_emergency: bool
+    may_split: bool
+
+    @property
+    def send(self) -> Send:
+        """Makes a call as the caller."""
+
+    async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Return the keys that the caller may not write."""
+
+    async def size_error(self, batch: t.BatchRequest) -> KvError | None:
+        """Return the server's error if a batch is too large for one transaction."""
+
+    async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
+        """Return the layers that instances read as files, if they overlap a prefix."""
+
+    async def has_merged_tag(self, prefix: bytes, tags: Sequence[str], /) -> bool:
+        """Check whether a prefix's merged document has one of these tags, in any format."""
+
+    def check_read(self, keys: Sequence[t.PastKey], /) -> None:
+        """Raise a ``KvError`` if a plan reads more keys than the host holds in memory."""
+
+    def has_time(self) -> bool:
+        """Return whether the caller still waits, so that planning again is worthwhile."""
+
+    def progress(self, done: int, total: int) -> None:
+        """Note that some of several transactions are done. It is first called with none."""

@@ -1,0 +1,267 @@
+"""The engine's steps for a source that needs a plan: plan, check, and commit or plan again."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.changes import writer
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for
+from kvstore.changes.draft import Draft
+from kvstore.changes.errors import ChangeConflictError, contended, keys_changed, some_keys
+from kvstore.changes.host import Host
+from kvstore.changes.plan import Plan
+from kvstore.changes.readers import check_atomic, check_unbroken, reader_notices
+from kvstore.changes.send import send_batch
+from kvstore.changes.sources import undo
+from kvstore.changes.sources.copy import plan_copy
+from kvstore.changes.sources.document import plan_document
+from kvstore.changes.sources.keys import plan_keys
+from kvstore.changes.sources.revert import plan_restore, plan_revert
+from kvstore.changes.tags import state_tag
+from kvstore.changes.validation import check_schemas
+from kvstore.documents.editing.stored import ShapeError
+from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.errors import Code, ConfigError, ErrorKind, KvError
+from kvstore.types import NoticeKind, calls
+from kvstore.util.cycles import copy_of
+from kvstore.util.prefixes import common_folder, common_prefix
+from kvstore.util.quoting import escape_bytes, escape_text
+
+ATTEMPTS_MAX: Final = 64
+"""How often to plan again after a concurrent write."""
+
+
+async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeResponse) -> None:
+    """Fill in the response as the change proceeds. Raises as ``engine.run`` does."""
+    for _ in range(ATTEMPTS_MAX):
+        try:
+            draft = await _plan(host, request)
+        except ShapeError as error:
+            raise ChangeConflictError(f"cannot edit these keys as one document: {error}") from None
+        except (FormatError, ConfigError) as error:
+            if not request.returns_rejection:
+                raise
+            line = f"line {error.line}: " if isinstance(error, FormatError) and error.line else ""
+            response.rejection = t.Rejection(Code.INVALID_ARGUMENT, f"{line}{error}")
+            response.rejection.is_invalid_source = True
+            return
+        if request.planned:
+            draft = _as_planned(draft, request, response)
+        _describe(draft, request, response)
+        batches = await _check(host, request, draft, response)
+        if not batches or await _commit(host, request, draft, batches, response):
+            return
+        if not host.has_time():
+            break
+    raise contended()
+
+
+async def _plan(host: Host, request: t.ChangeRequest) -> Draft:
+    if request.document is not None:
+        return await plan_document(host, request, request.document)
+    if request.keys is not None:
+        return await plan_keys(host, request, request.keys)
+    if request.copy is not None:
+        return await plan_copy(host, request, request.copy)
+    assert request.revert is not None, "the request has a source"
+    if request.revert.undo:
+        return await undo.plan_undo(host, request.revert.undo)
+    return await (plan_restore if request.revert.backup else plan_revert)(
+        host, request, request.revert
+    )
+
+
+def _skips_changed(request: t.ChangeRequest) -> bool:
+    """Return whether all keys are restored. In a whole store, some key is always changing."""
+    return request.all_keys and request.revert is not None and bool(request.revert.backup)
+
+
+def _as_planned(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse) -> Draft:
+    """Keep the changes that the caller has seen in a dry run."""
+    seen = {each.key: each.revision for each in request.planned}
+    changes = [each for each in draft.plan.changes if each.key in seen or each.subject in seen]
+    changed = {c.subject for c in changes if seen.get(c.key, c.base_revision) != c.base_revision}
+    if changed and not _skips_changed(request):
+        raise keys_changed(sorted(changed))
+    response.skipped = sorted(changed)
+    changes = [each for each in changes if each.subject not in changed]
+    return draft._replace(plan=draft.plan._replace(changes=changes))
+
+
+def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse) -> None:
+    plan = draft.plan
+    response.prefix, response.restored_revision = plan.prefix, draft.restored_revision
+    response.revision = response.base_revision = plan.revision
+    response.etag = state_tag(draft.listing) if draft.listing else ""
+    response.changes = [_described(draft, each, reveal=request.reveal) for each in plan.changes]
+    response.kept = [each.key for each in plan.kept_keys]
+    response.is_emptying, response.is_filling = plan.is_emptying, plan.is_filling
+    response.policies = list(plan.policies)
+    response.rollouts, response.rejecting = list(plan.rollouts), list(plan.rejecting)
+    # Starting a rollout aborts none: the request is either a retry, or is rejected.
+    is_direct = request.rollout is None and not request.for_rollout
+    response.notices = [n for n in plan.notices if is_direct or n.kind != NoticeKind.ABORTS_ROLLOUT]
+
+
+def _described(draft: Draft, change: PlannedChange, *, reveal: bool) -> t.PlannedKey:
+    key, before = change.key, change.before
+    assert before is None or isinstance(before, t.KeyVersion), "the engine reads versions"
+    described = t.PlannedKey(
+        change.kind, key, before, change.value or b"", change.hint or "", change.hint is not None
+    )
+    described.source = draft.origins.get(key, b"")
+    described.lease = draft.leases.get(key, 0) if draft.leases else 0
+    is_secret = draft.plan.policies.is_secret
+    if not (reveal or change.is_marker) and (is_secret(key) or is_secret(described.source or key)):
+        described.masked, described.value = True, b"" if change.value is None else t.MASK
+        described.before = before and replace(before, value=t.MASK, masked=True)
+    return described
+
+
+async def _check(
+    host: Host, request: t.ChangeRequest, draft: Draft, response: t.ChangeResponse
+) -> list[Sequence[PlannedChange]]:
+    """Add the notices, reject a harmful plan, and return the transactions that it needs."""
+    plan, is_rollout = draft.plan, request.for_rollout or request.rollout is not None
+    writes = KeyChanges.of_plan(plan.value_changes)
+    # The dry run has shown them.
+    if plan.changes and not request.planned:
+        response.notices += await notices_for(Reader(host.send), writes, with_readers=False)
+    response.notices += await reader_notices(host, writes)
+    if request.keys is not None and request.keys.compare_only:
+        return []
+    _check_rollouts(request, plan)
+    if not plan.changes:
+        return []
+    if request.keys is not None and plan.is_emptying and not request.keys.may_empty:
+        raise ChangeConflictError(
+            f"there are no keys to apply, and --prune would delete all {len(plan.value_changes)}: "
+            f"use 'kvstore del --prefix {escape_bytes(plan.prefix)}' if that is intended, or "
+            "empty a layer that is still read with 'kvstore edit --prefix'"
+        )
+    if is_rollout and draft.leases:
+        raise ChangeConflictError("a rollout cannot restore leases; omit --rollout")
+    if forbidden := await host.forbidden([change.key for change in plan.changes]):
+        error = ErrorKind.PERMISSION_DENIED.error()
+        error.hint = (
+            f"this change needs write permission on {some_keys(sorted(forbidden))}; root can "
+            "allow it with 'kvstore role grant-permission'"
+        )
+        raise error
+    batches = [plan.changes] if is_rollout else await _transactions(host, request, draft)
+    response.transactions = len(batches)
+    warnings = map(escape_text, await check_schemas(host, draft))
+    response.notices += [t.Notice.warning(NoticeKind.REQUIRED_KEY, each) for each in warnings]
+    if draft.objection is not None:
+        raise copy_of(draft.objection)
+    if not is_rollout:
+        _check_method(host, request, plan, response)
+    if not request.force:
+        check_unbroken(response)
+        if len(batches) > 1 and not (request.revert and request.revert.backup):
+            await check_atomic(host, [change.key for change in plan.changes], len(batches))
+    return batches
+
+
+def _check_rollouts(request: t.ChangeRequest, plan: Plan) -> None:
+    """Reject a plan for a whole prefix if a rollout would keep instances on other values."""
+    if request.copy or (request.revert and request.revert.undo):
+        return
+    # The start of a rollout makes its own checks.
+    if not (request.for_rollout and plan.changes and request.keys):
+        plan.check_rollouts(any_key=request.no_rollouts or request.revert is not None)
+
+
+async def _transactions(
+    host: Host, request: t.ChangeRequest, draft: Draft
+) -> list[Sequence[PlannedChange]]:
+    changes = draft.plan.changes
+    error = await host.size_error(draft.batch(changes))
+    if error is None:
+        return [changes]
+    if request.revert is not None and request.revert.undo:
+        raise undo.too_large(request.revert.undo)
+    if request.copy is not None:
+        raise ChangeConflictError(
+            f"nothing was written: the keys do not fit in one revision ({error.message}); "
+            "repeat the command for each folder under the prefix"
+        )
+    if draft.guards is not None or not host.may_split:
+        raise error
+    return await writer.split(host, changes)
+
+
+def _check_method(
+    host: Host, request: t.ChangeRequest, plan: Plan, response: t.ChangeResponse
+) -> None:
+    """Reject a direct write as the store would, before the first of several transactions."""
+    checks: dict[str, Callable[[], None]] = {}
+    if not host.is_emergency:
+        checks[NoticeKind.ROLLOUT_REQUIRED] = plan.check_direct
+    if not host.has_message:
+        checks[NoticeKind.MESSAGE_REQUIRED] = partial(plan.check_message, "")
+    for kind, check in checks.items():
+        try:
+            check()
+        except KvError as error:
+            if not (request.dry_run and request.undecided):
+                raise
+            response.notices.append(t.Notice.warning(kind, error.message))
+
+
+async def _commit(
+    host: Host,
+    request: t.ChangeRequest,
+    draft: Draft,
+    batches: list[Sequence[PlannedChange]],
+    response: t.ChangeResponse,
+) -> bool:
+    """Write or roll out a checked plan. Return False if its keys have changed since."""
+    plan = draft.plan
+    if request.rollout is not None:
+        await _roll_out(host, plan, request.rollout, response, dry_run=request.dry_run)
+        return True
+    if request.dry_run:
+        return True
+    if _skips_changed(request):
+        skipped = set(response.skipped)
+        response.revision = await writer.write_unchanged(host, batches, skipped)
+        response.skipped = sorted(skipped)
+    elif len(batches) > 1:
+        response.revision = await writer.write_all(host, batches)
+    else:
+        written = await send_batch(host.send, draft.batch(plan.changes))
+        if not written.succeeded:
+            return False
+        assert written.header is not None, "response has no header"
+        response.revision = written.header.revision
+    response.etag = ""
+    if draft.listing is not None and len(batches) == 1:
+        response.etag = state_tag(draft.listing, plan.changes, response.revision)
+    return True
+
+
+async def _roll_out(
+    host: Host, plan: Plan, settings: t.Rollout, response: t.ChangeResponse, *, dry_run: bool
+) -> None:
+    """Start a rollout for the leader to drive."""
+    keys = [change.key for change in plan.changes]
+    rollout = replace(
+        settings,
+        prefix=plan.prefix or common_folder(keys) or common_prefix(keys),
+        id=settings.id or secrets.token_hex(8),
+        changes=[change.for_rollout() for change in plan.changes],
+        by_leader=True,
+    )
+    started = await host.send(calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run))
+    known = {notice.text for notice in response.notices}
+    new = (each for each in started.warnings if each not in known)
+    response.notices += [t.Notice.warning(NoticeKind.ROLLOUT, each) for each in new]
+    response.rollout = "" if dry_run else rollout.id

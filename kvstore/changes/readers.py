@@ -1,0 +1,88 @@
+"""The checks that keep a change from harming the known readers of its documents."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import AsyncIterator, Sequence
+
+from kvstore import types as t
+from kvstore.changes.consequences import KeyChanges, Reader
+from kvstore.changes.consequences.reader import checked
+from kvstore.changes.errors import FORCE, conflict, is_too_large
+from kvstore.changes.host import Host
+from kvstore.errors import ErrorKind, KvError
+from kvstore.types import NoticeKind
+from kvstore.util.prefixes import common_prefix
+from kvstore.util.quoting import escape_bytes, escape_text, some_of
+
+
+async def reader_notices(host: Host, writes: KeyChanges) -> list[t.Notice]:
+    """Describe what writes do to readers. A reader that cannot be checked is only a warning."""
+    if not (writes.puts or writes.deletes):
+        return []
+    return await checked(NoticeKind.READER, "whether this breaks a reader", _effects(host, writes))
+
+
+async def _effects(host: Host, writes: KeyChanges) -> AsyncIterator[str | t.Notice]:
+    reader = Reader(host.send)
+    request = t.PolicyValidateRequest(
+        [t.PutRequest(put.key, put.value) for put in writes.puts],
+        [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in writes.deletes],
+        hints=writes.hints,
+        # The planner has checked the types of a plan.
+        types_only=not writes.is_planned,
+        readers_only=writes.is_planned,
+        lists_broken=True,
+    )
+    try:
+        response = await reader.read_extension(request, t.PolicyValidateResponse)
+    except KvError as error:
+        if not is_too_large(error) or await _readers(reader, request.common_prefix):
+            raise
+        return
+    for text in response.broken:
+        yield t.Notice.warning(NoticeKind.BROKEN_READER, escape_text(text))
+    for text in response.warnings:
+        yield escape_text(text)
+    if not writes.deletes:
+        return
+    # A direct write does not wait for the instances' reports, which would say this.
+    deletions = KeyChanges(deletes=writes.deletes)
+    for layer in await host.file_layers(request.common_prefix):
+        if keys := await deletions.under(reader, layer):
+            names = some_of([escape_bytes(key[len(layer) :]) for key in keys])
+            yield t.Notice.warning(
+                NoticeKind.DELETED_FILE,
+                f"'kvstore run --dir' delivers {names}: a file leaves with its last key, even if "
+                "it was there before the import, but links and files that differed or were edited "
+                "stay; to list those afterward, run: "
+                f"kvstore rollout status {shlex.quote(escape_bytes(layer))}",
+            )
+
+
+def check_unbroken(response: t.ChangeResponse) -> None:
+    """Turn the notices about readers whose document becomes unreadable into a rejection."""
+    broken = [each for each in response.notices if each.kind == NoticeKind.BROKEN_READER]
+    if broken:
+        response.notices = [each for each in response.notices if each not in broken]
+        more = f" (and {len(broken) - 1} more; see 'kvstore readers')" if broken[1:] else ""
+        detail = f"{broken[0].text}{more}. Nothing was written; to write it anyway, {FORCE}"
+        raise conflict(ErrorKind.BREAKS_READER, detail)
+
+
+async def check_atomic(host: Host, keys: Sequence[bytes], transactions: int) -> None:
+    """Reject several transactions if a known reader could see the state between them."""
+    for each in await _readers(Reader(host.send), common_prefix(keys)):
+        layers = tuple(each.prefixes)
+        if any(key.startswith(layers) for key in keys):
+            raise conflict(
+                ErrorKind.PARTIAL_UPDATE,
+                f"it needs {transactions} transactions, and {escape_text(each.display_name)} reads "
+                f"{' + '.join(map(escape_bytes, layers))}. Nothing was written; make the change in "
+                "parts that are each valid, raise --max-request-bytes, or pass --force",
+            )
+
+
+async def _readers(reader: Reader, prefix: bytes) -> list[t.ConfigReader]:
+    request = t.ConfigReadersRequest(prefix, with_instances=True)
+    return (await reader.read_extension(request, t.ConfigReadersResponse)).readers

@@ -1,0 +1,51 @@
+"""Reads the stored keys that a plan is based on, with their secret values."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.changes.host import Host
+from kvstore.client import prefix_end
+from kvstore.client.lowlevel import is_unknown_call
+from kvstore.documents.planning.listing import Listing
+from kvstore.errors import KvError
+from kvstore.types import calls
+
+_PAGE_KEYS = 1_000
+
+
+async def read_state(host: Host, request: t.PrefixStateRequest) -> t.PrefixStateResponse:
+    """Return the first page of a prefix's state, with the keys of all pages."""
+    page = whole = await host.send(calls.PREFIX_STATE, request)
+    while True:
+        host.check_read(whole.keys)
+        if not page.next_key:
+            return whole
+        request = replace(request, revision=whole.revision, time=0, from_key=page.next_key)
+        page = await host.send(calls.PREFIX_STATE, request)
+        whole.keys += page.keys
+
+
+async def read_listing(host: Host, prefix: bytes) -> tuple[Listing, bool]:
+    """Return a prefix's keys at one revision, and whether the server stores hints, unlike etcd."""
+    try:
+        return Listing.of(await read_state(host, t.PrefixStateRequest(prefix, reveal=True))), True
+    except KvError as error:
+        if not is_unknown_call(error):
+            raise
+    state = t.PrefixStateResponse()
+    request = t.RangeRequest(prefix or b"\0", prefix_end(prefix), _PAGE_KEYS)
+    while True:
+        page = await host.send(calls.RANGE, request)
+        assert page.header is not None, "response has no header"
+        state.revision = state.revision or page.header.revision
+        state.keys += [t.PastKey(pair.key, version_of(pair)) for pair in page.kvs]
+        if not page.more:
+            return Listing.of(state), False
+        request = replace(request, key=page.kvs[-1].key + b"\0", revision=state.revision)
+
+
+def version_of(pair: t.KeyValue, hint: str = "") -> t.KeyVersion:
+    """Return a stored key as a version whose author is unknown."""
+    return t.KeyVersion(pair.mod_revision, value=pair.value, lease=pair.lease, hint=hint)

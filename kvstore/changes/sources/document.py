@@ -1,0 +1,214 @@
+"""Plans an upload, a patch or an edit of a prefix's document."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec.structs import asdict
+
+from kvstore import types as t
+from kvstore.changes.draft import Draft
+from kvstore.changes.errors import conflict, some_keys
+from kvstore.changes.host import Host
+from kvstore.changes.plan import Plan
+from kvstore.changes.policies import Policies
+from kvstore.changes.reads import read_listing
+from kvstore.changes.rollouts import PrefixActivity
+from kvstore.changes.tags import check_tags, none_created
+from kvstore.documents.editing.body import Body, parse_body, source_of
+from kvstore.documents.editing.request import requested_document
+from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.round_trip import EMPTY_NAME
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.listing import Listing, is_empty_layer, stored_layer
+from kvstore.documents.planning.planner import ChangeSet, plan_changes
+from kvstore.documents.properties import dotted_key, list_name
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.util.quoting import escape_bytes
+from kvstore.util.text_encoding import TextError, decode_text
+
+SMALL_DOCUMENT_MAX: Final = 2
+"""A document of this many properties can be replaced by any other."""
+
+_NOT_A_MERGE_PATCH: Final = (
+    "JSON Patch (RFC 6902) is not supported; send a JSON Merge Patch (RFC 7396), which is an "
+    'object with the new values, such as {"db": {"port": 6432}}, and null for a deletion'
+)
+
+
+def check_prefix(prefix: bytes) -> None:
+    """Raise a ``KvError`` unless a prefix can hold a document."""
+    if t.SYSTEM_PREFIX.startswith(prefix) or prefix.startswith(t.SYSTEM_PREFIX):
+        message = f"the prefix must not be empty or cover {t.SYSTEM_PREFIX.decode()}"
+        raise KvError(Code.INVALID_ARGUMENT, f"{message}; use one such as config/shop/")
+    if problem := t.Reporter([prefix]).problem():
+        raise KvError(Code.INVALID_ARGUMENT, problem)
+
+
+def check_format(name: str, formats: Sequence[str]) -> None:
+    """Raise a ``FormatError`` unless a format is one of some."""
+    if name not in formats:
+        raise FormatError(f"'format' must be one of {', '.join(formats)}")
+
+
+async def plan_document(host: Host, request: t.ChangeRequest, source: t.DocumentSource) -> Draft:
+    """Read the document's prefix, and plan as ``plan_write`` does."""
+    prefix = completed_prefix(request.prefix)
+    check_prefix(prefix)
+    body = _parsed(source)
+    # Read first, so that a rollout that commits in the meantime is in one of the two results.
+    activity = await PrefixActivity.read(host.send, prefix)
+    listing, _ = await read_listing(host, prefix)
+    await check_tags(host, request, prefix, listing)
+    policies = await Policies.read(host.send, prefix)
+    draft = plan_write(request, body, listing, policies, activity, lambda _: False)
+    # The types, the positions and the folder's marker are skipped without permission.
+    optional = [c.key for c in draft.plan.changes if not c.changes_value or c.key == prefix]
+    if optional and (forbidden := await host.forbidden(optional)):
+        draft = plan_write(request, body, listing, policies, activity, forbidden.__contains__)
+    is_known = any(prefix + leaf.name in listing.items for leaf in body.leaves)
+    is_new = not (source.patch or source.stored or is_known)
+    if is_new and prefix.startswith(await host.file_layers(prefix)):
+        name = escape_bytes(prefix)
+        warning = (
+            f"instances read each key under {name} as a file, so they do not get this document "
+            f"as one; to store a file, use PUT /v1/kv/{name}FILE"
+        )
+        notices = [*draft.plan.notices, t.Notice.warning(t.NoticeKind.PLAN, warning)]
+        draft = draft._replace(plan=draft.plan._replace(notices=notices))
+    return draft
+
+
+def _parsed(source: t.DocumentSource) -> Body:
+    formats = ("json",) if source.patch else TEXT_FORMATS if source.stored else t.FILE_FORMATS
+    if source.whole and (source.patch or source.stored or source.profile):
+        raise FormatError("'whole' cannot be combined with a patch, 'stored' or 'profile'")
+    check_format(source.format, ("yaml", "json") if source.whole else formats)
+    if source.patch and _is_array(source.document):
+        raise FormatError(_NOT_A_MERGE_PATCH, 1)
+    return parse_body(source.document, source.format, source.profile)
+
+
+def _is_array(document: bytes) -> bool:
+    try:
+        return decode_text(document, "the patch").lstrip().startswith("[")
+    except TextError:
+        return False
+
+
+def plan_write(
+    request: t.ChangeRequest,
+    body: Body,
+    listing: Listing,
+    policies: Policies,
+    activity: PrefixActivity,
+    is_forbidden: Callable[[bytes], bool],
+) -> Draft:
+    """Plan a request, given its parsed document and the state of its prefix.
+
+    Raises:
+        FormatError: The document cannot be stored.
+        ShapeError: The stored keys cannot be edited as a document.
+        ConfigError: Keys would be pruned because the prefix lacks its slash.
+    """
+    assert request.document is not None, "the source is a document"
+    prefix = completed_prefix(request.prefix)
+    write = t.ConfigApplyRequest(prefix, **asdict(request.document))
+    is_edit = write.patch or write.stored or write.whole
+    managed = document_keys(prefix, listing) if is_edit else listing
+    leaves, notes = requested_document(write, body, managed, policies)
+    # An empty upload is usually an accident, but a patch or an editor's {} is deliberate.
+    if not (leaves or write.patch or (write.stored and b"{}" in write.document)):
+        raise FormatError(
+            "the document would have no values; to empty the layer, set its properties to null "
+            "with PATCH, or replace its text with {} in an editor"
+        )
+    if write.stored and prefix in managed.items:
+        # The stored text shows a whole file under the empty name.
+        notes = [note for note in notes if note is not EMPTY_NAME]
+    first_hints = FirstHints.NEVER if is_edit else FirstHints.IF_DIFFERENT
+    options = PlanOptions(not write.keep, first_hints, is_forbidden=is_forbidden)
+    quoted = {leaf.name for leaf in body.leaves if leaf.hint.kind == "string"}
+    source = source_of(prefix, leaves, notes)._replace(quoted=quoted)
+    result = plan_changes(source, managed, policies, options)
+    if result.is_emptying:
+        result = result._replace(changes=_with_folder(prefix, listing, result.changes))
+    elif (
+        is_edit
+        and not write.whole
+        and leaves
+        and is_empty_layer(prefix, listing)
+        and not is_forbidden(prefix)
+    ):
+        folder = PlannedChange(prefix, listing.items[prefix], None)
+        result = result._replace(changes=[folder, *result.changes])
+    if write.patch:
+        # A name in the patch may belong to another key, which then has its line.
+        named = [*body.leaves, *(leaf for leaf in leaves if leaf.line)]
+        result = result._replace(wanted=frozenset(prefix + leaf.name for leaf in named))
+    prune = not (write.keep or write.patch)
+    plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
+    has_read = any(tag != "*" for tag in request.if_match) or bool(request.planned)
+    objection = None
+    if prune and not (request.prune or has_read):
+        objection = _mass_deletion(prefix, body, managed, plan.value_changes)
+    is_loose = write.patch and not (request.if_match or request.if_none_match)
+    guards = _guards(prefix, listing, result, only_named=is_loose)
+    lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
+    return Draft(plan, listing, guards, lines=lines, objection=objection)
+
+
+def _with_folder(
+    prefix: bytes, listing: Listing, deletions: Sequence[PlannedChange]
+) -> list[PlannedChange]:
+    """Leave a folder marker, which distinguishes a deliberately empty layer from a lost one."""
+    folder = PlannedChange(prefix, listing.items.get(prefix), b"")
+    return [folder, *(change for change in deletions if change.key != prefix)]
+
+
+def _mass_deletion(
+    prefix: bytes, body: Body, listing: Listing, changes: Sequence[PlannedChange]
+) -> KvError | None:
+    """Return the error for deleting most keys, as when a file is sent to the wrong prefix."""
+    names = [change.key.removeprefix(prefix) for change in changes if change.value is None]
+    if not names:
+        return None
+    # A property may move to another key: in another spelling, or in a file that is stored whole.
+    kept = {_property_of(leaf.name) for leaf in body.leaves}
+    deleted = [prefix + name for name in names if _property_of(name) not in kept]
+    total = len(stored_layer(listing).values)
+    if total <= SMALL_DOCUMENT_MAX or 2 * len(deleted) <= total:
+        return None
+    return conflict(
+        ErrorKind.DELETES_MOST,
+        f"{len(deleted):,} of the {total:,} keys under {escape_bytes(prefix)} "
+        f"({some_keys(deleted)}). Check the prefix; then send prune=true to delete them, or "
+        "prune=false to keep them",
+    )
+
+
+def _property_of(name: bytes) -> str:
+    return list_name(dotted_key(name).decode(errors="surrogateescape"))
+
+
+def _guards(
+    prefix: bytes, listing: Listing, result: ChangeSet, *, only_named: bool
+) -> list[t.Compare]:
+    """Require that no key was created, and that those which the plan depends on are unchanged."""
+    guarded = [PlannedChange(key, item, None) for key, item in listing.items.items()]
+    remaining: list[t.Compare] = []
+    if only_named:
+        # Frequent writes to other keys must not starve a patch.
+        keys = result.wanted | {change.key for change in result.changes}
+        guarded = [change for change in guarded if change.key in keys]
+        if all(change.value is None for change in result.changes):
+            # Two patches must not each count on the other's key to keep the layer in existence.
+            remaining = [
+                t.Compare(t.CompareResult.GREATER, t.CompareTarget.VERSION, key, version=0)
+                for key in sorted(listing.items.keys() - keys)[:1]
+            ]
+    return [none_created(prefix, listing), *remaining, *(each.condition() for each in guarded)]

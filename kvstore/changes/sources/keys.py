@@ -1,0 +1,111 @@
+"""Plans the changes that make a prefix match a set of keys, as from a folder or a commit."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from kvstore import types as t
+from kvstore.changes.draft import Draft
+from kvstore.changes.folders.file_warnings import (
+    folder_warnings,
+    missed_file_key,
+    missed_file_warning,
+)
+from kvstore.changes.host import Host
+from kvstore.changes.plan import Plan
+from kvstore.changes.policies import Policies
+from kvstore.changes.reads import read_listing
+from kvstore.changes.rollouts import PrefixActivity
+from kvstore.changes.tags import check_tags
+from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.planner import plan_changes
+from kvstore.documents.planning.safeguards import SkippedFile
+from kvstore.documents.planning.source import SourceKeys
+from kvstore.errors import Code, KvError
+from kvstore.types.prefixes import check_all_keys
+
+_WHOLE: Final = "write it to that key, or import its folder"
+_FIRST_HINTS: Final = {
+    "": FirstHints.WITH_CHANGES,
+    "none": FirstHints.WITH_CHANGES,
+    "if_different": FirstHints.IF_DIFFERENT,
+    "always": FirstHints.ALWAYS,
+}
+
+
+async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) -> Draft:
+    """Compare the keys with the store. Masks and reserved keys are neither written nor pruned.
+
+    Raises:
+        ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
+    """
+    prefix, prune = request.prefix, request.prune
+    if keys.types not in _FIRST_HINTS:
+        raise KvError(Code.INVALID_ARGUMENT, "'types' must be if_different, always, none or empty")
+    if prune and not (keys.compare_only or keys.is_prefix_inferred):
+        check_all_keys(prefix, all_keys=request.all_keys, spelling="'all_keys'")
+    source = _source_keys(prefix, keys)
+    # Read first, so that a rollout that commits in the meantime is in one of the two results.
+    activity = await PrefixActivity.read(host.send, prefix)
+    listing, stores_hints = await read_listing(host, prefix)
+    await check_tags(host, request, prefix, listing)
+    policies = await Policies.read(host.send, prefix)
+    options = PlanOptions(prune, _FIRST_HINTS[keys.types], keys.types != "none", stores_hints)
+    result = plan_changes(source, listing, policies, options)
+    optional = [change.key for change in result.changes if not change.changes_value]
+    if optional and not keys.compare_only and (forbidden := await host.forbidden(optional)):
+        options = options._replace(is_forbidden=forbidden.__contains__)
+        result = plan_changes(source, listing, policies, options)
+    plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
+    layers = await host.file_layers(prefix) if source.split_file or source.normalized else ()
+    warnings = folder_warnings(source, plan.changes, policies, layers)
+    notices = [*plan.notices, *(t.Notice.warning(t.NoticeKind.PLAN, each) for each in warnings)]
+    if key := missed_file_key(source, listing.items, layers):
+        notices.append(t.Notice.warning(t.NoticeKind.MISSED_FILE, missed_file_warning(key, _WHOLE)))
+        notices[-1].key = key
+    return Draft(plan._replace(notices=notices), listing)
+
+
+def keys_source(source: SourceKeys) -> t.KeysSource:
+    """Return the message for a source's keys. Its commit and its baseline stay with the caller."""
+    quoted, normalized = set(source.quoted), set(source.normalized)
+    keys = [
+        t.SourceKey(
+            name,
+            value,
+            source.hints.get(name, ""),
+            name in quoted,
+            name in normalized,
+            source.modes.get(name, 0),
+        )
+        for name, value in source.values.items()
+    ]
+    return t.KeysSource(
+        keys,
+        [t.SkippedPath(os.fsencode(each.path), *each[1:]) for each in source.skipped],
+        sorted(source.untouched),
+        list(source.warnings),
+        source.is_prefix_inferred,
+        source.has_masks,
+        source.has_types,
+        os.fsencode(source.split_file),
+    )
+
+
+def _source_keys(prefix: bytes, source: t.KeysSource) -> SourceKeys:
+    return SourceKeys(
+        prefix,
+        {key.name: key.value for key in source.keys},
+        [SkippedFile(os.fsdecode(e.path), e.reason, e.may_be_folder) for e in source.skipped],
+        warnings=source.warnings,
+        is_prefix_inferred=source.is_prefix_inferred,
+        has_masks=source.has_masks,
+        has_types=source.has_types,
+        hints={key.name: key.hint for key in source.keys if key.hint},
+        quoted={key.name for key in source.keys if key.is_quoted},
+        split_file=os.fsdecode(source.split_file),
+        normalized=[key.name for key in source.keys if key.is_normalized],
+        modes={key.name: key.mode for key in source.keys if key.mode},
+        untouched=frozenset(source.untouched),
+    )

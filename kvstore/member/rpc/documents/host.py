@@ -1,0 +1,165 @@
+"""A member as the host of the engine, for one request."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from kvstore import types as t
+from kvstore.documents.editing.body import too_large as document_too_large
+from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.rpc.batches import check_count, operations_max
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.document_reads.documents import Documents
+from kvstore.member.rpc.documents.worker import on_loop
+from kvstore.member.rpc.readers.instances import InstanceReaders
+from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS
+from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
+from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.waiter import call_async
+from kvstore.store.auth.authorize import write_coverage
+from kvstore.store.auth.identity import Identity
+from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types import calls
+from kvstore.types.rows import RequestT, ResponseT, Rpc
+from kvstore.util.cycles import copy_of
+
+READERS_SECONDS_MAX: Final = 4.0
+"""How long a change waits for the check of its readers, before it proceeds without the result."""
+REJECTIONS_SECONDS_MAX: Final = 2.0
+"""The same for the list of instances that reject their values. Clients wait for ten seconds."""
+
+
+class MemberParts(NamedTuple):
+    """The parts of a member that its hosts share."""
+
+    access: SystemAccess
+    merged: Documents
+    reports: ReportIndex
+    instances: InstanceReaders
+
+
+class MemberHost:
+    """Implements ``changes.host.Host``. It is created on the loop, and used inside ``drive``.
+
+    Args:
+        rpc: The service through which it makes calls.
+        is_revert: Whether the request reads past keys, which a document's limits do not bound.
+    """
+
+    may_split = False
+
+    def __init__(
+        self,
+        parts: MemberParts,
+        rpc: Any,
+        caller: CallContext,
+        identity: Identity,
+        *,
+        is_revert: bool = False,
+    ) -> None:
+        self._parts = parts
+        self._backend = backend = parts.access.backend
+        self._rpc = rpc
+        self._caller = caller
+        self._is_revert = is_revert
+        self._writable = write_coverage(backend.machine.auth, identity)
+        self._deadline = backend.deadline(caller)
+        self.has_message = bool(caller.message)
+        self.is_emergency = caller.emergency
+
+    async def send(
+        self,
+        row: Rpc[RequestT, ResponseT],
+        request: RequestT,
+        /,
+        *,
+        idempotent: bool = False,  # noqa: ARG002 - a member never repeats its own calls
+    ) -> ResponseT:
+        """Call one of the member's handlers."""
+        response: ResponseT = await on_loop(partial(self._call, row.method, request))
+        return response
+
+    async def _call(self, method: str, request: t.Record) -> Any:
+        call = partial(call_async, getattr(self._rpc, method), request, self._caller)
+        if isinstance(request, t.RolloutStatusRequest):
+            return await self._status(request.prefix, call)
+        if not (isinstance(request, t.PolicyValidateRequest) and request.lists_broken):
+            return await call()
+        try:
+            async with asyncio.timeout(READERS_SECONDS_MAX):
+                return await call()
+        except TimeoutError:
+            problem = "the member is too busy; see 'kvstore readers' and 'kvstore rollout status'"
+            raise KvError(Code.DEADLINE_EXCEEDED, problem) from None
+
+    async def _status(self, prefix: bytes, call: Callable[[], Awaitable[Any]]) -> Any:
+        """List the instances only if a plan needs them, since a large fleet takes seconds."""
+        access = self._parts.access
+        if await access.rollouts(ROLLOUTS, [prefix]):
+            return await call()
+        if access.store.count_keys(REPORTS, prefix_end(REPORTS)):
+            # A repair must not wait for the warning that instances reject the stored values.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(REJECTIONS_SECONDS_MAX):
+                    if await self._parts.reports.has_rejections():
+                        return await call()
+        return t.RolloutStatusResponse()
+
+    async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Return the keys that the caller may not write."""
+        return {key for key in keys if not self._writable.covers_key(key)}
+
+    async def size_error(self, batch: t.BatchRequest) -> KvError | None:
+        """Return the error for a batch that is too large."""
+        config = self._backend.config
+        try:
+            operations_max(batch, config.max_txn_ops)
+        except KvError as error:
+            return copy_of(error)
+        size = txn_bytes(batch)
+        is_over = size + ENVELOPE_BYTES > config.max_request_bytes
+        return too_large(size, config.max_request_bytes) if is_over else None
+
+    async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
+        """Return the layers that instances read as files, if they overlap a prefix."""
+        lists = await on_loop(partial(self._parts.instances.file_layers, prefix))
+        return tuple(sorted({layer for layers in lists for layer in layers}))
+
+    async def has_merged_tag(self, prefix: bytes, tags: Sequence[str]) -> bool:
+        """Check whether a prefix's merged document has one of these tags, in any format."""
+        read = t.ConfigViewRequest(t.Reporter([prefix]), hints=True)
+        view = await self.send(calls.CONFIG_VIEW, read)
+        return await on_loop(partial(self._has_digest, view, tags))
+
+    async def _has_digest(self, view: t.ConfigViewResponse, tags: Sequence[str]) -> bool:
+        for name in FORMATS:
+            building = self._parts.merged.start(view, name, self._caller.address, as_json=False)
+            document = await self._parts.access.outcome(building.then)
+            if document.problem is None and document.digest in tags:
+                return True
+        return False
+
+    def check_read(self, keys: Sequence[t.PastKey]) -> None:
+        """Raise a ``KvError`` if a plan reads more than one revision can change."""
+        size = sum(len(each.key) + len(each.past.value) for each in keys if each.past)
+        config = self._backend.config
+        if self._is_revert:
+            check_count([each.key for each in keys], config.max_txn_ops)
+            if size > config.response_bytes_max:
+                raise ErrorKind.RESPONSE_TOO_LARGE.error()
+        elif len(keys) > t.BATCH_CHANGES_MAX or size > DOCUMENT_BYTES_MAX:
+            limit = f"{t.BATCH_CHANGES_MAX:,} keys and {DOCUMENT_BYTES_MAX >> 20} MiB in the store"
+            raise document_too_large(limit)
+
+    def has_time(self) -> bool:
+        """Return whether the caller still waits."""
+        return self._backend.loop.time() < self._deadline
+
+    def progress(self, done: int, total: int) -> None:
+        """Do nothing, since a member writes one transaction."""
