@@ -91,13 +91,11 @@ class HeartbeatReply(Envelope, frozen=True, array_like=True, tag=6):
     """The reply to ``Heartbeat``, echoing its ``read_round``.
 
     It does not wait for the disk, so ``is_writing`` signals that it may have overtaken
-    acknowledgments. ``has_clients`` is unused but always true, because leaders of the first
-    builds of 0.1.0 delay entries to followers that clear it.
+    acknowledgments.
     """
 
     read_round: WireNumber
     is_writing: bool = False
-    has_clients: bool = True
 
 
 class InstallSnapshot(Envelope, frozen=True, array_like=True, tag=7):

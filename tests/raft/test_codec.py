@@ -48,7 +48,7 @@ GOLDEN_MESSAGES = [
     ),
     (AppendEntriesReply(2, 1, 9, accepted=True, match_index=300), "9a04020109c3cd012c00000000"),
     (Heartbeat(1, 2, 9, 299, 4), "9605010209cd012b04"),
-    (HeartbeatReply(2, 1, 9, 4, is_writing=True), "970602010904c3c3"),
+    (HeartbeatReply(2, 1, 9, 4, is_writing=True), "960602010904c3"),
     (InstallSnapshot(1, 2, 9), "9507010209c0"),
     (
         InstallSnapshot(1, 2, 9, SnapshotMeta(300, 7, JOINT)),
@@ -75,12 +75,9 @@ def test_golden_messages(message, golden):
     assert decode_message(bytes.fromhex(golden)) == message
 
 
-def test_heartbeat_replies_from_older_versions_decode():
-    """They may lack ``is_writing`` or ``has_clients``, or set ``has_clients`` to false."""
-    assert decode_message(bytes.fromhex("950602010904")) == HeartbeatReply(2, 1, 9, 4)
-    assert decode_message(bytes.fromhex("960602010904c3")) == HeartbeatReply(2, 1, 9, 4, True)
-    expected = HeartbeatReply(2, 1, 9, 4, is_writing=True, has_clients=False)
-    assert decode_message(bytes.fromhex("970602010904c3c2")) == expected
+def test_heartbeat_reply_of_the_previous_release_decodes():
+    """It has one more flag, which is ignored."""
+    assert decode_message(bytes.fromhex("970602010904c3c3")) == HeartbeatReply(2, 1, 9, 4, True)
 
 
 def test_golden_configuration():

@@ -317,7 +317,7 @@ class LeaseManager:
         """Renew a lease, and call ``reply`` with its TTL, or 0 if it does not exist.
 
         With ``is_strict``, the leader rejects any identity that lacks its auth revision. This is
-        for a member that may have missed a revocation. A 0.1.0 leader responds with UNIMPLEMENTED.
+        for a member that may have missed a revocation.
         """
 
         def forward() -> None:

@@ -19,7 +19,6 @@ from kvstore.member.node.auth_worker import AuthWorker, new_tokens
 from kvstore.member.node.formatting import replacement_advice
 from kvstore.member.node.identity import MemberIdentity
 from kvstore.member.node.layers import Coordination, Maintenance, Replication, Storage
-from kvstore.member.node.maintenance.cluster_health import HEALTH_CALL
 from kvstore.member.node.maintenance.memory_budget import (
     catch_up_bytes,
     fit_quota,
@@ -173,7 +172,7 @@ class Node:
         core.wire(storage.snapshots)
         self.coordination = Coordination(config, core, storage, recovery.bootstrap_info, rng)
         self.notes = PeerNotes(self.view, self.peers, self.round_robin)
-        self.notes.share("upkeep", storage.health_sampler.upkeep.topic(HEALTH_CALL))
+        self.notes.share("upkeep", storage.health_sampler.upkeep.topic())
         self.notes.share("learners", self.coordination.cluster_health.learners_topic())
         self.coordination.peer_handler.link_observers.append(self.notes.on_link)
         self.maintenance = Maintenance(

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.shared.http.intake import OVERLOAD_SECONDS, Intake, Priority
@@ -106,8 +106,8 @@ class Overload:
             self._peers.call(view.leader, _REPORT, body, view.timeout_seconds, self._on_response)
 
     def _on_response(self, response: object) -> None:
-        # A leader before 0.6.0 does not know the call. After any other failure, report again.
-        if isinstance(response, KvError) and response.code != Code.UNIMPLEMENTED:
+        # After a failure, report again.
+        if isinstance(response, KvError):
             self._is_reported = True
 
     def _on_report(self, body: bytes, reply: CallReply) -> None:

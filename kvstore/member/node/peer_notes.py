@@ -46,9 +46,6 @@ WAIT_SECONDS_MAX: Final = 1.0
 PAGE_NOTES_MAX: Final = 1000
 PAGE_BYTES: Final = 256 * 1024
 """A page takes no further note once it has this size, because it delays heartbeats."""
-OLD_PEER_SECONDS: Final = 60.0
-OLD_PEER_BYTES_PER_SECOND: Final = 2000
-"""A peer before 0.13.0 can send only whole tables, so a large one is fetched less often."""
 
 _PULL: Final = "notes.pull"
 _STOPPING: Final = "notes.stopping"
@@ -69,15 +66,11 @@ class Topic(NamedTuple, Generic[N]):
             for ``-math.inf``. They are consumed a page at a time, so the most useful come first.
         merge: Takes a peer's note, and the monotonic time that its ages count from. It returns
             False if the note cannot be judged yet, and the next pull then repeats it.
-        old_call: The call that gets these notes from a peer before 0.13.0, if there is one.
-        decode_old: Decodes the response to that call.
     """
 
     decode: Callable[[msgspec.Raw], N]
     changed_since: Callable[[float], Iterable[N]]
     merge: Callable[[N, float], bool]
-    old_call: str = ""
-    decode_old: Callable[[bytes], Iterable[N]] = lambda _: ()
 
 
 class _Source:
@@ -86,16 +79,14 @@ class _Source:
     Attributes:
         pulled_at: When the last complete pull of each topic began.
         first_pull_ends: Until when to wait for the first pull.
-        old_due: When to fetch the tables again, if the peer is older than 0.13.0.
     """
 
-    __slots__ = ("first_pull_ends", "old_due", "pull", "pulled_at")
+    __slots__ = ("first_pull_ends", "pull", "pulled_at")
 
     def __init__(self, now: float) -> None:
         self.pull: asyncio.Task[None] | None = None
         self.pulled_at: dict[str, float] = {}
         self.first_pull_ends = now + WAIT_SECONDS_MAX
-        self.old_due: float | None = None
 
 
 class PeerNotes:
@@ -118,11 +109,6 @@ class PeerNotes:
     def share(self, name: str, topic: Topic[N]) -> None:
         """Exchange a topic's notes from now on."""
         self._topics[name] = topic
-
-    @property
-    def has_old_peers(self) -> bool:
-        """Whether a member is known to be older than 0.13.0, and so has no copies."""
-        return any(each.old_due is not None for each in self._sources.values())
 
     def on_link(self, member: int, *, up: bool) -> None:
         """Pull from a peer that has connected."""
@@ -194,13 +180,7 @@ class PeerNotes:
 
     async def _pull(self, member: int, source: _Source) -> None:
         try:
-            try:
-                await self._pull_pages(member, source)
-                source.old_due = None
-            except KvError as error:
-                if error.code is not Code.UNIMPLEMENTED:
-                    raise
-                await self._pull_old_tables(member, source)
+            await self._pull_pages(member, source)
         except (KvError, msgspec.DecodeError) as error:
             log.debug("cannot copy the notes of %s: %s", self._view.named(member), error)
 
@@ -221,19 +201,6 @@ class PeerNotes:
             postponed.update(await self._merge(notes, asked_at))
             seconds = None
         source.pulled_at.update({name: began for name in topics if name not in postponed})
-
-    async def _pull_old_tables(self, member: int, source: _Source) -> None:
-        began = self._view.now()
-        if source.old_due is not None and began < source.old_due:
-            return
-        source.old_due, size_bytes = began, 0
-        for name, topic in list(self._topics.items()):
-            if topic.old_call:
-                asked_at = self._view.now()
-                response = await self._call(member, topic.old_call, b"")
-                size_bytes += len(response)
-                await self._merge(((name, each) for each in topic.decode_old(response)), asked_at)
-        source.old_due = began + max(OLD_PEER_SECONDS, size_bytes / OLD_PEER_BYTES_PER_SECOND)
 
     async def _call(self, member: int, method: str, body: bytes) -> bytes:
         # Unlike a future, a queue accepts a reply that arrives after a cancellation.

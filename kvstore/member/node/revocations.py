@@ -155,7 +155,7 @@ class Revocations:
             if result == _NO:
                 self._settle()
             else:
-                # Authentication is enabled, or the leader is slow or an early build of 0.1.0.
+                # Authentication is enabled, or the leader is slow.
                 self._catch_up(number)
 
         self._peers.call(view.leader, _IS_ENABLED, b"", self._timeout_seconds, on_response)

@@ -2,7 +2,7 @@
 
 Tracing adds no work while a request is in flight. Afterward, the member that served it looks up
 when its entry was written, synced, committed and applied (``replication/latency_trace.py``), and
-asks its peers to do the same through a call that version 0.1.0 rejects. Neither the log nor Raft
+asks its peers to do the same through a call. Neither the log nor Raft
 messages carry trace data.
 """
 
@@ -172,7 +172,7 @@ class Traces:
     def _on_response(self, member: int, entries: list[_Entry], response: bytes | KvError) -> None:
         if isinstance(response, KvError):
             if response.code == Code.UNIMPLEMENTED:
-                # The peer runs version 0.1.0 or has tracing disabled.
+                # The peer has tracing disabled.
                 self._silent_until[member] = self.now() + SILENCE_SECONDS
             elif response == ErrorKind.NO_LEADER.error():
                 # The peer was not linked.

@@ -109,9 +109,7 @@ class LeaseHandlers:
         # Admission would wait for this member to catch up, perhaps behind a large command. Let the
         # leader verify instead that this member's users and permissions are current.
         def verified(result: int | KvError) -> None:
-            if isinstance(result, KvError) and (
-                result in STALE or result.code == Code.UNIMPLEMENTED
-            ):
+            if isinstance(result, KvError) and result in STALE:
                 admit()
             else:
                 done(result)

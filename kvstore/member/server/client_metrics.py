@@ -67,7 +67,7 @@ def _handled(stats: Clients) -> Samples:
 
 
 def _failures(stats: Clients) -> Iterator[tuple[str, float]]:
-    """Use the labels of ``_handled``, so that a query can fall back to it for an older member."""
+    """Use the labels of ``_handled``, so that a query can divide one by the other."""
     for pairs, row in stats.methods:
         for code in FAILURE_CODES:
             count = row.handled[code] - row.client_errors[code]

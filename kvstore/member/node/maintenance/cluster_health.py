@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
 from kvstore.health.cluster_checks import problems
 from kvstore.health.member_checks import SLOW_SECONDS
 from kvstore.health.models import ClusterHealth, ConnectionFailure, MemberHealth
@@ -36,7 +36,7 @@ CHECK_SECONDS: Final = 5.0
 ERROR_CHARACTERS_MAX: Final = 1000
 """An error may quote the response of whatever listens at a peer URL."""
 
-HEALTH_CALL: Final = "health.told"
+_CALL: Final = "health.told"
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,7 +46,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         health: The member's own statistics.
         unix_seconds: The member's wall-clock time.
         lags: On the leader, each follower's recent replication lag in entries, by member ID.
-        alarms: The alarms of all members in its applied state; None before version 0.3.0.
+        alarms: The alarms of all members in its applied state.
         check_seconds: How long the response waited for the readiness checks.
         diverged: The members that notified it that they stop because their state has diverged.
     """
@@ -54,7 +54,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     health: MemberHealth
     unix_seconds: float
     lags: dict[str, tuple[int, ...]]
-    alarms: tuple[AlarmMember, ...] | None = None
+    alarms: tuple[AlarmMember, ...] = ()
     check_seconds: float = 0.0
     diverged: tuple[int, ...] = ()
 
@@ -95,15 +95,15 @@ class ClusterHealthCollector:
         """Callers waiting for the round in progress."""
         self._waiting: set[int] = set()
         self._reports: dict[int, HealthReport] = {}
-        self._outdated: set[int] = set()
-        """Members without a readable report. Early builds of 0.1.0 lack the call."""
+        self._unreadable: set[int] = set()
+        """Members whose report is malformed."""
         self._clocks: dict[int, float] = {}
         self._response_seconds: dict[int, float] = {}
         self._silent_since: dict[int, float] = {}
         self._known_since: dict[tuple[int, bool], float] = {}
         """When each (member ID, is learner) pair was first seen."""
         self._next_check = 0.0
-        peers.serve(HEALTH_CALL, self._on_request)
+        peers.serve(_CALL, self._on_request)
         view.on_tick(self._tick)
 
     # --- tracking ---------------------------------------------------------------------------------
@@ -214,14 +214,14 @@ class ClusterHealthCollector:
             return
         view = self._view
         self._reports = {}
-        self._outdated.clear()
+        self._unreadable.clear()
         self._clocks.clear()
         self._response_seconds.clear()
         others = view.others
         self._waiting = {view.member_id, *others}
         for member in others:
             on_response = partial(self._on_response, member, view.now())
-            self._peers.call(member, HEALTH_CALL, b"", CALL_SECONDS_MAX, on_response)
+            self._peers.call(member, _CALL, b"", CALL_SECONDS_MAX, on_response)
         self._report(self._on_own_report)
 
     def _on_own_report(self, report: HealthReport) -> None:
@@ -234,9 +234,7 @@ class ClusterHealthCollector:
         self._waiting.discard(member)
         now = self._view.now()
         if isinstance(response, KvError):
-            if response.code == Code.UNIMPLEMENTED:
-                self._outdated.add(member)
-            elif self._view.is_linked(member):
+            if self._view.is_linked(member):
                 # An unlinked member's timer already started when its link broke or it was added.
                 self._silent_since.setdefault(member, sent_at)
         else:
@@ -244,7 +242,7 @@ class ClusterHealthCollector:
                 report = self._reports[member] = _decode(response)
             except msgspec.DecodeError as error:
                 log.debug("%s sent a malformed health report: %s", self._view.named(member), error)
-                self._outdated.add(member)
+                self._unreadable.add(member)
             else:
                 round_trip = max(0.0, now - sent_at - report.check_seconds)
                 self._response_seconds[member] = round(round_trip, 3)
@@ -252,7 +250,7 @@ class ClusterHealthCollector:
                 if round_trip <= SLOW_SECONDS:
                     here = self._wall_clock() - round_trip / 2
                     self._clocks[member] = round(report.unix_seconds - here, 3)
-        if member in self._reports or member in self._outdated:
+        if member in self._reports or member in self._unreadable:
             self._silent_since.pop(member, None)
         if not self._waiting:
             self._conclude()
@@ -272,8 +270,7 @@ class ClusterHealthCollector:
         newest = max([each.health.applied_index or 0 for each in ahead])
         members = view.roster.members
         # This member may lag behind, or be rebuilding its state.
-        informed = [each for each in reports if each.alarms is not None]
-        alarms = max(informed, key=lambda each: each.health.applied_index or 0).alarms or ()
+        alarms = max(reports, key=lambda each: each.health.applied_index or 0).alarms
         return ClusterHealth(
             cluster_id=f"{view.identity.cluster_id:x}",
             reporter_id=f"{view.member_id:x}",
@@ -300,7 +297,7 @@ class ClusterHealthCollector:
         since = self._known_since.get((member, row.isLearner), now)
         report = self._reports.get(member)
         health = MemberHealth() if report is None else report.health
-        is_reachable = report is not None or member in self._outdated
+        is_reachable = report is not None or member in self._unreadable
         lag = lags[-1] if lags else None
         if health.applied_index is not None:
             lag = max(0, newest - health.applied_index)

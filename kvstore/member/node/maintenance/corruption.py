@@ -45,9 +45,7 @@ _NOTES: Final = "corruption.notes"
 _JUDGE: Final = "corruption.judge"
 _DIVERGED: Final = "corruption.diverged"
 _WITH_LATEST: Final = b"latest"
-"""Asks for the hash at the applied index too. Members before 0.7.0 ignore it. Their leaders do not
-send it, and would raise CORRUPT for a tie that ``_judge_voters`` waits out.
-"""
+"""The body of ``_NOTES``. Without it, the previous release omits the hash at its applied index."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_notes = msgspec.msgpack.Decoder(dict[int, int]).decode
@@ -226,7 +224,7 @@ class CorruptionCheck:
         """Compare the members at this member's latest index, and at a regular one.
 
         Neither is enough alone: an idle store may not reach the next regular index for days, and a
-        member that lags, or is older than 0.7.0, lacks the latest one.
+        member that lags lacks the latest one.
         """
         index = max(notes[self._view.member_id], default=0)
         holders = {member: {index: held[index]} for member, held in notes.items() if index in held}
@@ -273,9 +271,9 @@ class CorruptionCheck:
 
     # --- every member -----------------------------------------------------------------------------
 
-    def _on_notes(self, body: bytes, reply: CallReply) -> None:
+    def _on_notes(self, _: bytes, reply: CallReply) -> None:
         self._note_latest()
-        reply(_encode(self._notes if body == _WITH_LATEST else _regular(self._notes)))
+        reply(_encode(self._notes))
 
     def _on_diverged(self, body: bytes, reply: CallReply) -> None:
         member = _decode_member(body)

@@ -8,8 +8,8 @@ The leader's verdict is one of:
   entries, which preserves its spare segment, and rejects clients. It still votes and responds to
   heartbeats. A leader transfers leadership first.
 - **needed**: the member keeps replicating and raises NOSPACE, so that the spare segment holds the
-  deletes and compactions that free space. A voter assumes this if the leader runs 0.1.0. It
-  reports to the other members too, so that the alarm can end without it (``disk_alarms.py``).
+  deletes and compactions that free space. It reports to the other members too, so that the alarm
+  can end without it (``disk_alarms.py``).
 
 The verdict does not affect safety: to Raft, a suspended member is simply losing appends.
 """
@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.disk_alarms import DiskAlarms
 from kvstore.member.node.replication.driver import Driver
@@ -141,7 +141,6 @@ class QuorumSpace:
         if member == view.member_id:
             return not self._wal.disk_full
         age = view.now() - self._reported_at.get(member, -math.inf)
-        # Members of version 0.1.0 do not report; they raise the alarm immediately.
         return age > REPORT_VALID_ELECTIONS * self._election_seconds and not any(
             (each.memberID, each.alarm) == (member, AlarmType.NOSPACE)
             for each in view.machine.alarms
@@ -231,14 +230,9 @@ class DiskSpace:
                 self._driver.step(TransferLeader(successor))
 
     def _on_verdict(self, response: bytes | KvError) -> None:
-        if not self._wal.disk_full or self._view.leads:
+        if not self._wal.disk_full or self._view.leads or isinstance(response, KvError):
             return
-        if not isinstance(response, KvError):
-            verdict = _decode_verdict(response)
-        elif response.code == Code.UNIMPLEMENTED:
-            verdict = Verdict(not self._view.is_learner, sys.maxsize)
-        else:
-            return
+        verdict = _decode_verdict(response)
         if verdict.is_needed:
             self._stay()
         elif verdict.is_needed is False:

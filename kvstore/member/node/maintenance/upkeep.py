@@ -1,10 +1,7 @@
 """When the cluster was last backed up and compacted. Members copy these times from each other."""
 
-from collections.abc import Iterable
-
 import msgspec
 
-from kvstore.health.models import MemberHealth
 from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.peer_notes import Topic
 from kvstore.member.node.status import NodeStatus
@@ -23,10 +20,6 @@ class UpkeepAges(msgspec.Struct, frozen=True):
     backups_known: float | None = None
     compaction: float | None = None
     compacted_revision: int = 0
-
-
-class _OldReport(msgspec.Struct):
-    health: MemberHealth
 
 
 class Upkeep:
@@ -53,10 +46,10 @@ class Upkeep:
             self._compacted_revision,
         )
 
-    def topic(self, health_call: str) -> Topic[UpkeepAges]:
-        """Return the topic. An older peer has its own times in its response to ``health_call``."""
+    def topic(self) -> Topic[UpkeepAges]:
+        """Return the topic."""
         decode = msgspec.msgpack.Decoder(UpkeepAges).decode
-        return Topic(decode, lambda _: [self.ages()], self._merge, health_call, _in_old_report)
+        return Topic(decode, lambda _: [self.ages()], self._merge)
 
     def _observe(self, now: float) -> None:
         if self._exports.exported_total != self._backups_total:
@@ -86,10 +79,3 @@ class Upkeep:
                 compaction_at = min(compaction_at, self._compaction_at)
             self._compacted_revision, self._compaction_at = ages.compacted_revision, compaction_at
         return True
-
-
-def _in_old_report(response: bytes) -> Iterable[UpkeepAges]:
-    """Omit the uptime: such a member does not know of the backups that others have served."""
-    health = msgspec.msgpack.decode(response, type=_OldReport).health
-    compaction = health.compaction_age_seconds
-    return [UpkeepAges(health.backup_age_seconds, None, compaction, health.compacted_revision)]

@@ -23,7 +23,7 @@ class ElectionHistory:
         peers.serve(_CHANGES, self._on_changes)
 
     def on_link(self, member: int, *, up: bool) -> None:
-        """Send the changes to a member that has connected. One older than 0.8.0 rejects them."""
+        """Send the changes to a member that has connected."""
         if up and (ages := self._elections.recent_ages()):
             body = msgspec.msgpack.encode(ages)
             self._peers.call(member, _CHANGES, body, _CALL_SECONDS, lambda _: None)

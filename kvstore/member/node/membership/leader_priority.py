@@ -15,12 +15,10 @@ not flap. An operator's ``move-leader`` suspends transfers for the rest of the t
 
 import logging
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 import msgspec
 
-from kvstore.errors import Code, KvError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.replication.driver import Driver
@@ -101,10 +99,6 @@ class LeaderPriority:
         self._check_readiness = check_readiness
         self._next_offer = 0.0
         self._is_checking = False
-        self._older_leader = NO_NODE
-        """A connected member from before 0.7.0 that has led. It cannot announce a ``move-leader``,
-        so no offers are sent, which could undo one.
-        """
         self._candidates: dict[int, _Candidate] = {}
         self._transfers: dict[int, tuple[int, float]] = {}
         """The number of recent transfers to each member, and the time of the last one."""
@@ -119,8 +113,6 @@ class LeaderPriority:
         """Start a member's wait again when its link breaks."""
         if not up:
             self._candidates.pop(member, None)
-            if member == self._older_leader:
-                self._older_leader = NO_NODE
 
     # --- a follower -------------------------------------------------------------------------------
 
@@ -129,7 +121,7 @@ class LeaderPriority:
         view = self._view
         is_follower = view.leader not in (NO_NODE, view.member_id)
         is_voter = view.member_id in view.raft.configuration.voters
-        return is_follower and is_voter and not view.is_stopping and not self._older_leader
+        return is_follower and is_voter and not view.is_stopping
 
     def _tick(self, now: float) -> None:
         if now < self._next_offer or self._is_checking:
@@ -145,14 +137,7 @@ class LeaderPriority:
             return
         view = self._view
         offer = Offer(view.member_id, self._priority, tuple(filter(view.is_linked, view.others)))
-        on_response = partial(self._on_response, view.leader)
-        self._peers.call(view.leader, _OFFER, _encode(offer), self._gap_seconds, on_response)
-
-    def _on_response(self, leader: NodeId, response: bytes | KvError) -> None:
-        if isinstance(response, KvError) and response.code == Code.UNIMPLEMENTED:
-            self._older_leader = leader
-            name = self._view.named(leader)
-            log.warning("--leader-priority has no effect until %s is upgraded", name)
+        self._peers.call(view.leader, _OFFER, _encode(offer), self._gap_seconds, lambda _: None)
 
     # --- the leader -------------------------------------------------------------------------------
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.peer_links import CALL_SECONDS_MAX, PeerLinks
 from kvstore.member.node.membership.planned_transfers import PlannedTransfers
@@ -241,8 +241,7 @@ class LeadershipTransfer:
         view = self._view
 
         def on_response(response: bytes | KvError) -> None:
-            # A member from before 0.7.0 does not know the call, and ignores priorities.
-            if isinstance(response, KvError) and response.code != Code.UNIMPLEMENTED:
+            if isinstance(response, KvError):
                 view.loop.call_later(POLL_SECONDS, self._await_move, target, deadline, reply)
             else:
                 deliver(reply, None)

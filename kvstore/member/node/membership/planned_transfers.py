@@ -24,8 +24,8 @@ class PlannedTransfers:
     def announce(self) -> None:
         """Tell the connected members that this leader is about to transfer its leadership.
 
-        Nothing waits for a response. A member that misses the call, or is older than 0.8.0, only
-        counts one more leader change.
+        Nothing waits for a response. A member that misses the call only counts one more leader
+        change.
         """
         view = self._view
         self._elections.on_announcement(view.member_id)

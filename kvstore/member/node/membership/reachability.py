@@ -5,7 +5,7 @@ or TLS setting therefore looks healthy as long as it can dial the others, and a 
 continue until no member can dial any other.
 
 To detect this, the member asks its linked peers to connect back. One success is enough. A peer that
-is down or runs version 0.1.0 reports nothing, and a single failure may be that peer's own fault. If
+is down reports nothing, and a single failure may be that peer's own fault. If
 the result is inconclusive, the member also dials its own URLs. A DNS outage proves nothing
 about a URL, but a name that does not exist does, unless the peer's own name is missing too.
 """

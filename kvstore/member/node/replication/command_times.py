@@ -158,7 +158,7 @@ class CommandTimes:
         return [_time_marker(latest), bounded] if time < latest - 1 else [bounded]
 
     def _warn_if_wrong(self, member: int, seconds: float) -> None:
-        """Warn about a proposer's clock. A member before 0.3.0 does not notice it."""
+        """Warn about a proposer's clock."""
         monotonic = self._clocks.clock()
         if abs(seconds) > DELAY_SECONDS_MAX and monotonic >= self._next_warning:
             self._next_warning = monotonic + WARNING_SECONDS

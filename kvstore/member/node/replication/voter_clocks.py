@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
 from kvstore.member.node.formatting import duration
 from kvstore.member.node.transport.peers import CallReply, Peers
 from raft.node import RaftNode
@@ -53,7 +53,6 @@ class VoterClocks:
 
     Attributes:
         has_majority: Whether a majority of the voters has responded since this process started.
-            Members before 0.3.0 count, although they report no clock.
     """
 
     def __init__(
@@ -71,8 +70,8 @@ class VoterClocks:
         self._is_linked = is_linked
         self._wall_clock = wall_clock
         self.clock = clock
-        self._samples: dict[int, _Sample | None] = {}
-        """The latest sample of each peer, or None if it reports no clock."""
+        self._samples: dict[int, _Sample] = {}
+        """The latest sample of each peer."""
         self._next_sample = 0.0
         self._next_warning = -math.inf
         self._update()
@@ -133,9 +132,6 @@ class VoterClocks:
 
     def _on_response(self, member: int, requested_at: float, response: bytes | KvError) -> None:
         if isinstance(response, KvError):
-            if response.code == Code.UNIMPLEMENTED:
-                self._samples[member] = None
-                self._update()
             return
         try:
             remote = _decode(response) / 1000

@@ -102,7 +102,7 @@ class Handshake(asyncio.Protocol):
 
     @property
     def process_id(self) -> str:
-        """The random ID of the peer's process, or "" before version 0.5.0."""
+        """The random ID of the peer's process."""
         return self.headers.get("kvstore-process", "")
 
     def reports_removal(self, member: int) -> bool:

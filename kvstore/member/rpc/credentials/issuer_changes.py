@@ -43,7 +43,7 @@ def issuer_to_store(
 
 def _with_sign_in(issuer: TrustedIssuer, current: TrustedIssuer | None) -> TrustedIssuer:
     before = current.sign_in if current else None
-    # Clients before 0.3.0 drop the field when they change a mapping.
+    # An omitted field keeps the stored settings.
     client = issuer.sign_in or (without_secret(current).sign_in if current else None)
     if client is None or client == type(client)():
         return replace(issuer, sign_in=None)

@@ -43,7 +43,7 @@ class LastUse:
         self.times: dict[bytes, float] = {}
         peers.serve(_METHOD, lambda _, reply: reply(msgspec.msgpack.encode(self.times)))
         decode = msgspec.msgpack.Decoder(_Use).decode
-        notes.share("tokens", Topic(decode, self._used_since, self._merge_use, _METHOD, _uses_in))
+        notes.share("tokens", Topic(decode, self._used_since, self._merge_use))
         view.on_tick(self._tick)
 
     def merge(self, then: Callable[[], None]) -> None:

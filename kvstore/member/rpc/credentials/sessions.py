@@ -3,7 +3,7 @@
 The cookie holds a token, and the session decides how long that token is accepted:
 
 - After a password login, it is the login token. It keeps working past its own expiry while the user
-  is active. A JWT is rejected without its session, except by members before 0.4.0.
+  is active. A JWT is rejected without its session.
 - After a single sign-on, it is a random token. The provider's ID token may expire within minutes,
   and may be too large for a cookie.
 
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.member.rpc.context import nothing
@@ -210,8 +210,8 @@ class Sessions:
             self._merge(_decode_rows(response))
             for digest in self._unknown_logouts:
                 self._end_known(digest)
-        elif response.code is not Code.UNIMPLEMENTED:
-            # Retry at the next tick. Members before 0.4.0 do not know the call.
+        else:
+            # Retry at the next tick.
             self._asked.pop(member, None)
 
     def _row(self, digest: bytes, session: _Session) -> _Row:

@@ -28,7 +28,7 @@ class ServiceNotes:
         self._view = view
 
     def topic(self) -> Topic[_Note]:
-        """Return the topic. Members before 0.13.0 cannot send these notes."""
+        """Return the topic."""
         return Topic(msgspec.msgpack.Decoder(_Note).decode, self._changed_since, self._merge)
 
     def _changed_since(self, since: float) -> Iterator[_Note]:

@@ -9,8 +9,7 @@ later versions may add fields::
                   "served_age_seconds": 3600.0}]}
 
 Times are sent as ages, so the members' clocks need not agree. ``served_age_seconds`` is the age of
-the read that got ``revision``. Version 0.7.0 omits it, and counts an agent's refresh as a read, so
-its revisions are disregarded.
+the read that got ``revision``. It is nil if no read has succeeded.
 
 The same rows are the notes that members copy from each other (``node/peer_notes.py``). A listing
 asks the peers only for their own reads, and adds this member's copies. The copies do not move
@@ -18,21 +17,20 @@ asks the peers only for their own reads, and adds this member's copies. The copi
 """
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
 import msgspec
 
 from kvstore import types as t
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.peer_notes import PeerNotes, Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
 from kvstore.member.rpc.readers.copies import ReaderCopies
 from kvstore.member.rpc.readers.table import (
     REMEMBERED_SECONDS,
-    TABLE_BYTES_MAX,
     LastRead,
     Reader,
     ReaderTable,
@@ -96,7 +94,7 @@ class ReaderRegistry:
         self._copies = ReaderCopies(view.now, lambda: len(view.roster.members))
         peers.serve(_METHOD, self._on_request)
         decode = msgspec.msgpack.Decoder(_Row).decode
-        notes.share("readers", Topic(decode, self._changed_since, self._copy, _METHOD, _rows_in))
+        notes.share("readers", Topic(decode, self._changed_since, self._copy))
 
     async def under(self, prefix: bytes) -> t.ConfigReadersResponse:
         """List the readers of any key under a prefix."""
@@ -127,16 +125,7 @@ class ReaderRegistry:
         return _MemberReaders(now - self.table.complete_since, rows)
 
     def _on_request(self, prefix: bytes, reply: CallReply) -> None:
-        response = self._own(prefix)
-        if self._notes.has_old_peers:
-            # The caller may have no copies. Send no more of them than one table would have.
-            now, size_bytes = self._view.now(), 0
-            for each in readers_under(self._copies.readers(), prefix, now):
-                size_bytes += each[2].size_bytes
-                if size_bytes > TABLE_BYTES_MAX:
-                    break
-                response.readers.append(_row(each, now))
-        reply(msgspec.msgpack.encode(response))
+        reply(msgspec.msgpack.encode(self._own(prefix)))
 
     def _changed_since(self, since: float) -> Iterator[_Row]:
         """Yield this member's own readers, the most recent first, and then its copies."""
@@ -161,8 +150,6 @@ class ReaderRegistry:
                 return _decode(response)
             except msgspec.DecodeError:
                 return "its response is malformed"
-        if response is not None and response.code is Code.UNIMPLEMENTED:
-            return "it runs a version before 0.7.0"
         if response is not None and ErrorKind.TIMEOUT.matches(response):
             self._silent_until[member] = self._view.now() + SILENT_SECONDS
         return _UNREACHABLE
@@ -174,10 +161,6 @@ def _row(reader: Reader, now: float) -> _Row:
     return _Row(
         user, address, *selection, now - read.time, read.revision, read.has_failed, served_age
     )
-
-
-def _rows_in(response: bytes) -> Iterable[_Row]:
-    return _decode(response).readers
 
 
 def _merged(

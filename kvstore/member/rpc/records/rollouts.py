@@ -73,7 +73,7 @@ class StoredRollout(NamedTuple):
         rollout = self.rollout
         changes = [(each.key, each.base_revision, each.deleted) for each in rollout.changes]
         fields = (rollout.id, self.record.create_revision, changes, rollout.steps, rollout.bake_ms)
-        # Members of 0.3.0 and 0.4.0 compute the same digest, unless they would ignore an option.
+        # Unused options are omitted, so that a stored rollout keeps the digest that was reviewed.
         options = []
         if rollout.no_health:
             options.append("no_health")

@@ -7,7 +7,7 @@ of ``turns.py``. So each turn also has these keys, under the lease of its timer:
     __kvstore/turns/places/<host>/<name>     the ID of the process that took a turn there last
 
 The turn counts while its timer exists and its place has its ID. A process that returns takes over
-the place. Members up to version 0.10.0 ignore these keys, but end a turn by deleting its timer.
+the place.
 """
 
 import hashlib

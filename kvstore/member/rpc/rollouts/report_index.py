@@ -18,10 +18,7 @@ _STEP: Final = 256
 
 
 class ReportIndex:
-    """The keys of reports and exits. It is built on first use, and then follows a watch.
-
-    It is kept in memory rather than in keys, because members before 0.4.0 store reports too.
-    """
+    """The keys of reports and exits. It is built on first use, and then follows a watch."""
 
     def __init__(self, access: SystemAccess, hub: WatchHub) -> None:
         self._access = access

@@ -12,7 +12,6 @@ counting them takes logarithmic time::
     __kvstore/turns/<pool>/failing/<id>   one that waits and goes first, likewise
     __kvstore/turns/<pool>/down/<id>      one that has a turn, likewise
     __kvstore/turns/timers/<id>           the time limit of a turn, under a lease never renewed
-    __kvstore/last-turn                   written by every grant, for members up to version 0.8.0
 
 A turn can outlast the report of an instance that is killed; see ``killed_turns.py``.
 """
@@ -30,7 +29,6 @@ from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.service_health import DRAINING, registered_status
 
-LAST_TURN: Final = t.SYSTEM_PREFIX + b"last-turn"
 SWEEP_SECONDS: Final = 10.0
 SWEEP_KEYS_MAX: Final = 1024
 
@@ -87,8 +85,7 @@ class TurnKeeper:
         # Every instance drains in its turn, and then counts as down instead.
         is_uncounted = report.turn != t.TURN_DOWN and self.is_drained(report)
         uncounted = _service_pool(report) + b"all/" if is_uncounted else None
-        # Members of version 0.3.0 count each prefix, so those pools are kept up to date for them.
-        for pool in (*pools, *map(_pool, dict.fromkeys(report.prefixes))):
+        for pool in pools:
             for kind, applies in is_wanted.items():
                 wanted = applies and pool + kind != uncounted
                 record = store.get(key := pool + kind + name)
@@ -147,7 +144,7 @@ class TurnKeeper:
             report.turn = t.TURN_DOWN
             operations = await self._begin(report, request)
             conditions = [_no_turn_since(revision, pool) for pool in pools]
-            return await write(conditions, [put(LAST_TURN), *operations])
+            return await write(conditions, operations)
         finally:
             self._granting.difference_update(pools)
 
@@ -194,7 +191,7 @@ class TurnKeeper:
         self._sweep_at = now + SWEEP_SECONDS
         records = (await access.read(t.RangeRequest(TURNS, prefix_end(TURNS)))).kvs
         copies = [delete(record.key) for record in records if not record.lease]
-        # A member of version 0.3.0 ends a turn without knowing all of its pools.
+        # A turn ends with its timer, even if its instance no longer reports.
         for key in (record.key for record in records if b"/down/" in record.key):
             if access.store.get(timer := TIMERS + key.rpartition(b"/")[2]) is None:
                 await access.propose(Kind.TXN, t.TxnRequest([unchanged(timer, 0)], [delete(key)]))

@@ -3,7 +3,6 @@
 import asyncio
 import math
 from collections.abc import Iterator
-from unittest import mock
 
 import msgspec
 import pytest
@@ -11,7 +10,7 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.node import peer_notes
-from kvstore.member.node.peer_notes import OLD_PEER_SECONDS, PULL_SECONDS, WAIT_SECONDS_MAX, Topic
+from kvstore.member.node.peer_notes import PULL_SECONDS, WAIT_SECONDS_MAX, Topic
 from kvstore.member.node.transport.peers import CallReply
 from kvstore.member.rpc.readers.table import RESEND_SECONDS
 from tests.support.cluster import Cluster
@@ -52,12 +51,6 @@ def record_pages(host: Host) -> list[list[tuple[str, object]]]:
 
 def readers_in(pages: list[list[tuple[str, object]]]) -> int:
     return sum(name == "readers" for page in pages for name, _ in page)
-
-
-def make_old(host: Host) -> None:
-    """Leave a member only the calls of version 0.12.0."""
-    host.node.notes._is_stopped = True
-    del host.node.peers._handlers["notes.pull"], host.node.peers._handlers["notes.stopping"]
 
 
 @pytest.mark.parametrize(("limit", "value"), [("PAGE_NOTES_MAX", 10), ("PAGE_BYTES", 1000)])
@@ -125,22 +118,6 @@ async def test_frozen_peer_delays_a_stop_and_a_start_by_at_most_a_second(cluster
     for _ in range(2):
         assert len((await listing(host)).readers) == 1
     assert cluster.loop.now - began < WAIT_SECONDS_MAX + 0.2
-
-
-@scenario()
-async def test_old_members_and_new_ones_know_each_others_readers(cluster: Cluster) -> None:
-    new, first, second = cluster.hosts
-    make_old(first)
-    make_old(second)
-    read(first)
-    handler = mock.Mock(wraps=first.node.peers._handlers["config.readers"])
-    first.node.peers.serve("config.readers", handler)
-    await restart(cluster, new)
-    await asyncio.sleep(OLD_PEER_SECONDS - PULL_SECONDS)
-    assert handler.call_count == 1
-    await first.stop()
-    assert [each.address for each in (await listing(second)).readers] == ["10.0.1.0"]
-    await first.start()
 
 
 @scenario()

@@ -170,7 +170,7 @@ async def test_silent_witness_does_not_prove_that_a_peer_is_down(cluster: Cluste
 
 
 @scenario(1)
-async def test_peers_of_an_earlier_version_cannot_probe(cluster: Cluster) -> None:
+async def test_peers_that_cannot_probe_prove_nothing(cluster: Cluster) -> None:
     """The member then dials its own URL if its flags name another one."""
     leader = await cluster.wait_leader()
     upgraded, other = await cluster.followers()

@@ -65,7 +65,7 @@ async def check_write(host: Host, value: bytes) -> None:
 
 
 def report_no_clock(host: Host) -> None:
-    """Make a member behave like one of an older version, which dates commands by its own clock."""
+    """Make a member withhold its clock, and date commands by it."""
     del host.node.peers._handlers["clock.now"]
     host.node.proposals._wall_clock = host.node.wall_clock
 
@@ -131,7 +131,7 @@ async def test_leader_appends_nothing_until_it_has_sampled_a_majority(cluster: C
 
 
 @pytest.mark.parametrize("offset", [WRONG, -WRONG])
-def test_leader_corrects_the_times_of_an_older_member(
+def test_leader_corrects_the_times_of_a_proposer(
     offset: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def run(cluster: Cluster) -> None:

@@ -45,5 +45,5 @@ export async function readService(name, signal) {
 
 export const serviceTone = ({ health }) => TONES[health] ?? "quiet";
 
-/** Describe the member's verdict, as in "degraded: 4 of 5 serving, 1 failing". An older member has none. */
-export const serviceStatus = ({ health = "unknown", reason = "the member is too old" }) => (health === "healthy" ? reason : `${health}: ${reason}`);
+/** Describe the member's verdict, as in "degraded: 4 of 5 serving, 1 failing". */
+export const serviceStatus = ({ health, reason }) => (health === "healthy" ? reason : `${health}: ${reason}`);

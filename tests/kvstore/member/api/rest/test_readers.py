@@ -117,8 +117,6 @@ def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() ->
         await follower.start()
         await asyncio.sleep(5)
         assert (await listing(leader))["complete_since"] > reader["last_read"]
-        del follower.node.peers._handlers["config.readers"]
-        assert "before 0.7.0" in (await listing(leader))["missing_members"][0]
 
     run_scenario(work, 2)
 
@@ -126,9 +124,7 @@ def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() ->
 @pytest.mark.parametrize(
     ("field", "revision"), [(b"\xb2served_age_seconds\x01", 42), (b"\xa5other\x01", 0)]
 )
-def test_peer_revision_counts_only_if_the_peer_separates_reads_from_refreshes(
-    field: bytes, revision: int
-) -> None:
+def test_peer_revision_counts_only_with_the_time_of_its_read(field: bytes, revision: int) -> None:
     row = (
         b"\x8a\xa4user\xa1u\xa7address\xa1a\xa8prefixes\x91\xc4\x02p/\xa6format\xa3env"
         b"\xabis_required\xc3\xabage_seconds\x01\xa8revision\x2a\xaahas_failed\xc2\xa5later\x00"

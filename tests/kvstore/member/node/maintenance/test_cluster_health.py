@@ -140,11 +140,11 @@ async def test_every_member_reports_a_full_store(cluster: Cluster) -> None:
 
 
 @scenario()
-async def test_member_of_an_older_version_is_reported_partially(
+async def test_member_with_a_malformed_report_is_reported_partially(
     cluster: Cluster,
 ) -> None:
     old, new = await cluster.followers()
-    del old.node.peers._handlers["health.told"]
+    old.node.peers.serve("health.told", lambda _, reply: reply(b"\xc0"))
     health = await ask(new)
     report = {member.name: member for member in health.members}[old.config.name]
     assert (report.reachable, report.version) == (True, "")

@@ -1,7 +1,6 @@
 """Diverged members stop, and the others keep serving."""
 
 import asyncio
-from functools import partial
 
 import msgspec
 import pytest
@@ -194,7 +193,7 @@ async def test_divergence_in_an_idle_store_is_found_and_reported(cluster: Cluste
 
 
 def report_only_regular_hashes(host: Host) -> None:
-    """Respond to the leader's check as 0.6.0 does."""
+    """Respond to the leader's check like a member that always lags."""
 
     def respond(_: bytes, reply: CallReply) -> None:
         reply(msgspec.msgpack.encode(dict(host.node.applier.state_hashes.notes)))
@@ -203,38 +202,26 @@ def report_only_regular_hashes(host: Host) -> None:
 
 
 @scenario(1, **CHECKED)
-async def test_tie_raises_no_alarm_while_an_older_member_can_break_it(cluster: Cluster) -> None:
-    wrong, older = await cluster.followers()
-    report_only_regular_hashes(older)
+async def test_tie_raises_no_alarm_while_a_lagging_member_can_break_it(cluster: Cluster) -> None:
+    wrong, lagging = await cluster.followers()
+    report_only_regular_hashes(lagging)
     wrong.failure_expected = True
     plant(wrong)
     await asyncio.sleep(3.0)
     assert not wrong.node.failed.done()
     await write(cluster, NOTE_EVERY)
     await cluster.wait(wrong.node.failed.done, seconds_max=3.0)
-    assert older.machine.alarms == ()
+    assert lagging.machine.alarms == ()
 
 
 @scenario(1, **CHECKED)
-async def test_older_member_is_still_compared_at_regular_indexes(cluster: Cluster) -> None:
-    older, _ = await cluster.followers()
-    report_only_regular_hashes(older)
-    older.failure_expected = True
-    plant(older)
+async def test_lagging_member_is_still_compared_at_regular_indexes(cluster: Cluster) -> None:
+    lagging, _ = await cluster.followers()
+    report_only_regular_hashes(lagging)
+    lagging.failure_expected = True
+    plant(lagging)
     await write(cluster, NOTE_EVERY)
-    await cluster.wait(older.node.failed.done, seconds_max=3.0)
-
-
-@scenario(1, **CHECKED)
-async def test_older_leader_gets_only_regular_hashes(cluster: Cluster) -> None:
-    leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
-    await write(cluster, NOTE_EVERY)
-    await cluster.wait_equal()
-    responses: list[bytes] = []
-    call = partial(leader.node.peers.call, follower.member_id, "corruption.notes")
-    leader.run(call, b"", 1.0, responses.append)
-    await cluster.wait(lambda: responses)
-    assert list(msgspec.msgpack.decode(responses[0])) == [NOTE_EVERY]
+    await cluster.wait(lagging.node.failed.done, seconds_max=3.0)
 
 
 @scenario(1, **CHECKED)

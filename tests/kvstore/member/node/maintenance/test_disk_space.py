@@ -315,16 +315,6 @@ async def test_restart_with_a_full_disk_raises_no_alarm(cluster: Cluster) -> Non
     await cluster.wait(full.node.ready.is_set)
 
 
-@scenario(1)
-async def test_leader_of_an_earlier_version_gets_the_alarm(cluster: Cluster) -> None:
-    leader = await cluster.wait_leader()
-    full = (await cluster.followers())[0]
-    del leader.node.peers._handlers["disk.full"]
-    await fill_disk(full, leader)
-    await cluster.wait(lambda: alarms(leader) == {full.member_id})
-    assert (await full.delete(b"k0")).deleted == 1
-
-
 @scenario(1, snapshot_count=10, snapshot_catchup_entries=10)
 async def test_member_with_a_small_volume_recovers_after_deletes(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()

@@ -48,12 +48,6 @@ async def begin_stop(host: Host) -> None:
     await host.running.finish(host.node.coordination.transfer.hand_over())
 
 
-def ignore_priorities(host: Host) -> None:
-    """Reject the peer calls that 0.6.0 does not know."""
-    for method in ("leader.offer", "leader.hold", "leader.stopping", "leader.planned"):
-        del host.node.peers._handlers[method]
-
-
 @scenario(1, 2, **FEW_TICKS)
 async def test_highest_priority_leads_after_one_transfer(cluster: Cluster) -> None:
     leader, _, highest = await with_priorities(cluster, 1, 2)
@@ -173,23 +167,3 @@ async def test_move_leader_rejects_a_stopping_member(cluster: Cluster) -> None:
     with pytest.raises(KvError) as raised:
         await leader.call("move_leader", MoveLeaderRequest(stopping.member_id))
     assert raised.value == ErrorKind.BAD_LEADER_TRANSFEREE.error()
-
-
-@scenario(1, **FEW_TICKS)
-async def test_older_leader_ignores_priorities_and_its_move_is_not_undone(cluster: Cluster) -> None:
-    older, preferred, chosen = await with_priorities(cluster, 1)
-    ignore_priorities(older)
-    await assert_keeps_leading(older)
-    older.run(older.node.driver.step, TransferLeader(NodeId(chosen.member_id)))
-    await cluster.wait(lambda: chosen.leads)
-    await assert_keeps_leading(chosen)
-    await restart(older, 0)
-    await cluster.wait(lambda: preferred.leads, TRANSFER_SECONDS)
-
-
-@scenario(1, **FEW_TICKS)
-async def test_leadership_moves_to_an_older_member_on_request(cluster: Cluster) -> None:
-    leader, older, _ = await with_priorities(cluster)
-    ignore_priorities(older)
-    await leader.call("move_leader", MoveLeaderRequest(older.member_id))
-    assert older.leads

@@ -16,11 +16,11 @@ async def counts(*hosts: Host) -> list[int]:
 
 
 @scenario(1, 2)
-async def test_only_an_older_member_counts_move_leader(cluster: Cluster) -> None:
-    leader, (target, older) = await cluster.wait_leader(), await cluster.followers()
-    del older.node.peers._handlers["leader.planned"]
+async def test_only_a_member_that_misses_the_call_counts_move_leader(cluster: Cluster) -> None:
+    leader, (target, unaware) = await cluster.wait_leader(), await cluster.followers()
+    del unaware.node.peers._handlers["leader.planned"]
     await leader.call("move_leader", MoveLeaderRequest(target.member_id))
-    assert await counts(leader, target, older) == [0, 0, 1]
+    assert await counts(leader, target, unaware) == [0, 0, 1]
 
 
 @scenario(1, 2, heartbeat_interval_ms=100, election_timeout_ms=500)

@@ -138,7 +138,7 @@ async def test_planned_stop_leaves_nothing(cluster: Cluster) -> None:
 
 
 @scenario(size=1)
-async def test_older_member_ends_the_turn_by_deleting_its_timer(cluster: Cluster) -> None:
+async def test_deleting_its_timer_ends_the_turn(cluster: Cluster) -> None:
     host = await after_kill(cluster)
     await host.call("delete_range", t.DeleteRangeRequest(TIMERS, prefix_end(TIMERS)))
     assert await gets_turn(host, "b")
