@@ -22,7 +22,7 @@ from tests.support.scenario import scenario
 async def test_transaction_runs_and_reports_results(cluster: Cluster) -> None:
     client = RestClient((await cluster.followers())[0])
 
-    async def txn(query: str = "", **branches: Any) -> Any:
+    async def txn(query: str = "", /, **branches: Any) -> Any:
         response = await client("POST", f"/v1/txn{query}", json.dumps(branches).encode())
         assert response.status == 200, response.body
         return response.json
