@@ -11,14 +11,14 @@ from typing import Any, BinaryIO, Final
 import click
 
 from kvstore.cli.common.global_options import ClientGroup, client_command
-from kvstore.cli.common.output import cell, note_skipped, show, show_lines, size_text, write_table
+from kvstore.cli.common.output import cell, note_skipped, show, show_lines, write_table
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.stdin import read_text
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import Policy, PolicyLoss, PolicySetResponse, history_limit_text
 from kvstore.util.durations import whole_seconds
-from kvstore.util.sizes import size_bytes
+from kvstore.util.sizes import format_size, size_bytes
 
 _COUNT: Final = re.compile(r"[0-9]{1,12}")
 _FORMS: Final = ("simple", "json")
@@ -296,8 +296,8 @@ def _row(stored: Policy, used_bytes: int) -> list[Any]:
         history_limit_text(stored) or "until compaction",
         "required" if stored.require_message else "optional",
         "yes" if stored.secret else "no",
-        size_text(used_bytes),
-        size_text(stored.quota_bytes) if stored.quota_bytes else "none",
+        format_size(used_bytes, decimal=True),
+        format_size(stored.quota_bytes, decimal=True) if stored.quota_bytes else "none",
         rollout if stored.require_rollout else "direct",
     ]
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.health.clock_checks import with_corrected_expiries
-from kvstore.health.formatting import HOUR, format_duration
+from kvstore.health.formatting import HOUR
 from kvstore.health.member_checks import CERTIFICATE_WARNING_SECONDS
 from kvstore.health.models import (
     Certificate,
@@ -15,6 +15,7 @@ from kvstore.health.models import (
     RevocationList,
     warning,
 )
+from kvstore.util.durations import format_duration
 from kvstore.util.revocations import GENERATED_CA, Revocations
 
 CLIENT_CERTIFICATES_REPORTED_MAX: Final = 20

@@ -5,7 +5,6 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from kvstore.health.formatting import HOUR, format_duration, took
 from kvstore.health.models import (
     Certificate,
     ClientCertificate,
@@ -15,6 +14,7 @@ from kvstore.health.models import (
     Problem,
     warning,
 )
+from kvstore.util.durations import format_duration
 
 CLOCK_SECONDS: Final = 1.0
 _RUNBOOK: Final = "docs/runbooks/members.md#kvstoreclockdiffers"
@@ -124,5 +124,5 @@ def _agree(seconds: float, other: float) -> bool:
 
 
 def _difference(seconds: float) -> str:
-    amount = took(abs(seconds)) if abs(seconds) < HOUR else format_duration(abs(seconds))
+    amount = format_duration(abs(seconds))
     return f"{amount} {'ahead of' if seconds > 0 else 'behind'}"

@@ -17,7 +17,7 @@ from kvstore.health.certificate_checks import (
 from kvstore.health.client_checks import check_client
 from kvstore.health.clock_checks import check_clocks, with_corrected_expiries
 from kvstore.health.connection_problems import is_rejected, loss_advice, renewal_advice
-from kvstore.health.formatting import DAY, HOUR, format_duration, listed, size
+from kvstore.health.formatting import DAY, HOUR, listed
 from kvstore.health.member_checks import check_member
 from kvstore.health.models import (
     ClientView,
@@ -30,6 +30,8 @@ from kvstore.health.models import (
 from kvstore.health.restore_checks import with_missing_joins
 from kvstore.health.split_checks import deferred, find_split
 from kvstore.health.token_checks import check_tokens
+from kvstore.util.durations import format_duration
+from kvstore.util.sizes import format_size
 from kvstore.util.version_order import version_order
 from kvstore.version import PREVIOUS_VERSION
 
@@ -244,7 +246,7 @@ def quota_finding(quota: PrefixQuota) -> Problem:
         subject, argument = "A prefix that this user may not read", "PREFIX"
     else:
         subject, argument = f'The prefix "{quota.prefix}"', shlex.quote(quota.prefix)
-    usage = f"{subject} uses {quota.share:.0%} of its quota of {size(quota.quota_bytes)}"
+    usage = f"{subject} uses {quota.share:.0%} of its quota of {format_size(quota.quota_bytes)}"
     advice = (
         "Replaced and deleted values count until they are compacted, and while a policy keeps "
         "them. If a client writes in a loop, stop it, shorten the history of only its keys, and "

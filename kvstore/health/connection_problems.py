@@ -4,14 +4,9 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.health.formatting import (
-    RENEWAL_NOTE,
-    SYSTEMD_NOTE,
-    argument,
-    format_duration,
-    listed,
-)
+from kvstore.health.formatting import RENEWAL_NOTE, SYSTEMD_NOTE, argument, listed
 from kvstore.health.models import ClusterHealth, MemberHealth, Problem, warning
+from kvstore.util.durations import format_duration
 
 LINK_SECONDS: Final = 10.0
 """Grace period for a missing connection, which may still be opening or closing."""

@@ -11,15 +11,7 @@ from kvstore.health.connection_problems import (
     peer_port,
     unreachable_member,
 )
-from kvstore.health.formatting import (
-    DAY,
-    MINUTE,
-    RENEWAL_NOTE,
-    argument,
-    format_duration,
-    size,
-    took,
-)
+from kvstore.health.formatting import DAY, MINUTE, RENEWAL_NOTE, argument
 from kvstore.health.models import ClusterHealth, MemberHealth, Problem, SettingValue, warning
 from kvstore.health.readiness import (
     DISK_WAITS_SECONDS,
@@ -27,6 +19,8 @@ from kvstore.health.readiness import (
     NO_LEADER,
     member_fault,
 )
+from kvstore.util.durations import format_duration
+from kvstore.util.sizes import format_size
 from kvstore.util.space_advice import KEPT_HISTORY
 
 SYNC_WARNING_SECONDS: Final = 0.25
@@ -298,8 +292,8 @@ def _replica_memory(member: MemberHealth) -> Problem | None:
     return Problem(
         id="replica-memory-low",
         severity="critical" if used > QUOTA_CRITICAL else "warning",
-        title=f"The replica {member.display_name} holds {used:.0%} of the {size(capacity)} that "
-        "fit its memory limit",
+        title=f"The replica {member.display_name} holds {used:.0%} of the "
+        f"{format_size(capacity)} that fit its memory limit",
         advice="A replica cannot stop writes. If the store grows beyond 100%, it fails its "
         "readiness check, then runs out of memory and cannot restart. Give it as much memory as "
         f"the voters and restart it, or delete keys and compact.{_kept_history(member)}",
@@ -326,7 +320,7 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         id="quota-fills-up",
         severity="critical" if is_critical else "warning",
         title=f"{member.display_name} uses {used:.0%} of its quota "
-        f"of {size(member.db_quota_bytes)}",
+        f"of {format_size(member.db_quota_bytes)}",
         advice="At 100% the cluster rejects writes. Raise --quota-backend-bytes on all members, "
         f"or delete keys and compact. {description}{_kept_history(member)}",
         command=command,
@@ -339,7 +333,7 @@ def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
         yield warning(
             id="disk-hangs",
             title=f"The disk of {member.display_name} has been unresponsive for "
-            f"{took(member.disk_waits_seconds)}",
+            f"{format_duration(member.disk_waits_seconds)}",
             advice="Check the kernel log and SMART data. If the disk is failing and the "
             "other members are healthy, stop it and replace it with a member on another disk.",
             command="dmesg | tail",
@@ -354,7 +348,8 @@ def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
     yield Problem(
         id="disk-slow",
         severity="critical" if is_critical else "warning",
-        title=f"The disk of {member.display_name} is slow: p99 fsync latency is {took(seconds)}",
+        title=f"The disk of {member.display_name} is slow: p99 fsync latency is "
+        f"{format_duration(seconds)}",
         advice="Give the member a dedicated SSD, and move other I/O, such as backups and log "
         "files, off it.",
         command="iostat -x 1",
@@ -370,8 +365,8 @@ def _past_stall(member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="disk-stalled",
             severity="info",
-            title=f"The disk of {member.display_name} stalled for {took(seconds)} in the last five "
-            "minutes",
+            title=f"The disk of {member.display_name} stalled for {format_duration(seconds)} in "
+            "the last five minutes",
             advice="It responds again. Unless a volume snapshot or a pause of the machine explains "
             "this, check the kernel log and SMART data.",
             command="dmesg | tail",
@@ -400,8 +395,8 @@ def _disk_space(member: MemberHealth) -> Iterator[Problem]:
     if free is not None and free < needed and "NOSPACE" not in member.alarms:
         yield warning(
             id="disk-nearly-full",
-            title=f"The disk of {member.display_name} is nearly full: {size(free)} free",
-            advice=f"The next snapshot and the WAL need {size(needed)}. Free space on the "
+            title=f"The disk of {member.display_name} is nearly full: {format_size(free)} free",
+            advice=f"The next snapshot and the WAL need {format_size(needed)}. Free space on the "
             "--data-dir volume, or enlarge it. If the store's history fills it, compact.",
             command="df -h",
             runbook="docs/runbooks/space.md#kvstoredisknearlyfull",

@@ -4,8 +4,9 @@ import shlex
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.health.formatting import DAY, format_duration
+from kvstore.health.formatting import DAY
 from kvstore.health.models import ClusterHealth, Problem, TokenExpiry, warning
+from kvstore.util.durations import format_duration
 
 TOKEN_WARNING_SECONDS: Final = 14 * DAY
 """As in the KvstoreTokenExpires alert."""

@@ -18,10 +18,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kvstore.member.node.formatting import mib
 from kvstore.member.node.maintenance.memory_budget import needed_bytes
 from kvstore.store.mvcc.revision_log import VERSION_OVERHEAD_BYTES
 from kvstore.store.mvcc.store import Store
+from kvstore.util.sizes import format_size
 
 log = logging.getLogger("kvstore.server")
 
@@ -94,8 +94,8 @@ class BudgetWarning:
             log.warning(
                 "this member uses %s of memory for %s of data, and only small values can reuse the "
                 "rest; unless thousands of clients explain that, restart it before the store grows",
-                mib(resident),
-                mib(store.size_bytes),
+                format_size(resident),
+                format_size(store.size_bytes),
             )
 
 

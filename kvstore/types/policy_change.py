@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types.policy import Policy, PolicyAction, PolicyChangeRequest, PolicyLoss
+from kvstore.util.durations import format_duration
 
 __all__ = [
     "HISTORY_RULES",
@@ -191,10 +192,7 @@ def rollout_required(policy: Policy, advice: str = "") -> KvError:
 
 def history_limit_text(policy: Policy) -> str:
     """Describe a policy's history limit, such as ``5 versions, 90d``; empty if it has none."""
-    duration, seconds = "", policy.keep_seconds
-    for unit, length in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
-        count, seconds = divmod(seconds, length)
-        duration += f"{count}{unit}" if count else ""
+    duration = format_duration(policy.keep_seconds, exact=True) if policy.keep_seconds else ""
     versions = f"{policy.keep_versions} version{'s' if policy.keep_versions != 1 else ''}"
     return ", ".join(filter(None, (versions if policy.keep_versions else "", duration)))
 

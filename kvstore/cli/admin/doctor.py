@@ -27,10 +27,10 @@ from kvstore.health.cluster_checks import (
     state_formats,
 )
 from kvstore.health.encryption import encryption_summary
-from kvstore.health.formatting import format_duration
 from kvstore.health.models import Problem
 from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.service_checks import VERDICT_IDS
+from kvstore.util.durations import format_duration
 
 WIDTH_MAX: Final = 100
 

@@ -20,14 +20,16 @@ from kvstore.cli.common.global_options import (
     current_options,
     suggest_config,
 )
-from kvstore.cli.common.output import duration_text, size_text, write_line, write_table
+from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import cluster_option, target_client
 from kvstore.client import Client, Endpoint
 from kvstore.errors import KvError
 from kvstore.tools.common.retry import print_status
 from kvstore.types import StatusResponse
 from kvstore.types.maintenance import COMMITS_STALLED
+from kvstore.util.durations import format_duration
 from kvstore.util.quoting import quoted
+from kvstore.util.sizes import format_size
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json", "fields"))
@@ -71,7 +73,7 @@ def health(client: Client, *, cluster: bool) -> int:
         for target in all_members.transport.endpoints:
             started = time.monotonic()
             failure = _health_error(all_members, target)
-            took = duration_text(time.monotonic() - started)
+            took = format_duration(time.monotonic() - started, exact=True)
             row = {"endpoint": target.url, "health": not failure, "took": took}
             results.append(row | ({"error": failure} if failure else {}))
             unresolved += target.is_unresolved
@@ -235,7 +237,7 @@ def _summary(url: str, response: StatusResponse) -> Sequence[str]:
         url,
         f"{member:x}",
         f"API {response.version}",
-        size_text(response.dbSize),
+        format_size(response.dbSize, decimal=True),
         role,
         f"term {response.raftTerm}",
         f"index {response.raftIndex}",
@@ -253,10 +255,10 @@ def _row(url: str, response: StatusResponse) -> Sequence[str]:
         f"{member:x}",
         response.version,
         response.storageVersion,
-        size_text(response.dbSize),
-        size_text(response.dbSizeInUse),
+        format_size(response.dbSize, decimal=True),
+        format_size(response.dbSizeInUse, decimal=True),
         f"{unused:.0%}",
-        size_text(response.dbSizeQuota),
+        format_size(response.dbSizeQuota, decimal=True),
         str(member == response.leader).lower(),
         str(response.isLearner).lower(),
         str(response.raftTerm),

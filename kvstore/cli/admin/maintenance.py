@@ -14,13 +14,13 @@ import click
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_compaction
 from kvstore.cli.common.global_options import FORMS, ClientCommand, ClientGroup, client_command
-from kvstore.cli.common.output import duration_text, show_lines
+from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.param_types import cluster_option, resolve_member, target_client
 from kvstore.client import Client
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import ErrorKind, KvError
-from kvstore.health.formatting import format_duration
 from kvstore.types import CompactionRequest, DowngradeAction
+from kvstore.util.durations import format_duration
 
 BEHIND_SECONDS_MAX: Final = 60.0
 """The members' clocks are not trusted if they are further behind this machine's."""
@@ -73,7 +73,7 @@ def defrag(client: Client, *, cluster: bool) -> int:
                 print(message, file=sys.stderr)
                 failed = 1
                 continue
-            took = duration_text(time.monotonic() - started)
+            took = format_duration(time.monotonic() - started, exact=True)
             print(f"Finished defragmenting member[{endpoint.url}]. took {took}")
     return failed
 

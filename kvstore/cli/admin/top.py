@@ -17,14 +17,15 @@ from kvstore.cli.common.global_options import (
     client_command,
     current_options,
 )
-from kvstore.cli.common.output import size_text, write_line, write_table
+from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import cluster_option, target_client
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import Code
-from kvstore.health.formatting import format_duration, took
 from kvstore.health.models import ClusterHealth, MemberHealth
 from kvstore.tools.doctor.probe import ask
+from kvstore.util.durations import format_duration
+from kvstore.util.sizes import format_size
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -250,9 +251,11 @@ def row(member: MemberHealth) -> list[str]:
         _number(member.puts_per_second),
         _number(member.gets_per_second),
         _number(member.lag),
-        "" if size is None else size_text(size),
+        "" if size is None else format_size(size, decimal=True),
         f"{size / quota:.0%}" if quota and size is not None else "",
-        "" if usual is None or slow is None else f"{took(usual)}/{took(slow)}",
+        ""
+        if usual is None or slow is None
+        else f"{format_duration(usual)}/{format_duration(slow)}",
         _number(member.watchers),
         _number(member.connections),
         "" if member.up_seconds is None else format_duration(member.up_seconds),

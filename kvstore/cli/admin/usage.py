@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes, escape_text
-from kvstore.cli.common.output import size_text
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import Code, KvError
 from kvstore.types import ClientUsage, PrefixUsage, TopRequest, TopResponse, calls
+from kvstore.util.sizes import format_size
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Endpoint
@@ -192,7 +192,7 @@ def tables(usage: Usage) -> list[UsageTable]:
 def _space_table(space: list[Space]) -> UsageTable:
     rows = []
     for row in space:
-        sizes = size_text(row.bytes), size_text(row.history_bytes)
+        sizes = format_size(row.bytes, decimal=True), format_size(row.history_bytes, decimal=True)
         name = _cell(row.name, " (key)" if row.is_key else "")
         rows.append([name or "(all keys)", *sizes, str(row.keys)])
     return UsageTable(("largest prefix or key", "size", "in history", "keys"), rows)
@@ -202,7 +202,11 @@ def _estimates_table(usage: Usage) -> UsageTable:
     """Return the sizes from a member that has not measured the space yet."""
     about = "~" if usage.sampled else ""
     rows = [
-        [_cell(row.name) or "(no prefix)", about + size_text(row.bytes), f"{about}{row.keys}"]
+        [
+            _cell(row.name) or "(no prefix)",
+            about + format_size(row.bytes, decimal=True),
+            f"{about}{row.keys}",
+        ]
         for row in usage.largest
     ]
     return UsageTable(("largest prefix", "size without history", "keys"), rows)
@@ -219,7 +223,7 @@ def _cells(load: Load) -> list[str]:
         f"{load.cpu:.1%}",
         f"{load.reads_per_second:.1f}",
         f"{load.writes_per_second:.1f}",
-        size_text(round(load.bytes_per_second)),
+        format_size(round(load.bytes_per_second), decimal=True),
     ]
 
 

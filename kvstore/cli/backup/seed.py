@@ -26,7 +26,6 @@ from kvstore.cli.backup.restore import (
     warn_of_other_directory,
 )
 from kvstore.cli.backup.running_member import UnstoppableError, member_pid, stop_member
-from kvstore.cli.common.output import size_text
 from kvstore.errors import KvstoreError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import checked_url
@@ -43,6 +42,7 @@ from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.shared.runtime.file_checks import check_writable, nearest_existing
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply.new_cluster import check_bump
+from kvstore.util.sizes import format_size
 from wal.disk import OsDisk
 
 
@@ -98,9 +98,11 @@ def check_new_member(
     with disk_errors(config.data_dir):
         free_bytes = OsDisk(no_loop).free_bytes(nearest_existing(config.data_dir))
     log_bytes = log_options(config).segment_bytes_for(free_bytes)
+    free = format_size(free_bytes, decimal=True)
+    needed = format_size(log_bytes + size_bytes, decimal=True)
     shortage = (
-        f"{config.data_dir} has {size_text(free_bytes)} free, and the new member may need "
-        f"{size_text(log_bytes + size_bytes)} beside the old data; free some space first"
+        f"{config.data_dir} has {free} free, and the new member may need {needed} beside the old "
+        "data; free some space first"
     )
     if free_bytes < log_bytes:
         raise click.ClickException(shortage)

@@ -24,9 +24,10 @@ from kvstore.cli.backup.no_quorum import survivor_advice
 from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, restore_member
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
-from kvstore.cli.common.output import size_text, write_line, write_table
+from kvstore.cli.common.output import write_line, write_table
 from kvstore.client import Client
 from kvstore.shared.runtime.portable import set_mode
+from kvstore.util.sizes import format_size
 from wal.durability import sync_directory, sync_file
 
 
@@ -62,7 +63,7 @@ def save(client: Client, file: str) -> None:
         with contextlib.suppress(OSError):
             part.unlink()
     print(f"Snapshot saved at {file}")
-    print(f"{size_text(saved.size_bytes)}, SHA-256 {saved.sha256}", file=sys.stderr)
+    print(f"{format_size(saved.size_bytes, decimal=True)}, SHA-256 {saved.sha256}", file=sys.stderr)
     if saved.version:
         print(f"Server version {saved.version}", file=sys.stderr)
 
@@ -100,7 +101,7 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
         f"{backup.state_hash:x}",
         str(backup.revision),
         str(backup.key_count),
-        size_text(backup.size_bytes),
+        format_size(backup.size_bytes, decimal=True),
         version,
     )
     if form == "table":
@@ -155,7 +156,12 @@ class _DownloadProgress:
             return
         self._shown = percent
         end = "" if remaining_bytes else "\n"
-        print(f"\r{percent:3d} % of {size_text(total_bytes)}", end=end, file=sys.stderr, flush=True)
+        print(
+            f"\r{percent:3d} % of {format_size(total_bytes, decimal=True)}",
+            end=end,
+            file=sys.stderr,
+            flush=True,
+        )
 
 
 def _open_private(path: str, flags: int) -> int:

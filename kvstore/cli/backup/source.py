@@ -10,10 +10,10 @@ import click
 
 from kvstore.changes.policies import Policies
 from kvstore.cli.backup.keys import decryption_option, identity_option, reading_keys
-from kvstore.cli.common.output import size_text
 from kvstore.cli.common.param_types import with_options
 from kvstore.tools.common.retry import print_status
 from kvstore.util.quoting import escape_bytes
+from kvstore.util.sizes import format_size
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import Listing
@@ -89,7 +89,7 @@ def _with_progress(read: Read) -> Read:
         reported_parts = total // PROGRESS_BYTES
         total += len(chunk)
         if total // PROGRESS_BYTES > reported_parts:
-            print_status(f"verifying the backup: {size_text(total)} read")
+            print_status(f"verifying the backup: {format_size(total, decimal=True)} read")
         return chunk
 
     return counting

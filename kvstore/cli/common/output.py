@@ -91,18 +91,3 @@ def write_table(headers: Sequence[str], rows: Iterable[Iterable[object]]) -> Non
     lines = [[head.upper() for head in headers], *([cell(value) for value in row] for row in rows)]
     rendered = tables.fit_terminal(lines) if sys.stdout.isatty() else tables.with_borders(lines)
     print("\n".join(rendered))
-
-
-def size_text(size_bytes: int) -> str:
-    """Format a size in decimal units."""
-    size = float(size_bytes)
-    for unit in ("B", "kB", "MB"):
-        if size < 1000:
-            return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
-        size /= 1000
-    return f"{size:.1f} GB"
-
-
-def duration_text(seconds: float) -> str:
-    """Format a duration the way Go does."""
-    return f"{seconds:.3f}s" if seconds >= 1 else f"{seconds * 1000:.3f}ms"

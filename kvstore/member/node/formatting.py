@@ -1,4 +1,4 @@
-"""Formatters for members, alarms, sizes and durations in logs and error messages."""
+"""Formatters for members and alarms in logs and error messages."""
 
 from kvstore.store.apply.members import MemberList
 from kvstore.store.mvcc.store import Store
@@ -33,19 +33,6 @@ def alarm_name(alarm: int) -> str:
     return AlarmType(alarm).name if alarm in set(AlarmType) else "UNKNOWN"
 
 
-def mib(size_bytes: int) -> str:
-    """Format a size as ``64.0 MiB``."""
-    return f"{size_bytes / (1 << 20):.1f} MiB"
-
-
 def history_advice(store: Store) -> str:
     """Return the sentence to append to "delete keys and compact" if policies keep history."""
     return f". {KEPT_HISTORY}" if store.history_policy_bytes else ""
-
-
-def duration(seconds: float) -> str:
-    """Format a duration in its largest unit: ``1.5 s`` or ``400.0 days``."""
-    for unit, size in (("days", 86_400), ("h", 3600), ("min", 60)):
-        if seconds >= size:
-            return f"{seconds / size:.1f} {unit}"
-    return f"{seconds:.1f} s"

@@ -10,12 +10,12 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.errors import Code, KvError
-from kvstore.member.node.formatting import duration
 from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.replication.voter_clocks import VoterClocks
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.store.commands import Kind, RewindTime
+from kvstore.util.durations import format_duration
 
 log = logging.getLogger("kvstore.server")
 
@@ -47,15 +47,17 @@ class TimeHandlers:
             ahead = backend.machine.store.time - now
 
             def rewound(_: object) -> None:
-                log.warning("repaired revision times that were %s ahead", duration(ahead / 1000))
+                log.warning(
+                    "repaired revision times that were %s ahead", format_duration(ahead / 1000)
+                )
                 reply(t.RepairTimesResponse(backend.header(), now, ahead))
 
             if ahead <= AHEAD_MILLISECONDS_MAX:
                 reply(t.RepairTimesResponse(backend.header(), now))
             elif (gap := self._clocks.latest() - now / 1000) > CLOCK_GAP_SECONDS_MAX:
                 message = (
-                    f"kvstore: the members' clocks differ by {duration(gap)}, so a repair could "
-                    "make retained history expire early; correct the clocks first"
+                    f"kvstore: the members' clocks differ by {format_duration(gap)}, so a repair "
+                    "could make retained history expire early; correct the clocks first"
                 )
                 reply(KvError(Code.FAILED_PRECONDITION, message))
             elif request.dry_run:

@@ -14,7 +14,7 @@ from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
 from kvstore.health.certificate_checks import describe_expiries
 from kvstore.health.cluster_checks import CHECKED, SEVERITIES, problems
-from kvstore.health.formatting import format_duration, listed
+from kvstore.health.formatting import listed
 from kvstore.health.models import (
     ClientView,
     ClusterHealth,
@@ -38,6 +38,7 @@ from kvstore.tools.doctor.service_checks import check_service_health, check_serv
 from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, ServiceHealthRequest, calls
 from kvstore.types.readers import ConfigReader, ConfigReadersRequest
+from kvstore.util.durations import format_duration
 from kvstore.version import KVSTORE_VERSION
 
 CONCURRENT_PROBES_MAX: Final = 16

@@ -36,8 +36,8 @@ UNREACHABLE = UnreachableError(Code.UNAVAILABLE, "no answer")
 
 @pytest.fixture
 def quick(monkeypatch):
-    monkeypatch.setattr("kvstore.cli.admin.endpoint.duration_text", lambda _: "1ms")
-    monkeypatch.setattr("kvstore.cli.admin.maintenance.duration_text", lambda _: "1ms")
+    monkeypatch.setattr("kvstore.cli.admin.endpoint.format_duration", lambda _, exact: "1ms")
+    monkeypatch.setattr("kvstore.cli.admin.maintenance.format_duration", lambda _, exact: "1ms")
 
 
 def test_health_is_printed_for_each_endpoint(fake, run, quick):

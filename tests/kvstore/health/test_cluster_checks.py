@@ -14,7 +14,6 @@ import yaml
 
 from kvstore.cli.main import cli
 from kvstore.health.cluster_checks import SEVERITIES, problems
-from kvstore.health.formatting import format_duration, size
 from kvstore.health.models import (
     Certificate,
     ClientCertificate,
@@ -577,23 +576,6 @@ def test_name_with_shell_metacharacters_is_not_used_in_a_command() -> None:
     result = problems(a_cluster(a_member(2, name=name, damaged_files=1)))
     assert [each.command for each in result] == ["kvstore member replace 2"]
     assert result[0].member == name
-
-
-def test_durations_and_sizes_use_one_unit() -> None:
-    seconds = (0.25, 30, 119, 120, 7199, 7200, 2 * DAY, 9.5 * DAY)
-    assert [format_duration(each) for each in seconds] == [
-        "250 ms", "30 seconds", "119 seconds", "2 minutes", "119 minutes", "2 hours", "2 days",
-        "9 days",
-    ]  # fmt: skip
-    assert [size(each) for each in (5, 2048, 3 << 20, 5 << 30)] == [
-        "5 bytes", "2.0 KiB", "3.0 MiB", "5.0 GiB",
-    ]  # fmt: skip
-
-
-def test_one_second_is_singular() -> None:
-    assert [format_duration(each) for each in (1, 1.4, 1.5)] == [
-        "1 second", "1 second", "2 seconds",
-    ]  # fmt: skip
 
 
 def test_report_from_another_version_may_have_other_fields() -> None:

@@ -7,7 +7,7 @@ from kvstore.cli.common.global_options import DurationType, TtlType
 from kvstore.client import config
 from kvstore.member.api.rest.query import duration
 from kvstore.member.config.setting import duration_ms, parse_retention
-from kvstore.util.durations import nanoseconds
+from kvstore.util.durations import format_duration, nanoseconds
 
 PARSERS = {
     "option": lambda text: DurationType().convert(text, None, None),
@@ -29,3 +29,22 @@ def test_days_are_accepted(source, text, hours):
 @pytest.mark.parametrize("text", ["d", "1dd", "-1d", "1 d", "1w", "106752d"])
 def test_invalid_days_are_rejected(text):
     assert nanoseconds(text) is None
+
+
+@pytest.mark.parametrize(
+    ("seconds", "rounded", "exact"),
+    [
+        (0.25, "250 ms", "250.000ms"),
+        (1, "1 second", "1s"),
+        (1.375, "1.4 seconds", "1.375s"),
+        (30.25, "30 seconds", "30.25s"),
+        (119, "119 seconds", "1m59s"),
+        (120, "2 minutes", "2m"),
+        (7199, "119 minutes", "1h59m59s"),
+        (7200, "2 hours", "2h"),
+        (90.5 * 86_400, "90 days", "90d12h"),
+    ],
+)
+def test_duration_is_formatted(seconds, rounded, exact):
+    assert (format_duration(seconds), format_duration(seconds, exact=True)) == (rounded, exact)
+    assert nanoseconds(exact) == seconds * 10**9

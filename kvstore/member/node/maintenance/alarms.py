@@ -15,13 +15,14 @@ import asyncio
 import logging
 from typing import Final
 
-from kvstore.member.node.formatting import history_advice, mib, named
+from kvstore.member.node.formatting import history_advice, named
 from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.status import NodeStatus
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.store.apply import StateMachine
 from kvstore.store.commands import Kind
 from kvstore.types import AlarmAction, AlarmMember, AlarmRequest, AlarmType, MemberId
+from kvstore.util.sizes import format_size
 from wal.wal import Wal
 
 log = logging.getLogger("kvstore.server")
@@ -113,8 +114,10 @@ class Alarms:
             log.warning(
                 "%s of the %s quota is used; at the quota, writes that grow the store are "
                 "rejected. Delete keys and compact, or raise %s%s",
-                mib(machine.memory_bytes if is_memory else machine.size_bytes),
-                mib((self._view.memory_capacity_bytes if is_memory else self._quota_bytes) or 0),
+                format_size(machine.memory_bytes if is_memory else machine.size_bytes),
+                format_size(
+                    (self._view.memory_capacity_bytes if is_memory else self._quota_bytes) or 0
+                ),
                 "the memory limit" if is_memory else "--quota-backend-bytes",
                 history_advice(machine.store),
             )
@@ -144,16 +147,18 @@ class Alarms:
             return ""
         if self._memory_used(CLEAR_FRACTION):
             limit = self._memory_limit
-            source = "" if limit is None else f" of {mib(limit.size_bytes)} ({limit.source})"
+            source = (
+                "" if limit is None else f" of {format_size(limit.size_bytes)} ({limit.source})"
+            )
             return (
-                f"{mib(self._machine.memory_bytes)} is used of the "
-                f"{mib(self._view.memory_capacity_bytes or 0)} that fit the memory limit{source}. "
-                f"Delete keys and compact, or raise the limit and restart{history}"
+                f"{format_size(self._machine.memory_bytes)} is used of the "
+                f"{format_size(self._view.memory_capacity_bytes or 0)} that fit the memory "
+                f"limit{source}. Delete keys and compact, or raise the limit and restart{history}"
             )
         return (
-            f"{mib(self._machine.size_bytes)} of the {mib(self._quota_bytes or 0)} quota "
-            "(--quota-backend-bytes) is used. Delete keys and compact, or raise the quota on every "
-            f"member{history}"
+            f"{format_size(self._machine.size_bytes)} of the {format_size(self._quota_bytes or 0)} "
+            "quota (--quota-backend-bytes) is used. Delete keys and compact, or raise the quota on "
+            f"every member{history}"
         )
 
     # --- raising ----------------------------------------------------------------------------------

@@ -4,11 +4,11 @@ import logging
 from typing import Final
 
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.formatting import mib
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.node.replication.proposals import Proposals
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.storage.bootstrap import layout
+from kvstore.util.sizes import format_size
 from raft.types import NO_NODE
 from wal.interfaces import Disk
 from wal.wal import Wal
@@ -32,14 +32,14 @@ def warn_of_small_volume(config: ServerConfig, disk: Disk, wal: Wal, snapshot_by
         return
     fitting = max(0, room - LOG_BYTES) // CONCURRENT_SNAPSHOTS
     # A quota below the current size would block writes, and 0 selects the default.
-    smaller = f", or a quota of at most {mib(fitting)} on every member"
+    smaller = f", or a quota of at most {fitting >> 20} MiB on every member"
     log.warning(
         "the volume of %s has room for %s of log and snapshots, but a store that reaches "
         "--quota-backend-bytes (%s) needs %s: use a larger volume%s",
         config.data_dir,
-        mib(room),
-        mib(quota),
-        mib(CONCURRENT_SNAPSHOTS * quota + LOG_BYTES),
+        format_size(room),
+        format_size(quota),
+        format_size(CONCURRENT_SNAPSHOTS * quota + LOG_BYTES),
         smaller if fitting > snapshot_bytes else "",
     )
 

@@ -12,9 +12,9 @@ from typing import Final
 import msgspec
 
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.formatting import mib
 from kvstore.shared.policy import layer_cache
 from kvstore.shared.runtime.memory_limit import MemoryLimit
+from kvstore.util.sizes import format_size
 
 log = logging.getLogger("kvstore.server")
 
@@ -52,22 +52,22 @@ def fit_quota(config: ServerConfig, limit: MemoryLimit | None) -> ServerConfig:
         # A replica's store follows the voters' quota, and may be too large to load.
         log.info(
             "the memory limit of %s (%s) fits %s of data",
-            mib(limit.size_bytes),
+            format_size(limit.size_bytes),
             limit.source,
-            mib(capacity),
+            format_size(capacity),
         )
         return config
     advice = "set --quota-backend-bytes"
     if quota is not None:
-        needed = mib(needed_bytes(quota) + limit.unusable_bytes)
-        advice = f"raise the limit to {needed}, or lower --quota-backend-bytes"
+        needed_mib = math.ceil((needed_bytes(quota) + limit.unusable_bytes) / 2**20)
+        advice = f"raise the limit to {needed_mib} MiB, or lower --quota-backend-bytes"
     log.warning(
         "the memory limit of %s (%s) is too small for %s, so NOSPACE is raised at %s of data: %s. "
         "A read replica raises no alarm, and runs out of memory if the store is much larger",
-        mib(limit.size_bytes),
+        format_size(limit.size_bytes),
         limit.source,
-        "an unlimited store" if quota is None else f"the quota of {mib(quota)}",
-        mib(capacity),
+        "an unlimited store" if quota is None else f"the quota of {format_size(quota)}",
+        format_size(capacity),
         advice,
     )
     return msgspec.structs.replace(config, quota_backend_bytes=capacity)

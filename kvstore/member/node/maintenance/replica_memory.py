@@ -7,12 +7,13 @@ replicating, because only the log can bring it the deletes and compactions that 
 import logging
 from typing import Final
 
-from kvstore.member.node.formatting import history_advice, mib
+from kvstore.member.node.formatting import history_advice
 from kvstore.member.node.maintenance.alarms import CLEAR_FRACTION
 from kvstore.member.node.maintenance.memory_budget import capacity_bytes
 from kvstore.member.node.status import NodeStatus
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.types import AlarmType
+from kvstore.util.sizes import format_size
 
 log = logging.getLogger("kvstore.server")
 
@@ -47,9 +48,9 @@ class ReplicaMemory:
         is_full = self._is_full()
         if is_full and not view.memory_error:
             view.memory_error = (
-                f"the store has outgrown the {mib(self._capacity_bytes)} that fit this member's "
-                f"memory limit of {mib(self._limit.size_bytes)} ({self._limit.source}). {_ADVICE}"
-                f"{history_advice(view.machine.store)}"
+                f"the store has outgrown the {format_size(self._capacity_bytes)} that fit this "
+                f"member's memory limit of {format_size(self._limit.size_bytes)} "
+                f"({self._limit.source}). {_ADVICE}{history_advice(view.machine.store)}"
             )
             log.error("%s", view.memory_error)
         elif view.memory_error and not is_full:

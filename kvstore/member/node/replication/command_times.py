@@ -15,11 +15,12 @@ from typing import Final
 
 import msgspec
 
-from kvstore.member.node.formatting import duration, named
+from kvstore.member.node.formatting import named
 from kvstore.member.node.replication.applier import Applier
 from kvstore.member.node.replication.steady_clock import PROBATION_SECONDS, SteadyClock
 from kvstore.member.node.replication.voter_clocks import WARNING_SECONDS, VoterClocks
 from kvstore.store.commands import SYSTEM_AUTH_REVISION, Command, Kind, LeaseExpire, encode
+from kvstore.util.durations import format_duration
 from raft.messages import ForwardProposals
 from raft.node import RaftNode
 from raft.types import Proposal, Role
@@ -127,8 +128,8 @@ class CommandTimes:
                 "the voters' clocks leaped %s by %s; if they are wrong, correct them within %s, "
                 "before retained history expires by them",
                 "forward" if leap > 0 else "backward",
-                duration(abs(leap)),
-                duration(PROBATION_SECONDS),
+                format_duration(abs(leap)),
+                format_duration(PROBATION_SECONDS),
             )
         return now
 
@@ -166,7 +167,7 @@ class CommandTimes:
                 "corrected the time of a write from %s, which was %s %s the voters' clocks; check "
                 "that member's clock",
                 named(self._applier.machine.roster, member),
-                duration(abs(seconds)),
+                format_duration(abs(seconds)),
                 "ahead of" if seconds > 0 else "behind",
             )
 

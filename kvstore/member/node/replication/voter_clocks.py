@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kvstore.errors import KvError
-from kvstore.member.node.formatting import duration
 from kvstore.member.node.transport.peers import CallReply, Peers
+from kvstore.util.durations import format_duration
 from raft.node import RaftNode
 
 log = logging.getLogger("kvstore.server")
@@ -178,6 +178,6 @@ class VoterClocks:
             log.warning(
                 "this member's clock is %s %s the median of the voters' clocks, so its writes are "
                 "dated by theirs; synchronize all machines with the same NTP servers",
-                duration(abs(seconds)),
+                format_duration(abs(seconds)),
                 "ahead of" if seconds > 0 else "behind",
             )

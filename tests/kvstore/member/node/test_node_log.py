@@ -70,7 +70,7 @@ def test_volume_too_small_for_the_quota_is_logged_at_startup(
             if warns:
                 assert "has room for 200.0 MiB" in warned[0]
                 assert "(100.0 MiB) needs 264.0 MiB" in warned[0]
-                assert "a quota of at most 68.0 MiB" in warned[0]
+                assert "a quota of at most 68 MiB" in warned[0]
 
     with caplog.at_level(logging.INFO, "kvstore"):
         run_scenario(restart, 1, size=1, quota_backend_bytes=100 * MIB)

@@ -93,7 +93,7 @@ def test_one_wrong_clock_is_outvoted(
     run_scenario(run, seed=1)
     side = "ahead of" if offset > 0 else "behind"
     assert caplog.text.count("this member's clock is") == 1
-    assert f"this member's clock is 400.0 days {side} the median" in caplog.text
+    assert f"this member's clock is 400 days {side} the median" in caplog.text
 
 
 @pytest.mark.parametrize("size", [2, 3])
@@ -194,7 +194,7 @@ def test_leap_expires_history_after_its_probation(
 
     monkeypatch.setattr(steady_clock, "PROBATION_SECONDS", 5)
     run_scenario(run, seed=1, size=size)
-    assert caplog.text.count("clocks leaped forward by 400.0 days") == size
+    assert caplog.text.count("clocks leaped forward by 400 days") == size
 
 
 @pytest.mark.parametrize("starts_behind", [False, True])

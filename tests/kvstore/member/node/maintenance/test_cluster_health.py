@@ -384,7 +384,7 @@ async def test_stall_of_a_busy_disk_is_noted_for_five_minutes(cluster: Cluster) 
         await asyncio.sleep(seconds)
         (problem,) = (await ask(leader)).problems
         assert problem.severity == "info"
-        assert f"{slow.config.name} stalled for 20.0 s" in problem.title
+        assert f"{slow.config.name} stalled for 20 seconds" in problem.title
     await asyncio.sleep(60.0)
     assert ids(await ask(leader)) == []
 

@@ -14,6 +14,7 @@ from kvstore.health.cluster_checks import problems
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.maintenance.memory_budget import MIB, fit_quota, needed_bytes
 from kvstore.shared.runtime.memory_limit import MemoryLimit
+from kvstore.util.sizes import format_size
 from tests.support.cluster import Cluster
 from tests.support.operator import Operator
 from tests.support.readiness import failed_checks
@@ -30,7 +31,7 @@ def test_quota_is_lowered_with_a_warning(
     config = ServerConfig(quota_backend_bytes=quota)
     fitted = fit_quota(config, MemoryLimit(limit_mib * MIB, "cgroup memory.max"))
     assert fitted.quota_bytes == expected_mib * MIB
-    assert f"memory limit of {limit_mib}.0 MiB (cgroup memory.max)" in caplog.text
+    assert f"memory limit of {format_size(limit_mib * MIB)} (cgroup memory.max)" in caplog.text
 
 
 def test_advised_limit_keeps_the_quota(caplog: pytest.LogCaptureFixture) -> None:
