@@ -1,5 +1,10 @@
-"""A YAML writer whose output looks handwritten, and reads the same in YAML 1.1 and 1.2."""
+"""The YAML writer. Its output looks handwritten, and reads the same in YAML 1.1 and 1.2.
 
+Strings are quoted only where a parser needs it. Stored keys and values are given as bytes, and
+quoted unless they are ASCII words, so that an export shows invisible characters.
+"""
+
+import base64
 import re
 from collections.abc import Iterator
 from typing import Any, Final
@@ -34,6 +39,7 @@ _SPECIAL_START: Final = re.compile(
 """The start of text that some parser of either version would not read as this string."""
 _WORD: Final = re.compile(rf"(?!{_KEYWORD}\Z|[eE][-0-9])[A-Za-z][A-Za-z0-9_./-]*+")
 """The usual name or value, which needs no further checks."""
+_PLAIN_DATA: Final = re.compile(r"[A-Za-z_/](?:[\w./@,;=+(){}-]|[ :](?=[\w./@(]))*", re.ASCII)
 _COLLECTIONS: Final = (dict, list)
 _DOCUMENT_MARKERS: Final = ("--- ", "... ")
 _AFTER_LINE_BREAK: Final = re.compile(r"(?<=\n)(?!\Z)")
@@ -44,7 +50,12 @@ def yaml_lines(document: dict[str, Any]) -> Iterator[str]:
     return _collection(document, "", "") if document else iter(["{}\n"])
 
 
-def _collection(value: dict[str, Any] | list[Any], indent: str, start: str) -> Iterator[str]:
+def yaml_text(document: dict[str, Any]) -> str:
+    """Encode an object at once."""
+    return "".join(yaml_lines(document))
+
+
+def _collection(value: dict[Any, Any] | list[Any], indent: str, start: str) -> Iterator[str]:
     """Encode a mapping or a sequence. ``start`` replaces the indentation of its first line."""
     inner = f"{indent}  "
     for name, child in value.items() if isinstance(value, dict) else enumerate(value):
@@ -52,6 +63,8 @@ def _collection(value: dict[str, Any] | list[Any], indent: str, start: str) -> I
         start = indent
         if isinstance(child, str):
             yield f"{head} {child if _WORD.fullmatch(child) else _string(child, inner)}\n"
+        elif isinstance(child, bytes):
+            yield f"{head} {_data(child, inner)}\n"
         elif not (child and isinstance(child, _COLLECTIONS)):
             yield f"{head} {_literal(child)}\n"
         elif isinstance(name, int):
@@ -61,11 +74,14 @@ def _collection(value: dict[str, Any] | list[Any], indent: str, start: str) -> I
             yield from _collection(child, inner, inner)
 
 
-def _key(name: str, indent: str) -> str:
-    if len(name) <= _KEY_BYTES_MAX and _WORD.fullmatch(name):
+def _key(name: str | bytes, indent: str) -> str:
+    if isinstance(name, bytes):
+        key = _data(name)
+    elif len(name) <= _KEY_BYTES_MAX and _WORD.fullmatch(name):
         return f"{name}:"
-    is_plain = _is_plain(name) and not name.startswith(_DOCUMENT_MARKERS)
-    key = name if is_plain else _quoted(name)
+    else:
+        is_plain = _is_plain(name) and not name.startswith(_DOCUMENT_MARKERS)
+        key = name if is_plain else _quoted(name)
     return f"? {key}\n{indent}:" if len(key.encode()) > _KEY_BYTES_MAX else f"{key}:"
 
 
@@ -98,6 +114,27 @@ def _string(text: str, indent: str) -> str:
     # A continuation line loses its leading spaces, unless the first is escaped.
     kept = (f"\\{line}" if line.startswith(" ") else line for line in lines)
     return '"' + f"\\\n{indent}".join(kept) + '"'
+
+
+def _data(data: bytes, indent: str = "") -> str:
+    """Write bytes. Without an indentation, they stay on one line, as a key must."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return f'!!binary "{base64.b64encode(data).decode()}"'
+    if _PLAIN_DATA.fullmatch(text) and not _SPECIAL_START.match(text):
+        return text
+    if not text.replace("\n", "").replace("\t", "").isprintable():
+        return f'"{"".join(map(_visible, _escaped(text)))}"'
+    if indent and "\n" in text and not text[0].isspace() and _fits_block(text):
+        return _block(text, indent)
+    return f'"{_escaped(text)}"'
+
+
+def _visible(character: str) -> str:
+    if character.isprintable():
+        return character
+    return f"\\u{code:04x}" if (code := ord(character)) < 0x10000 else f"\\U{code:08x}"
 
 
 def _fits_block(text: str) -> bool:

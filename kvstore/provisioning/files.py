@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import yaml
 
 from kvstore.atomic_file import replace_file
+from kvstore.documents.yaml_output import yaml_text
 from kvstore.errors import ConfigError
 from kvstore.member.config.sources import RELATIVE_PATHS
 from kvstore.provisioning.addresses import MemberAddress
@@ -147,7 +148,7 @@ def client_file(endpoints: Iterable[str], credentials: Mapping[str, str]) -> byt
 
 
 def _yaml(comment: str, settings: Mapping[str, object]) -> bytes:
-    return f"# {comment}\n{yaml.safe_dump(settings, sort_keys=False, allow_unicode=True)}".encode()
+    return f"# {comment}\n{yaml_text(dict(settings))}".encode()
 
 
 @contextlib.contextmanager

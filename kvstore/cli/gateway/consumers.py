@@ -11,6 +11,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import option_group
 from kvstore.cli.common.passwords import new_password
+from kvstore.cli.common.text_type import Text
 from kvstore.cli.gateway.config import SIMPLE, wait_option, wait_until_applied
 from kvstore.cli.gateway.permissions import read_document, writing
 from kvstore.client import Client, ConflictError, Store
@@ -22,8 +23,8 @@ from kvstore.util.text_encoding import decode_stored
 
 _EXPIRES_HELP: Final = "Expiration date of the key, such as 2027-12-31.  [default: never]"
 _key_options: Final = option_group(
-    click.option("--expires", default="", metavar="DAY", help=_EXPIRES_HELP),
-    click.option("--note", default="", help="Description of the key."),
+    click.option("--expires", type=Text(), default="", metavar="DAY", help=_EXPIRES_HELP),
+    click.option("--note", type=Text(), default="", help="Description of the key."),
 )
 
 
@@ -38,7 +39,9 @@ def consumer() -> None:
 
 @consumer.command("add", forms=SIMPLE)
 @click.argument("name")
-@click.option("--group", "groups", multiple=True, help="Add it to this group. Repeatable.")
+@click.option(
+    "--group", "groups", type=Text(), multiple=True, help="Add it to this group. Repeatable."
+)
 @click.option(
     "--password-stdin",
     is_flag=True,

@@ -9,27 +9,14 @@ from typing import Any, Final, TypeVar
 import click
 
 from kvstore.cli.common.global_options import SECONDS, DurationType, TtlType
+from kvstore.cli.common.text_type import Text
 from kvstore.tools.programs.registration import DRAIN_SECONDS
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-class _Text(click.ParamType[str]):
-    """A string that can be encoded as JSON."""
-
-    name = "text"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Reject invalid UTF-8."""
-        try:
-            str(value).encode()
-        except UnicodeEncodeError:
-            self.fail("must be UTF-8", param, ctx)
-        return str(value)
-
-
-class _Pair(_Text):
+class _Pair(Text):
     name = "key=value"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
@@ -39,7 +26,7 @@ class _Pair(_Text):
         return super().convert(value, param, ctx)
 
 
-TEXT: Final = _Text()
+TEXT: Final = Text()
 
 
 def _pairs(strings: Sequence[str]) -> dict[str, str]:

@@ -22,7 +22,7 @@ from collections import abc
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from kvstore.documents.parsing.key_file_scalars import entry
+from kvstore.documents.yaml_output import yaml_lines
 from kvstore.errors import ConfigError
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.yaml_reader import (
@@ -63,14 +63,14 @@ class Document(NamedTuple):
 
 def write_document(document: Document) -> bytes:
     """Serialize a document, with its keys sorted."""
-    lines = [HEADING, entry(b"prefix", document.prefix)]
-    if document.is_exact:
-        lines.append("exact: true\n")
-    if document.has_masks:
-        lines.append("masked: true\n")
-    if document.values:
-        lines.append("keys:\n")
-        lines += [entry(key, value, "  ") for key, value in sorted(document.values.items())]
+    fields: dict[str, object] = {"prefix": document.prefix}
+    optional = {
+        "exact": document.is_exact,
+        "masked": document.has_masks,
+        "keys": dict(sorted(document.values.items())),
+    }
+    fields |= {name: value for name, value in optional.items() if value}
+    lines = [HEADING, *yaml_lines(fields)]
     for name, hint in sorted(document.hints.items()):
         lines.append(f"# hint {hint} {json.dumps(name.decode(errors='surrogateescape'))}\n")
     return "".join(lines).encode()

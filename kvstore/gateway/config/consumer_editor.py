@@ -11,8 +11,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 
-import yaml
-
+from kvstore.documents.yaml_output import yaml_text
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.consumer import read_consumer
 from kvstore.util.yaml_reader import Mapping, Sequence, read_yaml
@@ -21,7 +20,7 @@ from kvstore.util.yaml_reader import Mapping, Sequence, read_yaml
 def new_consumer(groups: Iterable[str] = (), password_hash: str = "") -> str:
     """Return a new consumer document."""
     fields = {"groups": list(groups)} | ({"password": password_hash} if password_hash else {})
-    return _dump(fields, flow=None)
+    return yaml_text(fields)
 
 
 def with_key(document: str, key_hash: str, note: str = "", expires: str = "") -> str:
@@ -66,14 +65,6 @@ def _add_to_yaml(document: str, entry: dict[str, str]) -> str:
         first = lines[at][: keys.items[0].column - 1]
     else:
         raise ConfigError("cannot add a key; list the existing keys one per line, each after '- '")
-    new = _dump(entry, flow=False).splitlines()
+    new = yaml_text(entry).splitlines()
     lines[at:at] = [first + new[0], *[" " * len(first) + line for line in new[1:]]]
     return "\n".join(lines) + "\n"
-
-
-def _dump(fields: object, *, flow: bool | None) -> str:
-    # YAML treats some invisible characters as line breaks and would read them back as spaces.
-    is_visible = json.dumps(fields, ensure_ascii=False).isprintable()
-    return yaml.safe_dump(
-        fields, default_flow_style=flow, sort_keys=False, allow_unicode=is_visible, width=1_000
-    )

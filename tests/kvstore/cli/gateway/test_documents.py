@@ -212,3 +212,14 @@ def test_guessed_command_leads_to_a_working_example(run, db, guess):
     out = run("gateway", "explain", "GET", "http://shop.example.com/api/cart")[1]
     assert b"GET /v1/cart" in out
     assert b"x-site: shop" in out
+
+
+def test_consumer_options_must_be_text_but_its_document_may_be_utf_16(run, db):
+    for option in ("--note", "--group"):
+        code, _, err = run("gateway", "consumer", "add", "ada", f"{option}=\udcff")
+        assert code == 2
+        assert "must be UTF-8" in err
+    db.put("gateway/consumers/ada", "groups: [a]\n".encode("utf-16"))
+    assert run("gateway", "consumer", "add-key", "ada", "--note=é")[0] == 0
+    known = read_consumer("ada", db.get("gateway/consumers/ada").value)
+    assert (known.consumer.groups, len(known.keys)) == (("a",), 1)

@@ -19,11 +19,11 @@ OTHER = hash_of_key(new_key(b"b" * RANDOM_BYTES))
 def test_new_consumer_is_readable_yaml() -> None:
     document = with_key(new_consumer(["builders", "no"]), HASH, "Ada's laptop", "2027-12-31")
     assert document == (
-        "groups: [builders, 'no']\n"
+        'groups:\n  - builders\n  - "no"\n'
         "keys:\n"
         f"  - sha256: {HASH}\n"
         "    note: Ada's laptop\n"
-        "    expires: '2027-12-31'\n"
+        '    expires: "2027-12-31"\n'
     )
     assert len(read_consumer("ci", document.encode()).keys) == 1
 

@@ -1,6 +1,7 @@
 """A wrong clock neither dates writes in the future nor deletes retained history."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -21,6 +22,8 @@ from tests.support.scenario import run_scenario, scenario
 KEY = b"config/a"
 DAY = 86_400
 WRONG = 400 * DAY
+WRONG_TEXT = "(?:399|400) days"
+"""A measured difference can be a moment shorter, and is rounded down."""
 OTHER_POLICY = t.PolicySetRequest(t.Policy(b"other/", secret=True))
 
 
@@ -93,7 +96,7 @@ def test_one_wrong_clock_is_outvoted(
     run_scenario(run, seed=1)
     side = "ahead of" if offset > 0 else "behind"
     assert caplog.text.count("this member's clock is") == 1
-    assert f"this member's clock is 400 days {side} the median" in caplog.text
+    assert re.search(f"this member's clock is {WRONG_TEXT} {side} the median", caplog.text)
 
 
 @pytest.mark.parametrize("size", [2, 3])
@@ -194,7 +197,7 @@ def test_leap_expires_history_after_its_probation(
 
     monkeypatch.setattr(steady_clock, "PROBATION_SECONDS", 5)
     run_scenario(run, seed=1, size=size)
-    assert caplog.text.count("clocks leaped forward by 400 days") == size
+    assert len(re.findall(f"clocks leaped forward by {WRONG_TEXT}", caplog.text)) == size
 
 
 @pytest.mark.parametrize("starts_behind", [False, True])
@@ -344,7 +347,7 @@ def test_repair_is_rejected_while_one_clock_is_far_ahead_of_the_others(dry_run: 
         cluster[0].wall_offset_seconds = cluster[1].wall_offset_seconds = -WRONG
         await asyncio.sleep(2)
         for host in cluster.hosts:
-            with pytest.raises(KvError, match=r"clocks differ by 400\.0 days"):
+            with pytest.raises(KvError, match=f"clocks differ by {WRONG_TEXT}"):
                 await host.call("repair_times", t.RepairTimesRequest(dry_run=dry_run))
         assert history(cluster[0]) == earlier
 
