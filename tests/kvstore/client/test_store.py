@@ -241,7 +241,7 @@ def test_endpoints_come_from_the_argument_the_environment_or_the_default(monkeyp
     assert urls([A]) == [A]
 
 
-def test_sync_client_imports_only_msgspec_and_the_bare_package_nothing():
+def test_sync_client_imports_only_two_libraries_and_the_bare_package_nothing():
     command = (
         "import sys, kvstore; assert 'kvstore.client' not in sys.modules; kvstore.connect(); "
         "print(sorted({name.partition('.')[0] for name in sys.modules} - sys.stdlib_module_names))"
@@ -254,7 +254,7 @@ def test_sync_client_imports_only_msgspec_and_the_bare_package_nothing():
     )
     # msgspec imports typing_extensions if it is installed.
     found = done.stdout.strip().replace(", 'typing_extensions'", "")
-    assert found == "['__main__', 'kvstore', 'msgspec']"
+    assert found == "['__main__', 'kvstore', 'msgspec', 'webencodings']"
     with pytest.raises(AttributeError, match="no attribute 'other'"):
         _ = kvstore.other  # type: ignore[attr-defined]
 
