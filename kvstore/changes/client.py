@@ -88,7 +88,9 @@ def run_change(
 async def change(host: ClientHost, request: t.ChangeRequest) -> t.ChangeResponse:
     """Call the member's engine. Run it here if the server lacks it, or the change is too large."""
     try:
-        return await host.send(calls.CHANGE, request)
+        # A restore of all keys writes around the busy ones, in as many transactions as that takes.
+        if not (request.all_keys and request.revert):
+            return await host.send(calls.CHANGE, request)
     except KvError as error:
         is_missing = is_unknown_call(error) and not ErrorKind.LEASE_NOT_FOUND.matches(error)
         if not (is_missing or (is_too_large(error) and request.document is None)):

@@ -53,7 +53,7 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
             response.rejection.is_invalid_source = True
             return
         if request.planned:
-            draft = _as_planned(draft, request, response)
+            draft = _as_planned(host, draft, request, response)
         _describe(draft, request, response)
         batches = await _check(host, request, draft, response)
         if not batches or await _commit(host, request, draft, batches, response):
@@ -78,17 +78,19 @@ async def _plan(host: Host, request: t.ChangeRequest) -> Draft:
     )
 
 
-def _skips_changed(request: t.ChangeRequest) -> bool:
-    """Return whether all keys are restored. In a whole store, some key is always changing."""
-    return request.all_keys and request.revert is not None and bool(request.revert.backup)
+def _skips_changed(host: Host, request: t.ChangeRequest) -> bool:
+    """Return whether a command restores all keys. In a whole store, some key is always changing."""
+    return host.may_split and request.all_keys and request.revert is not None
 
 
-def _as_planned(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse) -> Draft:
+def _as_planned(
+    host: Host, draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
+) -> Draft:
     """Keep the changes that the caller has seen in a dry run."""
     seen = {each.key: each.revision for each in request.planned}
     changes = [each for each in draft.plan.changes if each.key in seen or each.subject in seen]
     changed = {c.subject for c in changes if seen.get(c.key, c.base_revision) != c.base_revision}
-    if changed and not _skips_changed(request):
+    if changed and not _skips_changed(host, request):
         raise keys_changed(sorted(changed))
     response.skipped = sorted(changed)
     changes = [each for each in changes if each.subject not in changed]
@@ -230,7 +232,7 @@ async def _commit(
         return True
     if request.dry_run:
         return True
-    if _skips_changed(request):
+    if _skips_changed(host, request):
         skipped = set(response.skipped)
         response.revision = await writer.write_unchanged(host, batches, skipped)
         response.skipped = sorted(skipped)

@@ -15,18 +15,27 @@ from kvstore.cli.rollout.output import write_instances
 from kvstore.client import Client
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
-from kvstore.util.quoting import escape_text
+from kvstore.util.quoting import counted, escape_text
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("prefix", default="")
+@click.option(
+    "--forget",
+    metavar="ADDRESS",
+    multiple=True,
+    help="Forget the readers of PREFIX at this address, until they read again.",
+)
 @client_command
-def readers(client: Client, prefix: str) -> None:
+def readers(client: Client, prefix: str, forget: tuple[str, ...]) -> None:
     """Show who reads the configuration under PREFIX.
 
     The members remember the clients that have read /v1/config. The instances that report their
     revision are listed below them.
     """
+    if forget:
+        _forget(client, os.fsencode(prefix), list(forget))
+        return
     listing = client.call(calls.CONFIG_READERS, t.ConfigReadersRequest(os.fsencode(prefix)))
     status = client.call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest(os.fsencode(prefix)))
     since = timestamp(listing.complete_since) if listing.complete_since else None
@@ -52,6 +61,14 @@ def readers(client: Client, prefix: str) -> None:
         print(f"complete since {since}")
     print()
     write_instances(status)
+
+
+def _forget(client: Client, prefix: bytes, addresses: list[str]) -> None:
+    count = client.call(calls.FORGET_READERS, t.ForgetReadersRequest(prefix, addresses)).forgotten
+    if current_options().write_out == "json":
+        write_line(msgspec.json.encode({"forgotten": count}))
+    else:
+        print(f"forgot {counted(count, 'reader')}")
 
 
 def _row(reader: t.ConfigReader) -> tuple[str, ...]:

@@ -4,30 +4,33 @@ from __future__ import annotations
 
 import shlex
 import sys
+from datetime import datetime
 from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
-from kvstore.changes.consequences import KeyChanges
+from kvstore import types as t
+from kvstore.changes.client import RejectedError
 from kvstore.changes.plan import Plan
+from kvstore.changes.policies import Policies
 from kvstore.cli.backup.source import BackupSource, backup_options
-from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.commit import Committer
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import PointType
-from kvstore.cli.gitops.apply import Written, confirm_and_write
 from kvstore.cli.gitops.common import keys_only_option
 from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.cli.rollout.command import roll_out
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
-from kvstore.client import Client, Store
+from kvstore.client import Client
+from kvstore.client.prefix_history import revert_source
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.backup_revert import plan_backup_revert
-from kvstore.tools.gitops.prefix_revert import plan_prefix_revert
-from kvstore.tools.gitops.revert import plan_revert, write_revert
+from kvstore.tools.gitops.past import requiring_prefix_history
+from kvstore.types.prefixes import check_all_keys
 from kvstore.util.prefixes import common_folder, common_prefix
 from kvstore.util.quoting import counted, escape_bytes
 
@@ -52,7 +55,8 @@ class _RevisionType(click.IntRange):
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("revision", type=_RevisionType(1, 2**63 - 1), required=False)
-@click.option("--prefix", help="Restore all keys under this prefix, as of --to or --from-backup.")
+@click.option("--prefix", help="Restore the keys in this folder, as of --to or --from-backup.")
+@click.option("--all", "all_keys", is_flag=True, help="Restore all keys, instead of a prefix.")
 @click.option(
     "--to",
     type=PointType(),
@@ -60,6 +64,7 @@ class _RevisionType(click.IntRange):
 )
 @backup_options
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--force", is_flag=True, help="Revert even if that breaks a reader.")
 @click.option("--rollout", is_flag=True, help="Roll the revert out in steps, as 'kvstore rollout'.")
 @rollout_options
 @message_option
@@ -79,80 +84,102 @@ def revert(
     also works after compaction if a policy keeps the history; otherwise nothing is written.
 
     With --prefix and --from-backup, the keys come from a backup of this cluster or another one.
-    --prefix '' restores all keys, after a confirmation. It skips keys that change concurrently,
-    names them, and exits with 1.
+    With --all, it asks for confirmation, skips the keys that change concurrently, names
+    them, and exits with 1.
 
     --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.
     """
     sources = [each for each in (revision, options["to"], backup) if each is not None]
-    if len(sources) != 1 or (revision is None) == (options["prefix"] is None):
+    has_prefix = options["prefix"] is not None or options["all_keys"]
+    if len(sources) != 1 or (revision is None) != has_prefix:
         raise click.UsageError(
             "give either REVISION, or both --prefix and --to, or both --prefix and --from-backup "
-            "(--prefix '' restores all keys)"
+            "(--all instead of --prefix restores all keys)"
         )
-    options["rollout"] = wants_rollout()
-    if revision is None:
-        return _revert_prefix(client, backup, options)
-    inverse = plan_revert(client, revision)
-    plan = inverse.plan
-    if options["rollout"]:
-        if inverse.leases:
-            raise click.ClickException("a rollout cannot restore leases; omit --rollout")
-        keys = [each.key for each in plan.changes]
-        return _roll_out(
-            client, plan._replace(prefix=common_folder(keys) or common_prefix(keys)), options
-        )
-    plan.check_direct(_ROLLOUT_ADVICE)
-    plan.check_message(options["message"])
-    warn_about(client.transport, KeyChanges.of_plan(plan.changes))
-    written = None if options["dry_run"] else write_revert(client, inverse)
-    _show_result(plan, written, options)
-    return 0
-
-
-def _revert_prefix(client: Client, backup: BackupSource | None, options: dict[str, Any]) -> int:
-    store, prefix = Store(client.transport), encoded(options["prefix"])
+    prefix, is_rollout = encoded(options["prefix"] or ""), wants_rollout()
+    options["rollout"] = is_rollout
+    if has_prefix:
+        check_all_keys(prefix, all_keys=options["all_keys"], spelling="--all")
     asks = backup is not None and not (prefix or options["yes"] or options["dry_run"])
-    if asks and (options["rollout"] or not sys.stdin.isatty()):
+    if asks and (is_rollout or not sys.stdin.isatty()):
         raise click.UsageError(
             "this restores all keys, and deletes those that the backup lacks: see the plan with "
             "--dry-run, and confirm it with --yes"
         )
+    source = _source(revision, options["to"], backup, prefix)
+    request = t.ChangeRequest(
+        prefix,
+        revert=source,
+        all_keys=options["all_keys"],
+        dry_run=options["dry_run"] or is_rollout or asks,
+        force=options["force"],
+        for_rollout=is_rollout,
+    )
+    committer = Committer(client, _ROLLOUT_ADVICE)
+    response = _send(committer, request)
+    plan = _plan_of(response, source)
+    if is_rollout and plan.changes:
+        keys = [each.key for each in plan.changes]
+        folder = plan.prefix if has_prefix else common_folder(keys) or common_prefix(keys)
+        return _roll_out(client, plan._replace(prefix=folder), options)
+    if asks and plan.changes:
+        committer.confirm(response, plan.counts())
+        response = _send(committer, replace(request, dry_run=False, planned=response.planned()))
+    _report(plan, response, committer.undo, options)
+    return 1 if response.skipped else 0
+
+
+def _source(
+    revision: int | None, to: int | datetime | None, backup: BackupSource | None, prefix: bytes
+) -> t.RevertSource:
+    if to is not None:
+        return revert_source(to)
     if backup is None:
-        plan, restored = plan_prefix_revert(store, prefix, options["to"])
-        print_status(f"reverting to revision {restored}")
-    else:
-        saved, saved_policies = backup.read(prefix)
-        plan = plan_backup_revert(store, prefix, saved, saved_policies)
-        print_status(f"reverting to the backup's revision {saved.revision}")
-    for notice in plan.notices:
-        print_status(notice)
-    plan.check_rollouts()
-    if options["rollout"] and plan.changes:
-        return _roll_out(client, plan, options)
-    plan.check_direct(_ROLLOUT_ADVICE)
-    written = Written()
-    if plan.changes:
-        confirmed = options | {"yes": not asks}
-        written = confirm_and_write(store, plan, confirmed, skips_changed=not prefix)
-    _report(plan, written, options)
-    return 1 if written.skipped else 0
+        return t.RevertSource(undo=revision or 0)
+    saved, policies = backup.read(prefix)
+    print_status(f"reverting to the backup's revision {saved.revision}")
+    keys = [
+        t.PastKey(key, t.KeyVersion(value=it.value, lease=it.lease, hint=saved.hints.get(key, "")))
+        for key, it in saved.items.items()
+    ]
+    return t.RevertSource(backup=keys, backup_policies=list(policies))
 
 
-def _report(plan: Plan, written: Written, options: dict[str, Any]) -> None:
+def _send(committer: Committer, request: t.ChangeRequest) -> t.ChangeResponse:
+    """Run a request, and print its notices even if it is rejected."""
+    try:
+        with requiring_prefix_history():
+            response = committer.send(request)
+    except RejectedError as error:
+        committer.show_notices(error.response)
+        raise
+    if response.restored_revision:
+        print_status(f"reverting to revision {response.restored_revision}")
+    committer.show_notices(response)
+    return response
+
+
+def _plan_of(response: t.ChangeResponse, source: t.RevertSource) -> Plan:
+    policies = Policies(response.policies, also_masking=Policies(source.backup_policies))
+    return Plan.of_response(response)._replace(policies=policies)
+
+
+def _report(plan: Plan, response: t.ChangeResponse, undo: str, options: dict[str, Any]) -> None:
     """Show the changes that were made, and name the keys that were skipped."""
-    changes = [each for each in plan.changes if each.subject not in written.skipped]
-    if changes or not written.skipped or current_options().write_out == "json":
-        _show_result(plan._replace(changes=changes), written.revision, options)
+    skipped = set(response.skipped)
+    changes = [each for each in plan.changes if each.subject not in skipped]
+    if changes or not skipped or current_options().write_out == "json":
+        written = response.revision if changes and not options["dry_run"] else None
+        _show_result(plan._replace(changes=changes), written, options)
     sys.stdout.flush()
-    if written.undo and sys.stdout.isatty():
+    if undo and sys.stdout.isatty():
         # The changes have scrolled it off the screen.
-        print_status(written.undo)
-    for key in sorted(written.skipped):
+        print_status(undo)
+    for key in response.skipped:
         print_status(f"skipped {escape_bytes(key)}")
-    if written.skipped:
+    if skipped:
         print_status(
-            f"did not restore {counted(len(written.skipped), 'key')} that changed since the plan "
+            f"did not restore {counted(len(skipped), 'key')} that changed since the plan "
             "was made; to restore one, stop its writer, and repeat the command with --prefix KEY"
         )
 

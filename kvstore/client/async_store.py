@@ -25,7 +25,8 @@ from kvstore.client.prefix_history import (
     read_prefix_history,
     read_state,
     revert,
-    start_revert,
+    revert_request,
+    rollout_settings,
 )
 from kvstore.client.recipes.barrier import AsyncBarrier, AsyncDoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import AsyncLeadership, AsyncLock, BaseLock
@@ -35,7 +36,7 @@ from kvstore.client.recipes.registry import AsyncRegistration, Details, Instance
 from kvstore.client.search import AsyncSearchResults
 from kvstore.client.settings.live import AsyncLiveSettings
 from kvstore.client.suggestions import missing_attribute
-from kvstore.client.transport.attribution import attributed
+from kvstore.client.transport.attribution import attributed, checked
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.changes import AsyncChanges
@@ -102,14 +103,17 @@ class AsyncStore(AsyncScope):
         lease: BaseLease | None = None,
         ttl: int | None = None,
         message: str = "",
+        force: bool = False,
     ) -> int:
         """Write a key and return the revision of the write."""
-        with attributed(message):
+        with checked(message, force=force):
             return await self._keys.put(key, value, if_revision, lease, ttl)
 
-    async def delete(self, key: Data, *, if_revision: int | None = None, message: str = "") -> bool:
+    async def delete(
+        self, key: Data, *, if_revision: int | None = None, message: str = "", force: bool = False
+    ) -> bool:
         """Delete a key and return whether it existed."""
-        with attributed(message):
+        with checked(message, force=force):
             return await self._keys.delete(key, if_revision)
 
     async def delete_prefix(
@@ -191,10 +195,19 @@ class AsyncStore(AsyncScope):
         """Return the keys that a prefix had, even after compaction if a policy retains them."""
         return logged(await read_state(self._transport, prefix, at, reveal=reveal))
 
-    async def revert(self, prefix: Data, to: int | datetime, *, message: str = "") -> int:
+    async def revert(
+        self,
+        prefix: Data,
+        to: int | datetime,
+        *,
+        message: str = "",
+        all_keys: bool = False,
+        force: bool = False,
+    ) -> int:
         """Restore the keys that a prefix had in one transaction, and return its revision."""
+        request = revert_request(prefix, to, all_keys=all_keys, force=force)
         with attributed(message):
-            return await revert(self._transport, prefix, to)
+            return (await revert(self._transport, request)).revision
 
     async def apply(
         self,
@@ -209,6 +222,8 @@ class AsyncStore(AsyncScope):
         steps: Sequence[str] = (),
         bake: float = 60.0,
         message: str = "",
+        prune: bool | None = None,
+        force: bool = False,
     ) -> ConfigApplyResponse:
         """Make the keys under a prefix match a document in one revision, and return the changes."""
         with attributed(message):
@@ -223,6 +238,8 @@ class AsyncStore(AsyncScope):
                 if_match=if_match,
                 steps=steps,
                 bake=bake,
+                prune=prune,
+                force=force,
             )
 
     async def start_revert(
@@ -236,19 +253,15 @@ class AsyncStore(AsyncScope):
         ignore: Sequence[str] = (),
         require_traffic: bool = False,
         message: str = "",
+        force: bool = False,
     ) -> str | None:
         """Start a revert as a rollout that the leader drives, and return its ID."""
+        request = revert_request(prefix, to, all_keys=False, force=force)
+        request.rollout = rollout_settings(
+            steps, bake, ignore, no_health=no_health, require_traffic=require_traffic
+        )
         with attributed(message):
-            return await start_revert(
-                self._transport,
-                prefix,
-                to,
-                steps,
-                bake,
-                no_health=no_health,
-                ignore=ignore,
-                require_traffic=require_traffic,
-            )
+            return (await revert(self._transport, request)).rollout or None
 
     async def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current and oldest readable revisions, and the revision at ``time``."""

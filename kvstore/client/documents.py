@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 import kvstore.types as t
+from kvstore.client.prefix_history import rollout_settings
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import is_unknown_call
@@ -15,8 +16,6 @@ from kvstore.errors import KvError
 from kvstore.types import calls
 
 log = logging.getLogger("kvstore.client")
-
-_CONFIRM_MS: Final = 60_000
 
 
 async def apply_document(
@@ -31,6 +30,8 @@ async def apply_document(
     if_match: str,
     steps: Sequence[str],
     bake: float,
+    prune: bool | None,
+    force: bool,
 ) -> t.ConfigApplyResponse:
     """Implement ``Store.apply``."""
     if isinstance(document, Mapping):
@@ -42,13 +43,14 @@ async def apply_document(
         "json" if patch else file_format,
         profile,
         patch,
+        keep=prune is False,
         dry_run=dry_run,
+        prune=bool(prune),
+        force=force,
         if_match=[if_match.removeprefix("W/").strip('"')] if if_match else [],
     )
     if steps:
-        request.rollout = t.Rollout(
-            steps=list(steps), bake_ms=round(bake * 1000), timeout_ms=_CONFIRM_MS
-        )
+        request.rollout = rollout_settings(steps, bake)
     try:
         response = await transport.invoke(calls.CONFIG_APPLY, request)
     except KvError as error:

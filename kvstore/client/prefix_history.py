@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import logging
-import secrets
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
+from urllib.parse import quote, urlencode
 
 import msgspec
 
 import kvstore.types as t
-from kvstore.client.batch import write_batch
 from kvstore.client.browse import KeyVersion, key_version_of, milliseconds, time_of
 from kvstore.client.models import Item
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
-from kvstore.documents.keys import neighbor_warnings
-from kvstore.errors import Code, KvError
+from kvstore.client.transport.retry import is_unknown_call
+from kvstore.documents.keys import completed_prefix
+from kvstore.errors import KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import check_all_keys
 
 log = logging.getLogger("kvstore.client")
+
+_CONFIRM_MS: Final = 60_000
 
 
 class PrefixChange(msgspec.Struct, frozen=True, gc=False):
@@ -125,75 +128,57 @@ def logged(state: PrefixState) -> PrefixState:
     return state
 
 
-async def plan_revert(
-    transport: Failover[Any], prefix: Data, to: int | datetime
-) -> t.PrefixStateResponse:
-    """Return the keys that differ from a past state, with their secret values.
-
-    Raises:
-        KvError: The state is not retained, or has no keys.
-    """
-    request = state_request(prefix, to, reveal=True)
-    state = await read_pages(
-        transport, msgspec.structs.replace(request, changes=True, for_revert=True)
-    )
-    if state.keys and not any(each.past for each in state.keys):
-        request.limit = 1
-        if not (await transport.invoke(calls.PREFIX_STATE, request)).keys:
-            raise KvError(Code.FAILED_PRECONDITION, t.EMPTY_PAST)
-    changed = (each.key for each in state.keys if not each.follows_lease)
-    state.warnings += neighbor_warnings(request.prefix, changed)
-    return state
+def revert_source(to: int | datetime) -> t.RevertSource:
+    """Return the source for a revision or a time. Raises as ``state_request`` does."""
+    past = state_request(b"", to, reveal=False)
+    return t.RevertSource(revision=past.revision, time=past.time)
 
 
-async def _keys_to_revert(
-    transport: Failover[Any], prefix: Data, to: int | datetime
-) -> list[t.PastKey]:
-    state = await plan_revert(transport, prefix, to)
-    for warning in state.warnings:
+def revert_request(
+    prefix: Data, to: int | datetime, *, all_keys: bool, force: bool
+) -> t.ChangeRequest:
+    """Return the request of ``Store.revert``."""
+    name = as_bytes("prefix", prefix)
+    check_all_keys(name, all_keys=all_keys, spelling="all_keys=True")
+    return t.ChangeRequest(name, revert=revert_source(to), all_keys=all_keys, force=force)
+
+
+def rollout_settings(
+    steps: Sequence[str], bake: float, ignore: Sequence[str] = (), **checks: bool
+) -> t.Rollout:
+    """Return a rollout without changes."""
+    settings = t.Rollout(steps=list(steps), bake_ms=round(bake * 1000), timeout_ms=_CONFIRM_MS)
+    return msgspec.structs.replace(settings, ignore=list(ignore), **checks)
+
+
+async def revert(transport: Failover[Any], request: t.ChangeRequest) -> t.ChangeResponse:
+    """Send a revert, and log its warnings."""
+    try:
+        response = await transport.invoke(calls.CHANGE, request)
+    except KvError as error:
+        if not is_unknown_call(error):
+            raise
+        response = await _revert_over_rest(transport, request)
+    for warning in response.warnings:
         log.warning("%s", warning)
-    keys = [each for each in state.keys if not each.follows_lease]
-    request = t.RolloutStatusRequest(as_bytes("prefix", prefix))
-    status = await transport.invoke(calls.ROLLOUT_STATUS, request)
-    if t.outlives_revert(status.rollouts, request.prefix, keys):
-        raise KvError(Code.FAILED_PRECONDITION, t.REVERT_DURING_ROLLOUT)
-    return keys
+    return response
 
 
-async def revert(transport: Failover[Any], prefix: Data, to: int | datetime) -> int:
-    """Implement ``Store.revert``."""
-    txn = t.reverting_txn(await _keys_to_revert(transport, prefix, to))
-    response = await write_batch(transport, txn)
-    if not response.succeeded:
-        raise KvError(Code.ABORTED, t.REVERT_CONFLICT)
-    assert response.header is not None, "response has no header"
-    return response.header.revision
-
-
-async def start_revert(
-    transport: Failover[Any],
-    prefix: Data,
-    to: int | datetime,
-    steps: Sequence[str],
-    bake: float,
-    *,
-    no_health: bool,
-    ignore: Sequence[str],
-    require_traffic: bool,
-) -> str | None:
-    """Implement ``Store.start_revert``."""
-    keys = await _keys_to_revert(transport, prefix, to)
-    if not keys:
-        return None
-    name, rollout_id = as_bytes("prefix", prefix), secrets.token_hex(8)
-    rollout = t.reverting_rollout(name, keys, rollout_id, list(steps), round(bake * 1000))
-    rollout.no_health = no_health
-    rollout.ignore, rollout.require_traffic = list(ignore), require_traffic
-    preview = await transport.invoke(
-        calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run=True)
+async def _revert_over_rest(transport: Failover[Any], request: t.ChangeRequest) -> t.ChangeResponse:
+    """Revert on a member of the previous release, which has only the REST route."""
+    assert request.revert is not None, "the source is a revert"
+    query: dict[str, object] = {"revision": request.revert.revision}
+    if (time := time_of(request.revert.time)) is not None:
+        query = {"time": time.isoformat()}
+    if (rollout := request.rollout) is not None:
+        query |= {"steps": ",".join(rollout.steps), "bake": f"{rollout.bake_ms}ms"}
+        query |= {
+            name: "true" for name in ("no_health", "require_traffic") if getattr(rollout, name)
+        }
+        query |= {"ignore": ",".join(rollout.ignore)} if rollout.ignore else {}
+    path = f"/v1/revert/{quote(completed_prefix(request.prefix), safe='')}?{urlencode(query)}"
+    body = msgspec.json.decode(await transport.request(path, b"", safe=False))
+    notices = [t.Notice.warning(t.NoticeKind.PLAN, each) for each in body["warnings"]]
+    return t.ChangeResponse(
+        revision=body["revision"], notices=notices, rollout=body.get("rollout", "")
     )
-    await transport.invoke(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
-    # The preview's warnings are used, because a start that was retried returns none.
-    for warning in preview.warnings:
-        log.warning("%s", warning)
-    return rollout_id

@@ -26,7 +26,8 @@ from kvstore.client.prefix_history import (
     read_prefix_history,
     read_state,
     revert,
-    start_revert,
+    revert_request,
+    rollout_settings,
 )
 from kvstore.client.recipes.barrier import Barrier, DoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import BaseLock, Leadership, Lock
@@ -36,7 +37,7 @@ from kvstore.client.recipes.registry import Details, Instance, Registration, ins
 from kvstore.client.search import SearchResults
 from kvstore.client.settings.live import LiveSettings
 from kvstore.client.suggestions import missing_attribute
-from kvstore.client.transport.attribution import attributed
+from kvstore.client.transport.attribution import attributed, checked
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
@@ -108,6 +109,7 @@ class Store(BlockingScope):
         lease: BaseLease | None = None,
         ttl: int | None = None,
         message: str = "",
+        force: bool = False,
     ) -> int:
         """Write a key and return the revision of the write.
 
@@ -119,26 +121,30 @@ class Store(BlockingScope):
             lease: Attach the key to this lease, so that it is deleted when the lease ends.
             ttl: Delete the key after this many seconds, unless it is written again.
             message: The reason for the change.
+            force: Change a key that has a type even if that breaks a reader.
 
         Raises:
             ConflictError: ``if_revision`` does not match. The error's ``item`` is the current item.
             LeaseLostError: The lease may have expired.
         """
-        with attributed(message):
+        with checked(message, force=force):
             return run(self._keys.put(key, value, if_revision, lease, ttl))
 
-    def delete(self, key: Data, *, if_revision: int | None = None, message: str = "") -> bool:
+    def delete(
+        self, key: Data, *, if_revision: int | None = None, message: str = "", force: bool = False
+    ) -> bool:
         """Delete a key and return whether it existed.
 
         Args:
             key: The key to delete.
             if_revision: Delete only if the key was last modified at this revision.
             message: The reason for the change.
+            force: Change a key that has a type even if that breaks a reader.
 
         Raises:
             ConflictError: ``if_revision`` does not match.
         """
-        with attributed(message):
+        with checked(message, force=force):
             return run(self._keys.delete(key, if_revision))
 
     def delete_prefix(
@@ -283,23 +289,34 @@ class Store(BlockingScope):
         """
         return logged(run(read_state(self._transport, prefix, at, reveal=reveal)))
 
-    def revert(self, prefix: Data, to: int | datetime, *, message: str = "") -> int:
+    def revert(
+        self,
+        prefix: Data,
+        to: int | datetime,
+        *,
+        message: str = "",
+        all_keys: bool = False,
+        force: bool = False,
+    ) -> int:
         """Restore the keys that a prefix had in one transaction, and return its revision.
 
         Keys that were created since are deleted. Keys that appeared or disappeared with a lease are
         skipped.
 
         Args:
-            prefix: The prefix to restore.
+            prefix: The folder to restore.
             to: A revision, or a timezone-aware time.
             message: The reason for the change.
+            all_keys: Restore all keys. The prefix must then be empty.
+            force: Revert even if that breaks a reader, or a schema's rules that span keys.
 
         Raises:
-            KvError: The retained history does not cover all keys, the prefix had none, one
-                changed concurrently, or a rollout is in progress. Nothing was written.
+            KvError: The retained history does not cover all keys, the prefix had none, a rollout
+                is in progress, or readers could not read the result. Nothing was written.
         """
+        request = revert_request(prefix, to, all_keys=all_keys, force=force)
         with attributed(message):
-            return run(revert(self._transport, prefix, to))
+            return run(revert(self._transport, request)).revision
 
     def apply(
         self,
@@ -314,6 +331,8 @@ class Store(BlockingScope):
         steps: Sequence[str] = (),
         bake: float = 60.0,
         message: str = "",
+        prune: bool | None = None,
+        force: bool = False,
     ) -> ConfigApplyResponse:
         """Make the keys under a prefix match a document in one revision, and return the changes.
 
@@ -330,6 +349,9 @@ class Store(BlockingScope):
             steps: Start a rollout with these counts or percentages of instances instead.
             bake: The seconds for which the instances of each step must stay alive.
             message: The reason for the change.
+            prune: If True, delete the keys that the document lacks even if they are more than half
+                of the stored ones. If False, keep them.
+            force: Write the document even if that breaks a reader.
 
         Raises:
             KvError: The document is invalid, violates a policy, or ``if_match`` is stale.
@@ -347,6 +369,8 @@ class Store(BlockingScope):
                     if_match=if_match,
                     steps=steps,
                     bake=bake,
+                    prune=prune,
+                    force=force,
                 )
             )
 
@@ -361,6 +385,7 @@ class Store(BlockingScope):
         ignore: Sequence[str] = (),
         require_traffic: bool = False,
         message: str = "",
+        force: bool = False,
     ) -> str | None:
         """Start a revert as a rollout that the leader drives, and return its ID.
 
@@ -375,20 +400,14 @@ class Store(BlockingScope):
             ignore: The signals not to judge by: ``errors``, ``rejections`` or ``latency``.
             require_traffic: Roll back if a step has too little traffic to judge its canaries.
             message: The reason for the change.
+            force: As for ``revert``.
         """
+        request = revert_request(prefix, to, all_keys=False, force=force)
+        request.rollout = rollout_settings(
+            steps, bake, ignore, no_health=no_health, require_traffic=require_traffic
+        )
         with attributed(message):
-            return run(
-                start_revert(
-                    self._transport,
-                    prefix,
-                    to,
-                    steps,
-                    bake,
-                    no_health=no_health,
-                    ignore=ignore,
-                    require_traffic=require_traffic,
-                )
-            )
+            return run(revert(self._transport, request)).rollout or None
 
     def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current revision and the oldest readable one.

@@ -48,7 +48,9 @@ class MemoryExchange:
         try:
             names = "Message", "Commit", "Emergency"
             attribution = (headers.get(f"X-Kvstore-{name}", "") for name in names)
-            caller = attributed(CallContext(headers.get("Authorization")), *attribution)
+            is_checked = "X-Kvstore-Check" in headers
+            caller = CallContext(headers.get("Authorization"), is_checked=is_checked)
+            caller = attributed(caller, *attribution)
             if path in self._server.streams:
                 await self._server.streams[path](self, caller)
                 response = HttpResponse(b"")

@@ -219,6 +219,13 @@ CONFIG_READERS: Final = Rpc(
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
+FORGET_READERS: Final = Rpc(
+    "forget_readers", t.ForgetReadersRequest, t.ForgetReadersResponse, Shape.UNARY,
+    rpc="/kvstorepb.Documents/ForgetReaders", path="/config/readers/forget",
+    rest=(Rest("DELETE", "/v1/readers/{prefix}"),),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 
 # --- etcdserverpb.Watch ---------------------------------------------------------------------------
 

@@ -1,29 +1,7 @@
 """Messages for the history of a prefix, which includes the versions that policies retain."""
 
-from collections.abc import Iterable
-from typing import Final
-
 from kvstore.types.base import Int64, Record, ResponseHeader
-from kvstore.types.batch import BatchRequest, KeyHint
 from kvstore.types.browsing import KeyChange, KeyVersion
-from kvstore.types.kv import (
-    Compare,
-    CompareTarget,
-    DeleteRangeRequest,
-    PutRequest,
-    RequestOp,
-)
-from kvstore.types.rollout import Rollout, RolloutChange
-
-EMPTY_PAST: Final = (
-    "the prefix had no keys then, so a revert would delete them all; check the time, or delete "
-    "the prefix if that is intended"
-)
-REVERT_CONFLICT: Final = "a key changed during the revert, so nothing was written; try again"
-REVERT_DURING_ROLLOUT: Final = (
-    "a rollout under this prefix is in progress, so nothing was written; wait for it, or abort it"
-)
-_TIMEOUT_MS: Final = 60_000
 
 
 class PrefixHistoryRequest(Record):
@@ -124,46 +102,3 @@ class PrefixStateResponse(Record):
     keys: list[PastKey] = []
     next_key: bytes = b""
     warnings: list[str] = []
-
-
-def outlives_revert(rollouts: Iterable[Rollout], prefix: bytes, keys: Iterable[PastKey]) -> bool:
-    """Return whether a rollout under a prefix continues after a write of these keys."""
-    written = {each.key for each in keys}
-    changed = ([c.key for c in each.changes] for each in rollouts if each.in_progress)
-    return any(
-        written.isdisjoint(names) and any(name.startswith(prefix) for name in names)
-        for names in changed
-    )
-
-
-def reverting_txn(keys: Iterable[PastKey]) -> BatchRequest:
-    """Return the transaction that restores unmasked past values, unless a key changes first."""
-    txn = BatchRequest()
-    for each in keys:
-        revision = 0 if each.current is None else each.current.revision
-        txn.compare.append(Compare(target=CompareTarget.MOD, key=each.key, mod_revision=revision))
-        if each.past is None:
-            txn.success.append(RequestOp(request_delete_range=DeleteRangeRequest(each.key)))
-        else:
-            put = PutRequest(each.key, each.past.value, ignore_lease=bool(revision))
-            txn.success.append(RequestOp(request_put=put))
-            txn.hints.append(KeyHint(each.key, each.past.hint))
-    return txn
-
-
-def reverting_rollout(
-    prefix: bytes, keys: Iterable[PastKey], rollout_id: str, steps: list[str], bake_ms: int
-) -> Rollout:
-    """Return a rollout that the leader drives, with the changes of ``reverting_txn``."""
-    changes = [
-        RolloutChange(
-            each.key,
-            0 if each.current is None else each.current.revision,
-            deleted=each.past is None,
-            value=b"" if each.past is None else each.past.value,
-            hint="" if each.past is None else each.past.hint,
-            sets_hint=each.past is not None,
-        )
-        for each in keys
-    ]
-    return Rollout(prefix, rollout_id, changes, steps, bake_ms, _TIMEOUT_MS, by_leader=True)

@@ -68,3 +68,20 @@ class ConfigReadersResponse(Record):
     complete_since: Int64 = 0
     missing_members: list[str] = []
     skipped: list[str] = []
+
+
+class ForgetReadersRequest(Record):
+    """Forget the reads of the layers under a prefix from some addresses, until they read again.
+
+    It needs write permission on the prefix.
+    """
+
+    prefix: bytes = b""
+    addresses: list[str] = []
+
+
+class ForgetReadersResponse(Record):
+    """The number of readers that were forgotten."""
+
+    header: ResponseHeader | None = None
+    forgotten: Int64 = 0

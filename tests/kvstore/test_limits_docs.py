@@ -64,7 +64,7 @@ DEFAULTS: dict[str, int | str] = {
     "Lines, commas and brackets in a document": SEPARATORS_MAX,
     "Total size of a document's key names": size(KEYS_BYTES_MAX),
     "Keys already stored under a document's prefix": BATCH_CHANGES_MAX,
-    "Pending document writes and reads of stored text": editor.PENDING_MAX,
+    "Pending document writes, reverts, copies and reads of stored text": editor.PENDING_MAX,
     "Size of the response to a read": size(CONFIG.response_bytes_max),
     "Size of the store": size(QUOTA_DEFAULT_BYTES),
     "Size of the URL and headers together": size(head_parser.HEAD_BYTES_MAX),

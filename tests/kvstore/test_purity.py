@@ -9,8 +9,8 @@ ROOT = Path(__file__).parents[2]
 DOES_IO = {
     "changes.folders": "file_warnings",
     "tools.doctor": "auth_service_checks diagnose document_checks marker_checks probe",
-    "tools.gitops": "apply_watch commits directory export git past plan plan_writer prefix_revert "
-    "backup_revert baseline drift edits file_history revert source_plan sources "
+    "tools.gitops": "apply_watch commits directory export git past plan plan_writer  "
+    "baseline drift edits file_history source_plan sources "
     "undo validation work_tree",
 }
 

@@ -27,8 +27,8 @@ EDIT_DOCUMENTS = _callers(
 )
 GRANT_FOLDERS = _callers("token create, init client")
 COVER_NEIGHBORS = _callers(
-    "role grant-permission, del, txn, revert, apply, rollout start",
-    "POST /v1/revert/{prefix}",
+    "role grant-permission, del, txn, apply, rollout start",
+    "",
     "users, bulk, past",
 )
 RENAME_KEYS = _callers("cp, mv", screens="bulk")
@@ -40,6 +40,8 @@ CHANGE_ROUTES = _callers(
 )
 HIDE_VALUES = _callers(screens="overview, services")
 
+REVERT_FOLDERS = _callers(routes="POST /v1/revert/{prefix}")
+"""``changes/test_reverts.py`` runs these."""
 DELETE_PREFIXES = _callers(routes="DELETE /v1/kv/{key}, POST /v1/txn")
 """``changes/test_deletions.py`` runs these."""
 
@@ -70,7 +72,8 @@ UNRELATED = _callers(
     GET /v1/policies/{prefix}, PUT /v1/policies/{prefix}, PATCH /v1/policies/{prefix},
     DELETE /v1/policies/{prefix}, POST /v1/validate, GET /v1/config, PUT /v1/instances/{instance},
     DELETE /v1/instances/{instance}, GET /v1/rollouts/{prefix}, POST /v1/rollouts/{prefix},
-    PATCH /v1/rollouts/{prefix}, GET /v1/readers/{prefix}, GET /v1/revisions,
+    PATCH /v1/rollouts/{prefix}, GET /v1/readers/{prefix}, DELETE /v1/readers/{prefix},
+    GET /v1/revisions,
     GET /v1/history/{prefix}, GET /v1/state/{prefix}, GET /v1/cluster, GET /v1/cluster/health,
     GET /v1/top, GET /v1/gateway/routes, POST /v1/gateway/explain, GET /v1/leases,
     GET /v1/leases/{lease}, GET /v1/tokens, POST /v1/tokens, PATCH /v1/tokens/{name},
@@ -93,5 +96,6 @@ TABLES = (
     CHANGE_ROUTES,
     HIDE_VALUES,
     DELETE_PREFIXES,
+    REVERT_FOLDERS,
     UNRELATED,
 )

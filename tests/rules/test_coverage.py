@@ -27,7 +27,6 @@ LINES = [
     "role grant-permission team read --prefix {}",
     "del --prefix {}",
     "txn",
-    "revert --prefix {} --to 3",
     "apply -y --prune --prefix {} files",
     "rollout start --steps=none --prune --prefix {} files",
 ]
@@ -64,7 +63,7 @@ def test_every_caller_has_a_line():
 def test_neighbor_is_named(command, line):
     code, errors = command(line, "config/shop")
     assert re.search(r"no trailing slash.*config/shopping/.*use the prefix 'config/shop/'", errors)
-    assert bool(code) == ("revert" not in line)
+    assert code
 
 
 @pytest.mark.parametrize("prefix", ["config/shop/", "config", "node"])

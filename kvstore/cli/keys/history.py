@@ -12,9 +12,9 @@ from typing import Any
 import click
 
 from kvstore import types as t
-from kvstore.changes.consequences import KeyChanges
+from kvstore.changes.client import run_change
 from kvstore.changes.policies import Policies
-from kvstore.cli.common.consequences import warn_about, warn_about_rollouts, warn_about_types
+from kvstore.cli.common.consequences import warn_about_rollouts
 from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -27,7 +27,6 @@ from kvstore.cli.keys.hints import likely_command
 from kvstore.cli.keys.recent_changes import show_recent_changes
 from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, details, local_time
 from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
-from kvstore.client.batch import write_batch
 from kvstore.client.browse import milliseconds
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, batch_of
@@ -71,6 +70,7 @@ from kvstore.types import MASK, calls
     metavar="REVISION",
     help="Restore the value that KEY had at this revision.",
 )
+@click.option("--force", is_flag=True, help="With --restore, write even if that breaks a reader.")
 @message_option
 @reveal_option
 @client_command
@@ -86,6 +86,7 @@ def history(
     all_keys: bool,
     differences: bool | None,
     reveal: bool,
+    force: bool,
 ) -> None:
     """Show the earlier versions of KEY, and who changed it and why.
 
@@ -117,10 +118,10 @@ def history(
     store = Store(client.transport)
     name = encoded(key)
     if revision is not None:
-        _restore(store, name, revision)
+        _restore(store, name, revision, force=force)
         return
-    if message:
-        raise click.UsageError("--message requires --restore")
+    if message or force:
+        raise click.UsageError(f"{'--message' if message else '--force'} requires --restore")
     warn_about_rollouts(client.transport, name)
     if prefix:
         _show_prefix(store, name, limit, differences=differences, reveal=reveal)
@@ -309,7 +310,7 @@ def _version_of(store: Store, item: Item | None) -> t.KeyVersion:
     return versions[0]
 
 
-def _restore(store: Store, key: bytes, revision: int) -> None:
+def _restore(store: Store, key: bytes, revision: int, *, force: bool) -> None:
     """Restore an earlier value with its hint, unless the key changes concurrently.
 
     Raises:
@@ -328,8 +329,11 @@ def _restore(store: Store, key: bytes, revision: int) -> None:
     if change.is_done(now, current.hint):
         write_lines(f"{name} already has that value: nothing was written")
         return
-    warn_about(store.transport, KeyChanges.of([(key, old.value)]))
-    result = run(write_batch(store.transport, batch_of([change], [change.condition()])))
+    request = t.ChangeRequest(batch=batch_of([change], [change.condition()]), force=force)
+    response = run_change(store.transport, request)
+    write_lines(*map(str, response.notices), stream=sys.stderr)
+    result = response.result
+    assert result is not None, "a batch has a result"
     if not result.succeeded or result.header is None:
         raise click.ClickException(f"{name} changed concurrently: nothing was written")
     retyped = (
@@ -338,4 +342,3 @@ def _restore(store: Store, key: bytes, revision: int) -> None:
     write_lines(
         f"{name} restored from revision {revision}, at revision {result.header.revision}{retyped}"
     )
-    warn_about_types(store.transport, [(key, old.value)])

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from contextvars import ContextVar
+from contextvars import ContextVar, Token
 from typing import Final
 from urllib.parse import quote
 
 MESSAGE_HEADER: Final = "X-Kvstore-Message"
 _EMERGENCY_HEADER: Final = "X-Kvstore-Emergency"
+_CHECK: Final = {"X-Kvstore-Check": "true"}
 
 _HEADERS: Final[ContextVar[Mapping[str, str]]] = ContextVar("kvstore.attribution")
 
@@ -33,15 +34,27 @@ def attributed(message: str = "", commit: str = "", *, emergency: bool = False) 
         "X-Kvstore-Commit": commit,
         _EMERGENCY_HEADER: "true" if emergency else "",
     }
-    # Command-line arguments that are not valid UTF-8 contain surrogates.
-    encoded = {
-        name: quote(text, safe="", errors="replace") for name, text in fields.items() if text
-    }
-    token = _HEADERS.set({**attribution_headers(), **encoded})
+    token = _add(fields)
     try:
         yield
     finally:
         _HEADERS.reset(token)
+
+
+@contextlib.contextmanager
+def checked(message: str, *, force: bool) -> Iterator[None]:
+    """Like ``attributed``, and ask the member to check the write of a key that has a type."""
+    token = _add({MESSAGE_HEADER: message}, {} if force else _CHECK)
+    try:
+        yield
+    finally:
+        _HEADERS.reset(token)
+
+
+def _add(texts: Mapping[str, str], encoded: Mapping[str, str] = {}) -> Token[Mapping[str, str]]:
+    # Command-line arguments that are not valid UTF-8 contain surrogates.
+    quoted = {name: quote(text, safe="", errors="replace") for name, text in texts.items() if text}
+    return _HEADERS.set({**attribution_headers(), **quoted, **encoded})
 
 
 def attribution_headers() -> Mapping[str, str]:

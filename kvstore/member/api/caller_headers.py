@@ -19,6 +19,7 @@ _API_VERSION: Final = istr("Grpc-Metadata-Client-Api-Version")
 _MESSAGE: Final = istr("X-Kvstore-Message")
 _COMMIT: Final = istr("X-Kvstore-Commit")
 _EMERGENCY: Final = istr("X-Kvstore-Emergency")
+_CHECK: Final = istr("X-Kvstore-Check")
 EMERGENCY_MARK: Final = "[emergency] "
 """Starts the recorded message of an emergency change."""
 MESSAGE_BYTES_MAX: Final = 1024
@@ -53,13 +54,15 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
     timeout = headers.get(_TIMEOUT)
     has_leader = headers.get(_HAS_LEADER)
     attribution = headers.get(_MESSAGE, ""), headers.get(_COMMIT, ""), headers.get(_EMERGENCY, "")
+    is_checked = _CHECK in headers
     if token is None and timeout is None and has_leader is None and not any(attribution):
-        return ANONYMOUS_CALLER
+        return CallContext(is_checked=True) if is_checked else ANONYMOUS_CALLER
     caller = CallContext(
         # An empty token is invalid, not absent. Older aiohttp versions keep trailing whitespace.
         None if token is None else token.removeprefix(BEARER).rstrip(" \t"),
         None if timeout is None else _seconds_left(timeout, waited_seconds),
         has_leader == "true",
+        is_checked=is_checked,
     )
     return attributed(caller, *attribution) if any(attribution) else caller
 

@@ -30,6 +30,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         commit: The Git commit that the write comes from.
         emergency: Whether the caller asks to bypass the rollout rules, which only root may.
         hints: The checked hints of a batch or a rollout's commit. No protocol sets them.
+        is_checked: Whether a write of a typed key goes through the engine, as Python asks.
     """
 
     token: str | None = None
@@ -42,6 +43,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
     commit: str = ""
     emergency: bool = False
     hints: Hints = ()
+    is_checked: bool = False
 
     def __repr__(self) -> str:
         return masked(self, "token")

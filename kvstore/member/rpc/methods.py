@@ -44,6 +44,7 @@ class RpcMethods:
         self.change = partial(handlers.document_edits.change, self)
         self.config_explain = handlers.explanations.config_explain
         self.config_readers = handlers.readers.config_readers
+        self.forget_readers = handlers.readers.forget_readers
 
         self.open_watch = handlers.watch.open_watch
 

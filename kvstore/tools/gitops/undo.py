@@ -23,9 +23,9 @@ def undo_advice(client: Client, prefix: bytes, *, names_cluster: bool = False) -
             "to undo all of it, restore an earlier export or backup"
         )
     name = shlex.quote(escape_bytes(prefix))
-    deletion = f"del --prefix {name}" if prefix else "del --all"
+    keys = f"--prefix {name}" if prefix else "--all"
     # A revert rejects a past without keys.
-    command = f"revert --prefix {name} --to {state.revision}" if state.keys else deletion
+    command = f"revert {keys} --to {state.revision}" if state.keys else f"del {keys}"
     if names_cluster:
         urls = ",".join(endpoint.url for endpoint in client.transport.endpoints)
         command += f" --endpoints={shlex.quote(urls)}"

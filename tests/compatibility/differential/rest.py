@@ -49,6 +49,7 @@ TARGETS: Final = {
     "PATCH /v1/policies/{prefix}": "policies/rules/0/",
     "DELETE /v1/policies/{prefix}": "policies/rules/#/",
     "POST /v1/validate": "validate",
+    "DELETE /v1/readers/{prefix}": "readers/unread/?address=192.0.2.1",
     "PUT /v1/config": "config?prefix=file/#/&format=yaml",
     "PATCH /v1/config": "config?prefix=patched/#/",
     "POST /v1/revert/{prefix}": "revert/file/#/",

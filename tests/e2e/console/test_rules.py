@@ -168,12 +168,6 @@ def test_screen_names_a_neighbor(page, db, screen):
     expect(page.get_by_text(NEIGHBOR)).to_be_visible()
 
 
-@pytest.mark.parametrize("route", callers.COVER_NEIGHBORS.routes)
-def test_route_names_a_neighbor(db, url, route):
-    request = f"{route.format(prefix='config/shop')}?revision={with_neighbor(db)}"
-    assert NEIGHBOR in send(url, *request.split())["warnings"][0]
-
-
 @pytest.mark.parametrize("screen", callers.RENAME_KEYS.screens)
 def test_screen_names_a_lost_rule(page, db, screen):
     db.put("config/old/a", "1")

@@ -12,13 +12,15 @@ from pathlib import Path
 import pytest
 import yaml
 
+from kvstore.changes import planned
+from kvstore.changes.client import ClientHost
+from kvstore.changes.writer import ATTEMPTS_MAX
 from kvstore.cli.backup import source
 from kvstore.cli.backup.source import BackupSource
 from kvstore.documents.hints import Hint
 from kvstore.documents.planning.changes import always_false
 from kvstore.testing import MemoryServer
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan_writer import ATTEMPTS_MAX, PlanWriter
 from kvstore.types import PutRequest, calls
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import set_policy
@@ -101,7 +103,7 @@ def test_all_keys_need_a_confirmation_and_leases_stay(db, run, back_up, monkeypa
     db.delete("leased/then")
     db.put("leased/now", "1", ttl=600)
     db.put("b", "2")
-    command = ("revert", "--prefix=", SOURCE)
+    command = ("revert", "--all", SOURCE)
     assert "confirm it with --yes" in run(*command)[2]
     terminal = io.StringIO("n\ny\n")
     monkeypatch.setattr(terminal, "isatty", lambda: True)
@@ -164,14 +166,15 @@ def test_secrets_of_the_backup_stay_masked_in_another_cluster(db, run, back_up, 
 def test_large_plan_is_announced_and_can_be_finished_later(db, run, monkeypatch):
     values = {b"app/%d" % number: bytes(700_000) for number in range(3)}
     back_up_values(values)
-    write = PlanWriter.write
+    progress = ClientHost.progress
 
-    def interrupted(self, batches):
-        yield next(write(self, batches))
-        raise KeyboardInterrupt
+    def interrupted(self, done, total):
+        progress(self, done, total)
+        if done:
+            raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(PlanWriter, "write", interrupted)
+        patch.setattr(ClientHost, "progress", interrupted)
         assert "using 3 transactions" in run(*REVERT)[2]
     assert len(state(db)) == 1
     assert run(*REVERT, "--keys-only")[0] == 0
@@ -204,7 +207,7 @@ def test_restore_of_all_keys_skips_and_names_busy_ones(
     busy, quiet = keys[:count], keys[count:]
     write_before_each_attempt(monkeypatch, db, busy)
     origin = SOURCE if is_from_backup else f"--to={revision}"
-    code, out, err = run("revert", "--prefix=", origin, "--yes", "-wjson")
+    code, out, err = run("revert", "--all", origin, "--yes", "-wjson")
     assert code == 1
     assert state(db) == dict.fromkeys(busy, (b"busy", "")) | dict.fromkeys(quiet, (b"saved", ""))
     assert [key for key in keys if f"skipped {key.decode()}\n" in err] == busy
@@ -214,15 +217,22 @@ def test_restore_of_all_keys_skips_and_names_busy_ones(
 def test_key_that_gets_the_saved_value_concurrently_is_not_skipped(db, run, monkeypatch):
     back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
     write_before_each_attempt(monkeypatch, db, [b"app/a"], "saved")
-    assert run("revert", "--prefix=", SOURCE, "--yes")[0] == 0
+    assert run("revert", "--all", SOURCE, "--yes")[0] == 0
     assert list(state(db)) == [b"app/a", b"app/b"]
 
 
-def test_busy_key_stops_the_revert_of_a_prefix(db, run, monkeypatch):
+def test_revert_of_a_prefix_plans_again_after_a_concurrent_write(db, run, monkeypatch):
     back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
-    write_before_each_attempt(monkeypatch, db, [b"app/a"])
-    assert "nothing was written" in run(*REVERT)[2]
-    assert state(db) == {b"app/a": (b"busy", "")}
+    keys = [b"app/a"]
+
+    async def interfere(host, _writes):
+        if keys:
+            await host.send(calls.PUT, PutRequest(keys.pop(), b"busy"))
+        return []
+
+    monkeypatch.setattr(planned, "reader_notices", interfere)
+    assert b"changed app/a\n" in run(*REVERT)[1]
+    assert state(db) == {b"app/a": (b"saved", ""), b"app/b": (b"saved", "")}
 
 
 @pytest.mark.parametrize("existing", [[], ["app/0", "app/other"]])
@@ -232,9 +242,11 @@ def test_printed_command_undoes_every_revision_of_a_split_plan(db, run, existing
         db.put(key, "before")
     before = state(db)
     back_up_values({b"app/%d" % number: b"x" * 900_000 for number in range(2)})
-    err = run("revert", f"--prefix={prefix}", SOURCE, "--keys-only", "--yes")[2]
+    err = run(
+        "revert", f"--prefix={prefix}" if prefix else "--all", SOURCE, "--keys-only", "--yes"
+    )[2]
     assert len({item.revision for item in db.items("app/")}) == 2
-    assert run(*shlex.split(err.rpartition(": kvstore ")[2]))[0] == 0
+    assert run(*shlex.split(err.partition(": kvstore ")[2].splitlines()[0]))[0] == 0
     assert state(db) == before
 
 
@@ -275,7 +287,9 @@ def test_pipe_is_rejected_with_advice(run):
     assert "is a pipe; save it to a file first" in err
 
 
-def test_prefix_without_a_slash_names_its_neighbors(run, db):
+def test_prefix_without_a_slash_leaves_its_neighbors_alone(run, db):
     back_up_values({b"app/a": b"1"})
     db.put("apple/a", "1")
-    assert "also covers 'apple/'" in run("revert", "--prefix=app", SOURCE, "--dry-run")[2]
+    out = run("revert", "--prefix=app", SOURCE, "--dry-run", "--keys-only")[1]
+    assert b" app/" in out
+    assert b"apple" not in out

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.cli import revert as command
+from kvstore.changes import planned
 from kvstore.client import op
 from kvstore.client.rpc.policies import PolicyMethods
-from kvstore.tools.gitops.revert import write_revert
-from kvstore.types import Policy
+from kvstore.types import Policy, PutRequest, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -44,9 +43,11 @@ def test_later_change_stops_the_revert_until_it_is_reverted(run, db, revision, k
 
 
 def test_concurrent_change_stops_the_revert(run, db, revision, monkeypatch):
-    monkeypatch.setattr(
-        command, "write_revert", lambda *a: db.put("deleted", "x") and write_revert(*a)
-    )
+    async def interfere(host, _writes):
+        await host.send(calls.PUT, PutRequest(b"deleted", b"x"))
+        return []
+
+    monkeypatch.setattr(planned, "reader_notices", interfere)
     assert "deleted changed since then" in run("revert", revision)[2]
     assert db.get("changed").text == "new"
 

@@ -79,7 +79,7 @@ def test_reverted_file_does_not_succeed_until_the_rollout_ends(run, db, source):
     assert json.loads(run("diff", "-w=json", source(rps="1"))[1])["rollouts"][0]["id"] == "0123abcd"
     assert run("apply", "--yes", source(rps="1", other="1"))[0] == 1
     assert run("revert", "--prefix=shop/", "--to=2")[0] == 1
-    with pytest.raises(KvError, match="a rollout under this prefix is in progress"):
+    with pytest.raises(KvError, match="nothing was written: the rollout of 'shop/'"):
         db.revert("shop/", 2)
     assert db.get("shop/other") is None
     run("rollout", "abort")

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from kvstore.errors import KvError
 from kvstore.member.api.caller_headers import check_deadline
+from kvstore.member.api.json.checked_writes import write_checked
 from kvstore.member.api.json.decode import VALUES_MAX, decode, decode_sliced
 from kvstore.member.api.json.encode import encode, encode_slices, is_big
 from kvstore.member.api.json.fast_codec import (
@@ -54,9 +55,10 @@ class UnaryCall:
         encoder: Encodes the response, lazily in chunks if it is long.
         counts: The method's counters. The connection records the end of each call.
         is_blocking: Whether the call may block indefinitely.
+        checked: The method for a caller that asks for the checks of the engine.
     """
 
-    __slots__ = ("_decode", "_encode", "_method", "counts", "is_blocking")
+    __slots__ = ("_checked", "_decode", "_encode", "_method", "counts", "is_blocking")
 
     def __init__(
         self,
@@ -66,10 +68,12 @@ class UnaryCall:
         counts: CallCounts,
         *,
         is_blocking: bool = False,
+        checked: Callable[..., Leave | None] | None = None,
     ) -> None:
         self.counts = counts
         self.is_blocking = is_blocking
         self._method = method
+        self._checked = checked or method
         self._decode = decoder
         self._encode = encoder
 
@@ -87,7 +91,7 @@ class UnaryCall:
         except KvError as error:
             reply(error)
             return None
-        return self._method(request, caller, reply)
+        return (self._checked if caller.is_checked else self._method)(request, caller, reply)
 
     def finish(self, outcome: Outcome) -> HttpResponse:
         """Convert the service's reply to an HTTP response."""
@@ -212,11 +216,14 @@ def unary_calls(
             partial(decode, row.request, values_max=values_max),
             _encode_any,
         )
+        method = getattr(service, row.method)
+        is_write = row.method in ("put", "delete_range", "txn")
         calls[row.path] = UnaryCall(
-            getattr(service, row.method),
+            method,
             decoder,
             encoder,
             counts,
             is_blocking=row.shape is Shape.BLOCKING,
+            checked=partial(write_checked, service, method) if is_write else None,
         )
     return {prefix + path: call for prefix in PREFIXES for path, call in calls.items()}

@@ -61,8 +61,9 @@ _StoredJson = dict | list[Any] | str | float | bool | None  # type: ignore[type-
 class _PutQuery(Query, frozen=True):
     ttl: Annotated[Seconds, "expire the key after this duration, unless it is written again"] = 0
     lease: Annotated[LeaseId, "attach the key to this lease (decimal, or hexadecimal with 0x)"] = 0
+    force: Annotated[Flag, "write it even if that breaks a reader"] = False
 
-    modes = (Mode("", "lease|ttl", "store the value"),)
+    modes = (Mode("", "lease|ttl force", "store the value"),)
 
 
 class _DeleteQuery(DeletionQuery, frozen=True):
@@ -70,7 +71,7 @@ class _DeleteQuery(DeletionQuery, frozen=True):
 
     modes = (
         Mode("prefix", "all force", "delete the keys under the prefix"),
-        Mode("", "", "delete the key"),
+        Mode("", "force", "delete the key"),
     )
 
 
@@ -102,8 +103,8 @@ class RestKeys(Handlers):
         if conditions_of(request) != (None, None):
             return None
         if query.ttl:
-            return TtlWrite(self._service, request, query.ttl)
-        return keys.ValueWrite(self._service, request, query.lease)
+            return TtlWrite(self._service, request, query.ttl, force=query.force)
+        return keys.ValueWrite(self._service, request, query.lease, force=query.force)
 
     @route(
         Rest("GET", _KEY),
@@ -198,20 +199,24 @@ class RestKeys(Handlers):
         """Store the body as the key's value."""
         service = self._service
         if query.ttl:
-            write = TtlWrite(service, request, query.ttl)
+            write = TtlWrite(service, request, query.ttl, force=query.force)
             response = write.finish(await response_to(write.begin, request.body, caller))
         else:
-            response = await _call(keys.put(service, request, query.lease, caller), caller)
+            response = await _call(
+                keys.put(service, request, query.lease, caller, force=query.force), caller
+            )
         # ``ValueWrite`` checks the type of an unconditional put.
         if response.status not in (200, 201) or conditions_of(request) == (None, None):
             return response
         put = PutRequest(required_key(request.path), request.body)
+        if service.types.is_checked(put.key):
+            return response
         return await with_type_warnings(response, service, [put], caller)
 
     @route(
         Rest("DELETE", _KEY),
         Returns(Deleted, REVISION),
-        Returns(None, REVISION, 204, "The key was deleted."),
+        Returns(None, (*REVISION, WARNING), 204, "The key was deleted."),
         headers=WRITE_HEADERS,
     )
     async def delete_key(
@@ -220,4 +225,4 @@ class RestKeys(Handlers):
         """Delete a key, or all keys under a prefix."""
         if query.prefix:
             return await _call(await delete_below(self._service, request, query, caller), caller)
-        return await _call(keys.delete(self._service, request, caller), caller)
+        return await _call(keys.delete(self._service, request, caller, force=query.force), caller)

@@ -20,6 +20,7 @@ from kvstore.member.api.response import (
     Reply,
 )
 from kvstore.member.api.rest.body_cache import BodyCache
+from kvstore.member.api.rest.checked_keys import begin_checked, checked_call, warned
 from kvstore.member.api.rest.errors import CORS, NO_SNIFF, READ_HEAD, rest_error
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
 from kvstore.member.api.rest.modes import Mode
@@ -58,6 +59,7 @@ from kvstore.member.api.rest.serialize import (
 )
 from kvstore.member.api.rest.type_warnings import with_warnings
 from kvstore.member.rpc.context import CallContext, forward_errors
+from kvstore.member.rpc.policy.type_check import is_always_checked
 from kvstore.member.rpc.service import Service
 from kvstore.types import (
     Compare,
@@ -231,15 +233,19 @@ def history(
     return PendingCall(partial(service.history, read, caller), partial(_versions, read))
 
 
-def put(service: Service, request: RestRequest, lease: int, caller: CallContext) -> PendingCall:
+def put(
+    service: Service, request: RestRequest, lease: int, caller: CallContext, *, force: bool = False
+) -> PendingCall:
     """Validate and prepare a put that attaches the key to a lease (0 for none)."""
-    plain = ValueWrite(service, request, lease)
+    plain = ValueWrite(service, request, lease, force=force)
     write = PutRequest(plain.key, request.body, lease, prev_kv=True)
     condition = _condition(request, plain.key, RequestOp(request_put=write))
-    if condition is not None:
-        finish = partial(_conditional_response, request)
-        return PendingCall(partial(service.txn, condition, caller), finish)
-    return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
+    if condition is None:
+        return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
+    finish = partial(_conditional_response, request)
+    if service.types.is_checked(plain.key):
+        return checked_call(service, condition, caller, finish, force=force)
+    return PendingCall(partial(service.txn, condition, caller), finish)
 
 
 class _CheckedPut(PutResponse):
@@ -249,26 +255,32 @@ class _CheckedPut(PutResponse):
 class ValueWrite:
     """The ``PreparedCall`` that writes one key unconditionally."""
 
-    __slots__ = ("_lease", "_may_be_file", "_service", "key")
+    __slots__ = ("_force", "_is_checked", "_lease", "_service", "key")
 
-    def __init__(self, service: Service, request: RestRequest, lease: int) -> None:
+    def __init__(
+        self, service: Service, request: RestRequest, lease: int, *, force: bool = False
+    ) -> None:
         self._service = service
         self._lease = lease
         self.key = required_key(request.path)
-        self._may_be_file = self.key.endswith(b"/")
+        self._is_checked = is_always_checked(self.key)
+        self._force = force
         check_body(request)
 
     def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
+        if self._is_checked or self._service.types.has_type(self.key):
+            txn = TxnRequest(success=[RequestOp(request_put=write)])
+            begin_checked(self._service, txn, caller, reply, force=self._force)
+            return None
         return self._service.put(write, caller, partial(self._written, body, caller, reply))
 
     def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
         if not isinstance(outcome, KvError):
             previous = outcome.prev_kv
-            if self._may_be_file:
-                self._check_type(body, caller, reply, outcome, is_new=previous is None)
-            elif previous is not None and self._service.types.may_have_type(previous):
+            # Only the previous value shows that a type marker may exist.
+            if previous is not None and self._service.types.may_have_type(previous):
                 self._check_type(body, caller, reply, outcome)
             else:
                 reply(outcome)
@@ -285,28 +297,38 @@ class ValueWrite:
         caller: CallContext,
         reply: Reply,
         put: PutResponse,
-        *,
-        is_new: bool = False,
     ) -> None:
         """Reply that the put succeeded, with any warning about its type."""
 
         def checked(warnings: Outcome) -> None:
-            reply(_CheckedPut(put.header, None if is_new else KeyValue(), warnings))
+            reply(_CheckedPut(put.header, KeyValue(), warnings))
 
         self._service.types.check([PutRequest(self.key, body)], caller, checked)
 
     def finish(self, outcome: Outcome) -> HttpResponse:
         """Build the response."""
-        response = stored(revision_of(outcome), is_new=outcome.prev_kv is None)
-        is_warned = type(outcome) is _CheckedPut and outcome.warnings
-        return with_warnings(response, outcome.warnings) if is_warned else response
+        if type(outcome) is PutResponse:
+            return stored(revision_of(outcome), is_new=outcome.prev_kv is None)
+        if type(outcome) is _CheckedPut:
+            return with_warnings(stored(revision_of(outcome), is_new=False), outcome.warnings)
+        is_new = outcome.result.responses[0].response_put.prev_kv is None
+        return warned(stored(outcome.revision, is_new=is_new), outcome)
 
 
-def delete(service: Service, request: RestRequest, caller: CallContext) -> PendingCall:
+def delete(
+    service: Service, request: RestRequest, caller: CallContext, *, force: bool = False
+) -> PendingCall:
     """Validate and prepare the deletion of one key."""
     key = required_key(request.path)
     write = DeleteRangeRequest(key)
-    condition = _condition(request, key, RequestOp(request_delete_range=write))
+    operation = RequestOp(request_delete_range=write)
+    condition = _condition(request, key, operation)
+    if service.types.is_checked(key):
+        txn, finish = (
+            condition or TxnRequest(success=[operation]),
+            partial(_conditional_response, request),
+        )
+        return checked_call(service, txn, caller, finish, force=force)
     if condition is not None:
         finish = partial(_conditional_response, request)
         return PendingCall(partial(service.txn, condition, caller), finish)

@@ -1,14 +1,11 @@
 """``/v1/history``, ``/v1/state`` and ``/v1/revert``: the past of a prefix."""
 
-import secrets
-from typing import Annotated
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.documents.keys import neighbor_warnings
-from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
@@ -36,12 +33,13 @@ from kvstore.member.api.rest.serialize import (
     revision_of,
     sliced,
 )
-from kvstore.member.rpc.batches import check_count
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.service import Service
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
+from kvstore.types.prefixes import check_all_keys
 from kvstore.types.rows import Rest
+
+_CONFIRM_MS: Final = 60_000
 
 
 class _HistoryQuery(Query, frozen=True):
@@ -78,6 +76,8 @@ class _StateQuery(_PointQuery, frozen=True):
 
 
 class _RevertQuery(_PointQuery, frozen=True):
+    all_: Annotated[Flag, "restore all keys; the prefix must then be empty"] = False
+    force: Annotated[Flag, "revert even if that breaks a reader"] = False
     steps: Annotated[Bytes, "start a rollout with these steps (comma-separated) instead"] = b""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
     no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
@@ -85,8 +85,12 @@ class _RevertQuery(_PointQuery, frozen=True):
     require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
 
     modes = (
-        Mode("steps", "revision|time bake no_health ignore require_traffic", "start a rollout"),
-        Mode("", "revision|time", "restore the keys in one revision"),
+        Mode(
+            "steps",
+            "revision|time all force bake no_health ignore require_traffic",
+            "start a rollout",
+        ),
+        Mode("", "revision|time all force", "restore the keys in one revision"),
     )
 
 
@@ -217,61 +221,37 @@ class RestPrefixHistory(Handlers):
         reject_conditions(request, "a revert")
         if not (query.revision or query.time):
             raise bad_request("parameter 'revision' or 'time' is missing")
-        read = _state_request(request, query)
-        read.changes = read.reveal = read.for_revert = True
-        page = await read_state(self._service, read, caller)
-        if page.keys and not any(each.past for each in page.keys):
-            read.changes, read.limit = False, 1
-            if not (await response_to(self._service.prefix_state, read, caller)).keys:
-                raise KvError(Code.FAILED_PRECONDITION, t.EMPTY_PAST)
-        keys = [each for each in page.keys if not each.follows_lease]
-        listing = t.RolloutStatusRequest(read.prefix)
-        status = await response_to(self._service.rollout_status, listing, caller)
-        if t.outlives_revert(status.rollouts, read.prefix, keys):
-            raise KvError(Code.FAILED_PRECONDITION, t.REVERT_DURING_ROLLOUT)
-        body = Reverted(0, page.revision, len(keys), page.warnings)
-        body.warnings += neighbor_warnings(read.prefix, (each.key for each in keys))
-        if keys and "steps" in query.given:
-            steps, bake_ms = query.steps.decode(errors="replace").split(","), query.bake * 1000
-            body.rollout = secrets.token_hex(8)
-            rollout = t.reverting_rollout(read.prefix, keys, body.rollout, steps, round(bake_ms))
-            rollout.no_health, rollout.require_traffic = query.no_health, query.require_traffic
-            if query.ignore:
-                rollout.ignore = query.ignore.decode(errors="replace").split(",")
-            start = t.RolloutStartRequest(rollout)
-            started = await response_to(self._service.rollout_start, start, caller)
-            body.revision = revision_of(started)
-            body.warnings += started.warnings
-        else:
-            response = await response_to(self._service.batch, t.reverting_txn(keys), caller)
-            if not response.succeeded:
-                raise KvError(Code.ABORTED, t.REVERT_CONFLICT)
-            body.revision = revision_of(response)
+        prefix = decode_key(request.path)
+        check_all_keys(prefix, all_keys=query.all_, spelling="'all'")
+        change = t.ChangeRequest(
+            prefix,
+            revert=t.RevertSource(revision=query.revision, time=query.time),
+            all_keys=query.all_,
+            force=query.force,
+            rollout=_rollout(query),
+        )
+        result = await response_to(self._service.change, change, caller)
+        body = Reverted(
+            result.revision,
+            result.restored_revision,
+            len(result.changes),
+            result.warnings,
+            result.rollout or UNSET,
+        )
         return json_response(body)
 
 
-async def read_state(
-    service: Service, request: t.PrefixStateRequest, caller: CallContext
-) -> t.PrefixStateResponse:
-    """Return the first page of a prefix's state, with the keys of all pages.
-
-    Raises:
-        KvError: The state has more keys than one revision can change, or is too large.
-    """
-    config, size = service.handlers.backend.config, 0
-    whole: t.PrefixStateResponse = await response_to(service.prefix_state, request, caller)
-    while whole.next_key:
-        request = msgspec.structs.replace(
-            request, revision=whole.revision, time=0, from_key=whole.next_key
-        )
-        page = await response_to(service.prefix_state, request, caller)
-        whole.keys += page.keys
-        whole.next_key = page.next_key
-        check_count([each.key for each in whole.keys], config.max_txn_ops)
-        size += sum(len(each.past.value) for each in page.keys if each.past)
-        if size > config.response_bytes_max:
-            raise ErrorKind.RESPONSE_TOO_LARGE.error()
-    return whole
+def _rollout(query: _RevertQuery) -> t.Rollout | None:
+    if "steps" not in query.given:
+        return None
+    return t.Rollout(
+        steps=query.steps.decode(errors="replace").split(","),
+        bake_ms=round(query.bake * 1000),
+        timeout_ms=_CONFIRM_MS,
+        no_health=query.no_health,
+        ignore=query.ignore.decode(errors="replace").split(",") if query.ignore else [],
+        require_traffic=query.require_traffic,
+    )
 
 
 def _state_request(request: RestRequest, query: _PointQuery) -> t.PrefixStateRequest:

@@ -39,12 +39,22 @@ class TtlWrite:
         ttl_seconds: The TTL.
         merge: Computes the value to write from the stored and submitted values, also for a caller
             that may not read the key. It also applies to a value that expired recently.
+        force: Write even if that breaks a reader.
 
     Raises:
         KvError: The request is invalid.
     """
 
-    __slots__ = ("if_none_match", "key", "merge", "passes", "request", "seconds", "service")
+    __slots__ = (
+        "force",
+        "if_none_match",
+        "key",
+        "merge",
+        "passes",
+        "request",
+        "seconds",
+        "service",
+    )
 
     def __init__(
         self,
@@ -52,10 +62,13 @@ class TtlWrite:
         request: RestRequest,
         ttl_seconds: float,
         merge: Callable[[bytes, bytes], bytes] | None = None,
+        *,
+        force: bool = False,
     ) -> None:
         self.service = service
         self.request = request
         self.merge = merge
+        self.force = force
         self.seconds = math.ceil(ttl_seconds)
         self.key = required_key(request.path)
         check_body(request)
@@ -128,7 +141,7 @@ class _Attempt:
         request = call.request.with_body(step)
         # The current context may be another request's.
         self._writing = writing = EagerRun(Context(), self._end, self._end)
-        writing.start(_write(call.service, request, heartbeat.lease, call.seconds, self._caller))
+        writing.start(_write(call, request, heartbeat.lease, self._caller))
 
     def _response_or_value(
         self, heartbeat: Heartbeat, current: RangeResponse
@@ -164,12 +177,13 @@ class _Attempt:
 
 
 async def _write(
-    service: Service, request: RestRequest, lease: int, seconds: int, caller: CallContext
+    call: TtlWrite, request: RestRequest, lease: int, caller: CallContext
 ) -> HttpResponse:
     """Write the key under a lease that was just renewed, or under a new one if that is 0."""
+    service, seconds = call.service, call.seconds
     if lease:
         try:
-            return await await_response(put(service, request, lease, caller))
+            return await await_response(put(service, request, lease, caller, force=call.force))
         except KvError as error:
             # The lease expired because the write took longer than the TTL.
             if error != _NO_LEASE:
@@ -177,7 +191,7 @@ async def _write(
     grant = LeaseGrantRequest(seconds, new_lease(required_key(request.path), seconds))
     lease = (await response_to(service.lease_grant, grant, caller)).ID
     try:
-        response = await await_response(put(service, request, lease, caller))
+        response = await await_response(put(service, request, lease, caller, force=call.force))
     except UnknownOutcomeError:
         # The write may have been applied, or may still be, so keep the lease.
         raise

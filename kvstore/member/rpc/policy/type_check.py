@@ -24,6 +24,11 @@ WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
 
 
+def is_always_checked(key: bytes) -> bool:
+    """Return whether a key is a gateway document or a whole file, which need no recorded type."""
+    return key.startswith(b"gateway/") or key.endswith(b"/")
+
+
 class _Suspect(NamedTuple):
     put: t.PutRequest
     kind: str
@@ -37,6 +42,15 @@ class TypeCheck:
         self._applier = backend.applier
         self._checker = checker
         self._tasks = tasks
+
+    def is_checked(self, key: bytes) -> bool:
+        """Return whether REST and Python write a key through the engine."""
+        return is_always_checked(key) or self.has_type(key)
+
+    def has_type(self, key: bytes) -> bool:
+        """Return whether a key has a recorded type. This is a hot path."""
+        store = self._applier.machine.store
+        return key in store.hints and bool(current_type(store, key))
 
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""

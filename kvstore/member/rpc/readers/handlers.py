@@ -5,6 +5,7 @@ from functools import partial
 from typing import Final
 
 from kvstore import types as t
+from kvstore.documents.keys import completed_prefix
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
@@ -14,6 +15,7 @@ from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
 
 _STEP: Final = 64
@@ -51,6 +53,31 @@ class ReaderHandlers:
     ) -> None:
         """List the readers of the keys under a prefix. It needs no quorum."""
         self._tasks.start(self._list(request, caller), reply)
+
+    def forget_readers(
+        self,
+        request: t.ForgetReadersRequest,
+        caller: CallContext,
+        reply: Reply[t.ForgetReadersResponse],
+    ) -> None:
+        """Forget the readers at some addresses, so that no change is checked for them."""
+        self._tasks.start(self._forget(request, caller), reply)
+
+    async def _forget(
+        self, request: t.ForgetReadersRequest, caller: CallContext
+    ) -> t.ForgetReadersResponse:
+        prefix = completed_prefix(request.prefix)
+        await self._access.admit(request, caller)
+        await self._access.admit(t.DeleteRangeRequest(prefix or b"\0", prefix_end(prefix)), caller)
+        addresses = set(request.addresses)
+        gone = [
+            each.address
+            for each in (await self._registry.under(prefix)).readers
+            if each.address in addresses and any(it.startswith(prefix) for it in each.prefixes)
+        ]
+        for address in dict.fromkeys(gone):
+            await self._registry.forget(prefix, address)
+        return t.ForgetReadersResponse(self._access.backend.header(), len(gone))
 
     async def under(self, prefix: bytes) -> list[t.ConfigReader]:
         """List the readers of any key under a prefix, with instances. It does not authorize."""

@@ -29,6 +29,7 @@ from kvstore.member.node.peer_notes import PeerNotes, Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
 from kvstore.member.rpc.readers.copies import ReaderCopies
+from kvstore.member.rpc.readers.forgotten import Forgetting, ForgottenReaders
 from kvstore.member.rpc.readers.table import (
     REMEMBERED_SECONDS,
     LastRead,
@@ -45,6 +46,7 @@ SILENT_SECONDS: Final = 10.0
 """How long a member is skipped after a timeout, so that it does not delay every write."""
 
 _METHOD: Final = "config.readers"
+_FORGET: Final = "config.forget"
 _UNREACHABLE: Final = "it is unreachable"
 _STEP: Final = 64
 
@@ -67,6 +69,7 @@ class _MemberReaders(msgspec.Struct, gc=False):
 
 
 _decode: Final = msgspec.msgpack.Decoder(_MemberReaders).decode
+_decode_forgetting: Final = msgspec.msgpack.Decoder(Forgetting).decode
 
 
 class ReaderRegistry:
@@ -95,6 +98,24 @@ class ReaderRegistry:
         peers.serve(_METHOD, self._on_request)
         decode = msgspec.msgpack.Decoder(_Row).decode
         notes.share("readers", Topic(decode, self._changed_since, self._copy))
+        self._forgotten = forgotten = ForgottenReaders(view.now)
+        peers.serve(_FORGET, self._on_forget)
+        notes.share(
+            "forgotten", Topic(_decode_forgetting, forgotten.changed_since, forgotten.merge)
+        )
+
+    async def forget(self, prefix: bytes, address: str) -> None:
+        """Omit an address's reads so far. A peer that misses this call copies the note later."""
+        note = Forgetting(prefix, address)
+        self._forgotten.merge(note, self._view.now())
+        body, others = msgspec.msgpack.encode(note), self._view.others
+        await self._access.outcome(
+            partial(self._peers.call_each, others, _FORGET, body, PEER_SECONDS_MAX)
+        )
+
+    def _on_forget(self, body: bytes, reply: CallReply) -> None:
+        self._forgotten.merge(_decode_forgetting(body), self._view.now())
+        reply(b"")
 
     async def under(self, prefix: bytes) -> t.ConfigReadersResponse:
         """List the readers of any key under a prefix."""
@@ -115,7 +136,9 @@ class ReaderRegistry:
             else:
                 tables.append(result)
         wall = self._wall_clock()
-        readers = await self._access.sliced(partial(_merged, tables, copies, view.now(), wall))
+        readers = await self._access.sliced(
+            partial(_merged, tables, copies, self._forgotten, view.now(), wall)
+        )
         since = 0 if missing else _milliseconds(wall - min(e.complete_seconds for e in tables))
         return t.ConfigReadersResponse(self._access.backend.header(), readers, since, missing)
 
@@ -164,7 +187,12 @@ def _row(reader: Reader, now: float) -> _Row:
 
 
 def _merged(
-    tables: list[_MemberReaders], copies: list[Reader], now: float, wall: float, budget: Budget
+    tables: list[_MemberReaders],
+    copies: list[Reader],
+    forgotten: ForgottenReaders,
+    now: float,
+    wall: float,
+    budget: Budget,
 ) -> Sliced[list[t.ConfigReader]]:
     """Combine the reads that one client has made through several members."""
     rows = [row for each in tables for row in each.readers]
@@ -178,6 +206,8 @@ def _merged(
     for count, row in enumerate(rows, 1):
         if not count % _STEP and budget.spent():
             yield
+        if forgotten.covers(row.address, row.prefixes, row.age_seconds):
+            continue
         key = row.user, row.address, row.prefixes, row.format, row.is_required
         if (reader := readers.get(key)) is None:
             reader = readers[key] = t.ConfigReader(

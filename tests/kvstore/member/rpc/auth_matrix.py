@@ -104,6 +104,7 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
         t.ChangeRequest(b"k", t.DocumentSource(b"a: 1", "yaml", keep=True), dry_run=True),
         ("full", "root"),
     ),
+    ("forget_readers", t.ForgetReadersRequest(b"k-"), ("full", "root")),
     ("change", t.ChangeRequest(b"z", keys=t.KeysSource()), ROOT),
     ("change", t.ChangeRequest(b"z", revert=t.RevertSource(revision=1)), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),

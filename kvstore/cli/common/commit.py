@@ -1,0 +1,79 @@
+"""Confirms a change that a command has previewed, and reports the progress of a large one."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+import click
+
+from kvstore import types as t
+from kvstore.changes.client import run_change
+from kvstore.client import Client
+from kvstore.errors import ErrorKind, KvError
+from kvstore.tools.common.retry import print_status, with_retries
+from kvstore.tools.gitops.undo import undo_advice
+
+RETRY_TIMEOUT_SECONDS: Final = 30.0
+"""How long to retry a call while no member responds."""
+
+
+class Committer:
+    """Sends one command's previews and commits.
+
+    Attributes:
+        undo: The advice that was printed, if the change could take several revisions.
+    """
+
+    def __init__(self, client: Client, rollout_advice: str = "") -> None:
+        self._client = client
+        self._rollout_advice = rollout_advice
+        self._shown: set[str] = set()
+        self._progress = 0, 0
+        self.undo = ""
+
+    def send(self, request: t.ChangeRequest) -> t.ChangeResponse:
+        """Run a request. Raises as ``run_change`` does, and says how much was written."""
+        try:
+            return run_change(
+                self._client.transport,
+                request,
+                retry=partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS),
+                progress=partial(self._on_progress, request.prefix),
+                rollout_advice=self._rollout_advice,
+            )
+        except (KvError, KeyboardInterrupt) as error:
+            done, total = self._progress
+            is_told = isinstance(error, KvError) and ErrorKind.KEYS_CHANGED.matches(error)
+            if total > 1 and not is_told:
+                applied = f"{done} of {total} transactions were applied"
+                print_status(f"{applied}; run the command again to finish")
+            raise
+
+    def show_notices(self, response: t.ChangeResponse) -> None:
+        """Print the notices that an earlier response did not have."""
+        lines = list(map(str, response.notices))
+        if response.transactions > 1:
+            lines.append(
+                f"using {response.transactions} transactions to stay within --max-txn-ops and "
+                "--max-request-bytes; if interrupted, run the command again to finish"
+            )
+        for line in lines:
+            if line not in self._shown:
+                self._shown.add(line)
+                print_status(line)
+
+    def confirm(self, preview: t.ChangeResponse, summary: str) -> None:
+        """Ask whether to make a change, and exit if the user declines."""
+        count, url = preview.transactions, self._client.transport.endpoints[0].url
+        parts = f"{count} transactions" if count > 1 else "one transaction"
+        if not click.confirm(f"{summary} at {url}, in {parts}: apply?", err=True):
+            print("nothing was written")
+            raise click.exceptions.Exit(1)
+
+    def _on_progress(self, prefix: bytes, done: int, total: int) -> None:
+        self._progress = done, total
+        if not done:
+            self.show_notices(t.ChangeResponse(transactions=total))
+            self.undo = undo_advice(self._client, prefix)
+            print_status(self.undo)

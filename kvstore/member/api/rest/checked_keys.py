@@ -1,0 +1,61 @@
+"""Writes of one key that go through the engine, because it has a type or is under ``gateway/``."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from kvstore import types as t
+from kvstore.errors import ErrorKind, KvError
+from kvstore.member.api.response import HttpResponse, Outcome, PendingCall, Reply
+from kvstore.member.api.rest.type_warnings import with_warnings
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.policy.type_check import WARNINGS_MAX
+from kvstore.member.rpc.service import Service
+
+_DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
+
+
+def checked_call(
+    service: Service,
+    txn: t.TxnRequest,
+    caller: CallContext,
+    finish: Callable[[t.TxnResponse], HttpResponse],
+    *,
+    force: bool,
+) -> PendingCall:
+    """Prepare a checked transaction. ``finish`` builds the response, which gets the warnings."""
+    begin = partial(begin_checked, service, txn, caller, force=force)
+    return PendingCall(begin, lambda outcome: warned(finish(outcome.result), outcome))
+
+
+def begin_checked(
+    service: Service, txn: t.TxnRequest, caller: CallContext, reply: Reply, *, force: bool
+) -> None:
+    """Reply with the ``ChangeResponse`` of a transaction."""
+    batch = t.BatchRequest(txn.compare, txn.success, txn.failure)
+    put = None if txn.compare else txn.success[0].request_put
+
+    def done(outcome: Outcome) -> None:
+        if outcome == _DENIED and put is not None and put.prev_kv:
+            # A caller that may write but not read does not learn whether the key existed.
+            blind = t.RequestOp(request_put=t.PutRequest(put.key, put.value, put.lease))
+            retry = t.ChangeRequest(batch=t.BatchRequest(success=[blind]), force=force)
+            service.change(retry, caller, partial(_as_replaced, reply))
+        else:
+            reply(outcome)
+
+    service.change(t.ChangeRequest(batch=batch, force=force), caller, done)
+
+
+def _as_replaced(reply: Reply, outcome: Outcome) -> None:
+    if not isinstance(outcome, KvError):
+        outcome.result.responses[0].response_put.prev_kv = t.KeyValue()
+    reply(outcome)
+
+
+def warned(response: HttpResponse, change: t.ChangeResponse) -> HttpResponse:
+    """Add the first warnings to the response of a write that was made."""
+    warnings = change.warnings if response.status < 300 else []
+    if len(warnings) > WARNINGS_MAX:
+        warnings[WARNINGS_MAX - 1 :] = [f"{len(warnings) - WARNINGS_MAX + 1} more warnings"]
+    return with_warnings(response, warnings)

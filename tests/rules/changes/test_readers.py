@@ -1,0 +1,167 @@
+"""No change takes a known reader's document away, or shows it half of an update."""
+
+import base64
+import json
+import shlex
+
+import pytest
+
+from kvstore import types as t
+from kvstore.changes.client import run_change
+from kvstore.errors import ErrorKind, KvError
+from tests.rules.changes.site import RejectedError
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+READ = "/v1/config?prefix=base/&prefix=shop/&format=json"
+NAMED = r"a client at 127\.0\.0\.1 reads base/ \+ shop/ in json format"
+
+
+def serve(site):
+    """Store a schema and an override that it does not cover, and read them together."""
+    site.db.apply("base/", {"port": 80, "host": "db1"})
+    site.db.apply("shop/", {"port": 81, "host": "db2"})
+    schema = json.dumps({"properties": {"port": {"type": "integer"}}})
+    site.client.policy_set(t.Policy(b"base/", schema=schema))
+    site.rest("GET", READ)
+
+
+def flag(force, text):
+    return text if force else ""
+
+
+def put_from_console(site, value, force):
+    put = {"request_put": {"key": b64("shop/port"), "value": b64(value)}}
+    return site.console("POST", "/v3/config/change", {"batch": {"success": [put]}, "force": force})
+
+
+def b64(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+BREAKING = Rule(
+    name="write that breaks a reader",
+    prepare=serve,
+    ways={
+        "rest: patch": lambda site, it: site.rest(
+            "PATCH", f"/v1/config?prefix=shop/{flag(it[1], '&force')}", {"port": it[0]}
+        ),
+        "rest: put": lambda site, it: site.rest(
+            "PUT", f"/v1/kv/shop/port{flag(it[1], '?force')}", str(it[0])
+        ),
+        "rest: conditional put": lambda site, it: site.rest(
+            "PUT", f"/v1/kv/shop/port{flag(it[1], '?force')}", str(it[0]), If_Match="*"
+        ),
+        "rest: put with a TTL": lambda site, it: site.rest(
+            "PUT", f"/v1/kv/shop/port?ttl=60{flag(it[1], '&force')}", str(it[0])
+        ),
+        "python: patch": lambda site, it: site.python(
+            lambda db: db.apply("shop/", {"port": it[0]}, patch=True, force=it[1])
+        ),
+        "python: put": lambda site, it: site.python(
+            lambda db: db.put("shop/port", str(it[0]), force=it[1])
+        ),
+        "python: conditional put": lambda site, it: site.python(
+            lambda db: db.put("shop/port", str(it[0]), if_revision=3, force=it[1])
+        ),
+        "cli": lambda site, it: site.cli(f"put shop/port {it[0]} {flag(it[1], '--force')}"),
+        "console": lambda site, it: put_from_console(site, str(it[0]), it[1]),
+    },
+    outcomes=[
+        Rejected("unreadable", ("many", False), NAMED),
+        Done("readable", (82, False), {"shop/port": "82"}),
+        Done("forced", ("many", True), {"shop/port": "many"}),
+    ],
+)
+
+
+def break_and_repair(site):
+    serve(site)
+    site.db.put("shop/port", "many", force=True)
+    site.db.put("shop/port", "82")
+
+
+REVERTING = Rule(
+    name="revert that breaks a reader",
+    prepare=break_and_repair,
+    ways={
+        "rest": lambda site, to: site.rest("POST", f"/v1/revert/shop/?revision={to}"),
+        "console": lambda site, to: site.console("POST", f"/v1/revert/shop/?revision={to}"),
+        "cli": lambda site, to: site.cli(f"revert --prefix shop/ --to {to}"),
+        "cli: history": lambda site, to: site.cli(f"history shop/port --restore {to}"),
+        "python": lambda site, to: site.python(lambda db: db.revert("shop/", to)),
+    },
+    outcomes=[Rejected("unreadable", 4, NAMED), Done("readable", 3, {"shop/port": "81"})],
+)
+
+
+@rows(BREAKING, REVERTING)
+def test_rule(row, site):
+    row.check(site)
+
+
+def test_broken_document_can_be_changed_and_repaired(site):
+    serve(site)
+    site.client.put(b"shop/port", b"many")  # etcd's API stays literal.
+    for patch in ({"host": "db3"}, {"port": "more"}, {"port": 82}):
+        site.rest("PATCH", "/v1/config?prefix=shop/", patch)
+    assert site.rest("GET", READ) == {"port": 82, "host": "db3"}
+
+
+def test_whole_layer_can_be_deleted(site):
+    serve(site)
+    site.rest("GET", f"{READ}&required")
+    deletion = t.RequestOp(request_delete_range=t.DeleteRangeRequest(b"shop/", b"shop0"))
+    request = t.ChangeRequest(batch=t.BatchRequest(success=[deletion]))
+    assert any("reading it fails" in it for it in run_change(site.db.transport, request).warnings)
+    assert not list(site.db.items("shop/"))
+
+
+def test_put_of_an_untyped_key_is_not_checked(site):
+    serve(site)
+    site.client.delete(b"shop/port")
+    site.rest("PUT", "/v1/kv/shop/port", "many")
+    assert site.db.get("shop/port").text == "many"
+
+
+def test_command_in_the_error_forgets_the_reader_until_it_reads_again(site):
+    serve(site)
+    with pytest.raises(RejectedError, match="409") as raised:
+        site.rest("PUT", "/v1/kv/shop/port", "many")
+    command = str(raised.value).rpartition("run: kvstore ")[2]
+    assert shlex.split(command) == ["readers", "shop/", "--forget", "127.0.0.1"]
+    assert site.cli("readers mail/ --forget 127.0.0.1") == "forgot 0 readers\n"
+    assert site.rest("DELETE", "/v1/readers/shop/?address=192.0.2.1") == {"forgotten": 0}
+    assert site.cli(command) == "forgot 1 reader\n"
+    site.rest("PUT", "/v1/kv/shop/port", "many")
+    site.rest("PUT", "/v1/kv/shop/port", "81")
+    site.server.advance(1)
+    site.rest("GET", READ)
+    with pytest.raises(RejectedError, match=NAMED):
+        site.rest("PUT", "/v1/kv/shop/port", "many")
+
+
+@pytest.mark.parametrize(
+    ("prefix", "force", "is_rejected"),
+    [(b"shop/", False, True), (b"shop/", True, False), (b"mail/", False, False)],
+)
+def test_several_transactions_need_force_if_the_layer_has_a_reader(
+    site, prefix, force, is_rejected
+):
+    serve(site)
+    keys = [t.SourceKey(b"%d" % number, b"x" * 900_000) for number in range(2)]
+    request = t.ChangeRequest(prefix, keys=t.KeysSource(keys), force=force)
+    if is_rejected:
+        with pytest.raises(KvError, match="2 transactions, and a client at") as raised:
+            run_change(site.db.transport, request)
+        assert ErrorKind.PARTIAL_UPDATE.matches(raised.value)
+    else:
+        assert run_change(site.db.transport, request).transactions == 2
+    assert (site.db.get(prefix + b"0") is None) == is_rejected
+
+
+def test_backup_is_restored_in_several_transactions_despite_a_reader(site):
+    serve(site)
+    keys = [t.PastKey(b"shop/%d" % each, t.KeyVersion(value=b"x" * 900_000)) for each in range(2)]
+    request = t.ChangeRequest(b"shop/", revert=t.RevertSource(backup=keys))
+    assert run_change(site.db.transport, request).transactions == 2
+    assert [item.key for item in site.db.items("shop/")] == ["shop/0", "shop/1"]

@@ -1,0 +1,94 @@
+"""An upload deletes only what its sender can have meant."""
+
+import json
+
+import pytest
+
+from tests.rules.changes.site import RejectedError
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+NO_UPLOADS = {"cli": "apply deletes only with --prune, and shows its plan first"}
+SERVICES = {f"config/{name}/{key}": "1" for name in ("mail", "shop") for key in ("host", "port")}
+FORM = "application/x-www-form-urlencoded"
+
+
+def upload(send, prefix, document, prune=None):
+    query = "" if prune is None else f"&prune={json.dumps(prune)}"
+    return send("PUT", f"/v1/config?prefix={prefix}{query}", document)
+
+
+MOST_KEYS = Rule(
+    name="upload that deletes most keys",
+    given=SERVICES,
+    ways={
+        "rest": lambda site, it: upload(site.rest, *it),
+        "console": lambda site, it: upload(site.console, *it),
+        "python": lambda site, it: site.python(
+            lambda db: db.apply(it[0], it[1], prune=it[2] if it[2:] else None)
+        ),
+    },
+    absent=NO_UPLOADS,
+    outcomes=[
+        Rejected(
+            "parent", ("config/", {"host": "2"}), r"4 of the 4 keys under config/.*prune=true"
+        ),
+        Rejected("three of four", ("config/", {"shop": {"host": "1"}}), "3 of the 4 keys"),
+        Done(
+            "half",
+            ("config/", {"shop": {"host": "1", "port": "1"}}),
+            {"config/mail/host": None, "config/mail/port": None},
+        ),
+        Done(
+            "asked for",
+            ("config/", {"host": "2"}, True),
+            dict.fromkeys(SERVICES) | {"config/host": "2"},
+        ),
+        Done("keeping", ("config/", {"host": "2"}, False), {"config/host": "2"}),
+        Done(
+            "two properties",
+            ("config/shop", {"url": "2"}),
+            {"config/shop/host": None, "config/shop/port": None, "config/shop/url": "2"},
+        ),
+        Done(
+            "respelled",
+            ("config/", {key[7:].replace("/", "."): "1" for key in SERVICES}),
+            dict.fromkeys(SERVICES)
+            | {"config/" + key[7:].replace("/", "."): "1" for key in SERVICES},
+        ),
+    ],
+)
+
+FLATTENED = Rule(
+    name="body without a line break",
+    given={"shop/name": "shop", "shop/port": "80"},
+    ways={
+        "rest": lambda site, it: site.rest(
+            "PUT", f"/v1/config?prefix=shop/&format={it[0]}", it[1], Content_Type=FORM
+        )
+    },
+    absent=dict.fromkeys(("cli", "python", "console"), "only curl removes line breaks"),
+    outcomes=[
+        Rejected("hidden line", ("properties&prune=false", "name=shopport=81"), "curl -T"),
+        Rejected("deletion", ("yaml", "name: shop"), "curl -T"),
+        Done("no deletion", ("yaml", "{name: shop, port: 81}"), {"shop/port": "81"}),
+        Done("keeping", ("yaml&prune=false", "port: 81"), {"shop/port": "81"}),
+        Done("line break", ("yaml", "name: shop\n"), {"shop/port": None}),
+    ],
+)
+
+
+@rows(MOST_KEYS, FLATTENED)
+def test_rule(row, site):
+    row.check(site)
+
+
+def test_only_the_tag_of_a_read_allows_deleting_most_keys(site):
+    for key, value in SERVICES.items():
+        site.db.put(key, value)
+    target = "/v1/config?prefix=config/"
+    for query, headers in (("&dry_run", {}), ("&force", {}), ("", {"If_Match": "*"})):
+        with pytest.raises(RejectedError, match=r"409.*most keys"):
+            site.rest("PUT", target + query, {"a": "1"}, **headers)
+    tag = site.rest("PUT", f"{target}&dry_run&prune=false", {"a": "1"})["etag"]
+    site.rest("PUT", target, {"a": "1"}, If_Match=tag)
+    assert site.contents() == {"config/a": "1"}
