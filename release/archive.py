@@ -9,7 +9,6 @@ The archive has one directory, named like itself::
 """
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -74,9 +73,6 @@ def _copy_release(docker: str, directory: Path) -> Path:
 def _add_installer(release: Path) -> None:
     """Add the installer, and the files that it gives a release that it builds from a clone."""
     units = shutil.copytree(ROOT / "deploy/systemd", release / "systemd")
-    for unit in units.glob("*.service"):
-        # As `git archive` does; see .gitattributes.
-        unit.write_text(re.sub(r"\$Format:(.*?)\$", r"\1", unit.read_text()))
     (release / "extras").write_text(f"{EXTRAS}\n")
     (release.parent / "RELEASE").write_text(f"{release.name}\n")
     shutil.copy(units / "install.sh", release.parent)

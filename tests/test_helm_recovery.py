@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.pods import container_env
 from tests.support import chart
-from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, confirmed, rejection
+from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, rejection
 from tests.support.fake_release import FakeRelease
 
 pytestmark = [
@@ -224,20 +224,6 @@ def test_guard_stops_only_a_replayed_sync(release: FakeRelease, tmp_path: Path) 
     replay = run_container(release, guard, tmp_path)
     assert replay.returncode == 1
     assert "recovery.id" in replay.stderr
-
-
-@pytest.mark.parametrize("status", ["deployed", "failed"])
-def test_recovery_of_an_older_release_needs_confirmation_after_a_failed_upgrade(
-    release: FakeRelease, status: str
-) -> None:
-    release.install(BACKUPS)
-    del chart.only(release.objects(), "StatefulSet")["spec"]["template"]["spec"]["volumes"]
-    metadata = {"name": "sh.helm.release.v1.kvstore.v0", "labels": {"status": status}}
-    release.others.append({"kind": "Secret", "metadata": metadata})
-    if status == "failed":
-        release.upgrade(confirmed(RESTORE, rejection(release, RESTORE)))
-    else:
-        release.upgrade(RESTORE)
 
 
 def test_argo_cd_recovers_before_it_waits_for_any_other_resource() -> None:

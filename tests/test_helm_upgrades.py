@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from kvstore.version import PREVIOUS_VERSION
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import (
     BACKUPS,
@@ -35,6 +36,55 @@ def release(tmp_path: Path) -> FakeRelease:
 @pytest.mark.parametrize("name", UPGRADES)
 def test_upgrade_is_applied_or_rejected_with_manual_steps(release: FakeRelease, name: str) -> None:
     chart_upgrades.check_upgrade(release, UPGRADES[name])
+
+
+def install_release(release: FakeRelease, version: str, settings: str = DEFAULTS) -> None:
+    """Install the objects that the chart of another release would."""
+    release.install(f"image.tag={version},{settings}")
+    for each in release.objects():
+        each["metadata"].setdefault("labels", {})["app.kubernetes.io/version"] = version
+
+
+@pytest.mark.parametrize("image", ["", "image.tag=latest,", f"image.digest=sha256:{'1' * 64},"])
+def test_unsupported_release_is_upgraded_only_after_a_stop(
+    release: FakeRelease, image: str
+) -> None:
+    install_release(release, "0.9.0", image + DEFAULTS)
+    chart_upgrades.check_upgrade_after_a_stop(release)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (DEFAULTS, f"image.tag={PREVIOUS_VERSION}"),
+        (DEFAULTS, "image.tag=0.9.0"),
+        (chart_upgrades.ONE, chart_upgrades.ONE),
+    ],
+    ids=["through the previous release", "same image", "only member"],
+)
+def test_unsupported_release_may_change_unless_it_meets_this_one(
+    release: FakeRelease, before: str, after: str
+) -> None:
+    install_release(release, "0.9.0", before)
+    release.upgrade(after)
+
+
+def test_previous_release_rolls_forward_and_back_but_no_further(release: FakeRelease) -> None:
+    install_release(release, PREVIOUS_VERSION)
+    release.upgrade(DEFAULTS)
+    assert "0.9.0 cannot run beside" in rejection(release, "image.tag=v0.9.0-1")
+    release.upgrade(f"image.tag={PREVIOUS_VERSION}")
+
+
+@pytest.mark.parametrize("version", ["0.8.0", PREVIOUS_VERSION])
+def test_recovery_needs_a_supported_chart(release: FakeRelease, version: str) -> None:
+    install_release(release, version, BACKUPS)
+    release.others.append({"kind": "PersistentVolumeClaim", "metadata": {"name": "data-kvstore-0"}})
+    restore = f"{BACKUPS},recovery.backup=a.backup"
+    if version == PREVIOUS_VERSION:
+        release.upgrade(restore)
+    else:
+        assert "the release has chart 0.8.0" in rejection(release, restore)
 
 
 def test_one_member_grows_to_three(release: FakeRelease) -> None:

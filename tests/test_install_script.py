@@ -165,33 +165,13 @@ def test_units_follow_switches_between_clones_and_archives(root: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "is_kept"),
+    ("line", "warns"),
     [("BACKUP_TO=s3://a", True), (" BACKUP_OPTIONS=--encrypt-to=a", True), ("#BACKUP_TO=a", False)],
 )
-def test_rollback_keeps_the_backup_unit_for_its_settings(
-    root: Path, line: str, is_kept: bool
-) -> None:
+def test_unit_that_ignores_backup_settings_is_reported(root: Path, line: str, warns: bool) -> None:
     shell(root, "deploy/systemd/install.sh v2; ../archive/install.sh")
     (root / "etc/default/kvstore-backup").write_text(f"{line}\n")
-    shell(root, "deploy/systemd/install.sh v2")
-    unit = (root / "etc/systemd/system/kvstore-backup.service").read_text()
-    assert ("BACKUP_TO" in unit) == is_kept
-
-
-def test_earlier_script_keeps_the_backup_unit(root: Path) -> None:
-    repository = SCRIPT.parents[2]
-    shell(
-        root,
-        f"""
-        cp '{repository}/.gitattributes' . && cp '{SCRIPT.parent}'/*.service deploy/systemd
-        git add . && git -c user.name=test -c user.email=test@example.com commit -qm 4
-        deploy/systemd/install.sh
-        """,
-    )
-    unit = root / "etc/systemd/system/kvstore-backup.service"
-    assert "BACKUP_TO" in unit.read_text()
-    # This is how the script of 0.9.0 recognizes the units that it may replace.
-    shell(root, f"! git cat-file -e $(git hash-object {unit})")
+    assert ("ignores BACKUP_TO" in shell(root, "deploy/systemd/install.sh v2")) == warns
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+import yaml
 
+from kvstore.version import PREVIOUS_VERSION
 from tests.e2e.cluster import free_ports
 
 pytestmark = [
@@ -59,6 +61,11 @@ def inspect(folder: Path, capsys: pytest.CaptureFixture[str]) -> Any:
 def test_generated_folder_is_usable_and_shows_its_addresses(folder: Path, capsys) -> None:
     addresses = {"n1": "10.0.0.1:2379:2380", "n2": "[fd00::2]:2479:2480"}
     assert inspect(folder, capsys) == {"unusable": {}, "addresses": addresses}
+
+
+def test_playbook_names_the_previous_release() -> None:
+    variables = yaml.safe_load((SCRIPTS.parent / "vars/main.yml").read_text())
+    assert variables["kvstore_previous_version"] == PREVIOUS_VERSION
 
 
 def test_every_vaulted_file_is_unusable(folder: Path, capsys) -> None:

@@ -231,8 +231,6 @@ update_units() {
       continue
     elif ! is_unedited "$unit"; then
       warn "kept your edited $unit; compare it with $new"
-    elif grep -q BACKUP_TO "$unit" && ! grep -q BACKUP_TO "$new" && backup_settings_are_in_use; then
-      echo "Kept $unit, because this release's unit would ignore BACKUP_TO and BACKUP_OPTIONS."
     else
       put 644 "$unit" <"$new"
     fi
@@ -242,7 +240,7 @@ update_units() {
 warn_about_ignored_backup_settings() {
   unit=$units/kvstore-backup.service
   if [ -f "$unit" ] && ! grep -q BACKUP_TO "$unit" && backup_settings_are_in_use; then
-    warn "$unit ignores BACKUP_TO and BACKUP_OPTIONS; replace it with that of 0.10.0 or newer"
+    warn "$unit ignores BACKUP_TO and BACKUP_OPTIONS; replace it with a current release's unit"
   fi
 }
 

@@ -13,6 +13,7 @@ from typing import Final
 import pytest
 import yaml
 
+from kvstore.version import PREVIOUS_VERSION
 from tests.containers import podman
 from tests.containers.machines import (
     MEMBERS,
@@ -49,6 +50,8 @@ pytestmark = [
     needs("syft", *podman.PROGRAMS),
 ]
 
+UNSUPPORTED_RELEASE: Final = "33da7cf8"
+"""0.11.0, which cannot run beside this release."""
 GATEWAYS: Final = ("n3", "n4")
 ADD_GATEWAYS: Final = """cat >>inventory <<EOF
 [kvstore_gateways]
@@ -571,24 +574,50 @@ class TestOldestAnsible:
         assert changes(operator.play()) == 0
 
 
+def install_by_hand(engine: podman.Podman, operator: Operator, commit: str, folder: Path) -> str:
+    """Install a cluster of another release, unpack this one, and return the latter's name."""
+    machines = operator.machines
+    former = build_archive(engine, folder / "kvstore", source_of(commit, folder / "source"))
+    operator.type(INSTALLATION[0])
+    release = operator.rebuild("29990101000000")
+    operator.type(f"mkdir new; mv {ARCHIVE}.tar.gz new")
+    machines.give(former)
+    (*installation, _doctor), *_ = blocks("operations/deployment.md", "systemd")
+    Machines(engine, former).follow(installation)
+    machines.wait("KVSTORE_CONFIG=prod/admin.yaml kvstore put kept value")
+    operator.type("rm -r kvstore-*; mv new/* .", *INSTALLATION[:2])
+    return release
+
+
+@pytest.mark.release
+class TestUnsupportedRelease:
+    def test_members_are_upgraded_only_after_all_have_stopped(
+        self, engine: podman.Podman, operator: Operator, tmp_path: Path
+    ) -> None:
+        release = install_by_hand(engine, operator, UNSUPPORTED_RELEASE, tmp_path)
+        output = operator.fail_without_change()
+        assert "as on n1, n2, n3" in output
+        assert f"Upgrade to {PREVIOUS_VERSION} first" in output
+        for name in ("n1", "n2"):
+            operator.machines.run("systemctl stop kvstore", on=name)
+        assert "as on n3" in operator.fail_without_change("--limit n1,n2")
+
+        operator.machines.run("systemctl stop kvstore", on="n3")
+        assert "Restart the member" not in operator.play()
+        assert {operator.running_release(name) for name in MEMBERS} == {release}
+        assert operator.kvstore("get kept").split() == ["kept", "value"]
+        assert changes(operator.play()) == 0
+
+
 @pytest.mark.release
 class TestTakeover:
     def test_cluster_that_was_installed_by_hand_is_upgraded(
         self, engine: podman.Podman, operator: Operator, tmp_path: Path
     ) -> None:
         machines = operator.machines
-        source = source_of(PREVIOUS_RELEASE, tmp_path / "source")
-        former = build_archive(engine, tmp_path / "kvstore", source)
-        operator.type(INSTALLATION[0])
-        release = operator.rebuild("29990101000000")
-        operator.type(f"mkdir new; mv {ARCHIVE}.tar.gz new")
-        machines.give(former)
-        (*installation, _doctor), *_ = blocks("operations/deployment.md", "systemd")
-        Machines(engine, former).follow(installation)
-        machines.wait("KVSTORE_CONFIG=prod/admin.yaml kvstore put kept value")
+        release = install_by_hand(engine, operator, PREVIOUS_RELEASE, tmp_path)
         authority = operator.type("cat prod/ca.pem")
-
-        operator.type("rm -r kvstore-*; mv new/* .", *INSTALLATION)
+        operator.play()
         assert {operator.running_release(name) for name in MEMBERS} == {release}
         assert operator.kvstore("get kept").split() == ["kept", "value"]
         assert operator.type("cat prod/ca.pem") == authority

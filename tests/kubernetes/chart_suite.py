@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import itertools
 import os
-import subprocess
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
 from tests.e2e.processes import wait_for
-from tests.e2e.versions import PREVIOUS_RELEASE
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 from tests.kubernetes.api_server import ApiServer
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, UPGRADES, confirmed, rejection
 from tests.support.length import only_release
 
+FIRST_CHART: Final = "db2950f2"
+"""Its releases lack the annotations that the upgrade checks use."""
 COLLECTIONS: Final = {
     "StatefulSet": "/apis/apps/v1/namespaces/{}/statefulsets",
     "Deployment": "/apis/apps/v1/namespaces/{}/deployments",
@@ -83,13 +84,8 @@ def source(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     """The chart that a release is installed from."""
     if request.param == "current":
         return chart.CHART
-    command = ["git", "archive", PREVIOUS_RELEASE, "deploy"]
-    archive = subprocess.run(command, cwd=chart.DEPLOY.parent, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"needs commit {PREVIOUS_RELEASE} in the Git history")
-    directory = tmp_path_factory.mktemp("previous")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    return directory / "deploy" / "helm"
+    link = tmp_path_factory.mktemp("previous") / "source"
+    return source_of(PREVIOUS_RELEASE, link) / "deploy/helm"
 
 
 @pytest.fixture
@@ -108,6 +104,12 @@ def release(api: ApiServer, source: Path) -> LiveRelease:
 )
 def test_upgrade_is_applied_or_rejected_with_manual_steps(release: LiveRelease, name: str) -> None:
     chart_upgrades.check_upgrade(release, UPGRADES[name])
+
+
+def test_unsupported_release_is_upgraded_only_after_a_stop(api: ApiServer, tmp_path: Path) -> None:
+    release = LiveRelease(api, source_of(FIRST_CHART, tmp_path / "source") / "deploy/helm")
+    release.install(DEFAULTS)
+    chart_upgrades.check_upgrade_after_a_stop(release)
 
 
 def test_one_member_grows_to_three(release: LiveRelease) -> None:

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import pytest
 
+from kvstore.version import PREVIOUS_VERSION
 from tests.support import chart
 
 ONE: Final = "replicaCount=1,initialReplicaCount=1"
@@ -109,6 +110,16 @@ def check_upgrade(release: Release, upgrade: Upgrade) -> None:
     assert ("confirmUpgrade" in error) == upgrade.confirmable
     if upgrade.confirmable:
         release.upgrade(confirmed(upgrade.after, error))
+
+
+def check_upgrade_after_a_stop(release: Release) -> None:
+    """Check that the advice for three members of an unsupported release works."""
+    error = rejection(release, DEFAULTS)
+    assert f"Go through {PREVIOUS_VERSION} first" in error
+    assert "confirmUpgrade" not in error
+    for count, settings in zip((0, 3), re.findall(r"--set (\S+)", error), strict=True):
+        release.upgrade(settings)
+        assert chart.only(release.objects(), "StatefulSet")["spec"]["replicas"] == count
 
 
 def check_growth_from_one_member(release: Release) -> None:

@@ -37,15 +37,26 @@ Only {{ .live.ready }} of {{ .live.members }} members are ready. Kubernetes coul
 {{ end -}}
 {{- end -}}
 
-{{/* Chart 0.8.0 recorded no recoveries, so only Helm's history can hint at the replay of one. */}}
-{{- define "kvstore.check.unrecordedReplay" -}}
-{{- if and (include "kvstore.recovery" .root) (not .live.recordsRecoveries) -}}
-{{- $previous := printf "sh.helm.release.v1.%s.v%d" .root.Release.Name (sub .root.Release.Revision 1) -}}
-{{- if include "kvstore.lookup" (list .root "v1" "Secret" $previous) | fromJson | dig "metadata" "labels" "status" "" | eq "failed" }}
-These values request a recovery. The last upgrade failed, so --reuse-values may have taken them from an earlier revision.
-  Confirm only if you want to replace the data now. Otherwise, clear them: {{ include "kvstore.endRecoveryCommand" .root }}
-{{ end -}}
+{{/* A release runs beside the previous one only. A recovery needs its chart's records, which prevent a replay. */}}
+{{- define "kvstore.check.release" -}}
+{{- $previous := "0.13.0" -}}
+{{- $older := "" -}}
+{{- $isNewer := false -}}
+{{- range list .live.version .next.version | compact -}}
+  {{- if semverCompare (print "<" $previous) . }}{{ $older = . }}{{ end -}}
+  {{- if semverCompare (print ">" $previous) . }}{{ $isNewer = true }}{{ end -}}
 {{- end -}}
+{{- if include "kvstore.recovery" .root -}}
+{{- if and .live.chartVersion (semverCompare (print "<" $previous) .live.chartVersion) }}
+These values request a recovery, but the release has chart {{ .live.chartVersion }}. Run the recovery with that chart, or clear its values.
+{{ end -}}
+{{- else if and $older $isNewer .root.Values.replicaCount .live.pods (gt (add .live.members .liveRead.members) 1) }}
+The members would change from {{ .live.version }} to {{ .next.version }} one at a time, but {{ $older }} cannot run beside a release after {{ $previous }}.
+  Go through {{ $previous }} first, with its chart. Or take a backup, and restart all members together:
+  1. Repeat the upgrade with --set replicaCount=0
+  2. Wait until they have stopped: {{ .kubectl }} wait --for=delete pod --timeout=5m -l 'app.kubernetes.io/instance={{ .root.Release.Name }},app.kubernetes.io/component in (member,read-replica)'
+  3. Repeat the upgrade with --set replicaCount={{ .root.Values.replicaCount }}
+{{ end -}}
 {{- end -}}
 
 {{/* A removed member exits while the Service still routes to it, so its pod goes first if the quorum allows. */}}

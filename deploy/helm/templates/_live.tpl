@@ -3,23 +3,28 @@ template where possible, because earlier versions of the chart wrote no annotati
 {{- define "kvstore.describe" -}}
 {{- $pod := .spec.template.spec -}}
 {{- $env := dict -}}
+{{- $tag := "" -}}
 {{- range $pod.containers -}}
   {{- if eq .name "kvstore" -}}
+    {{- $tag = regexFind ":[^:/]+$" (.image | splitList "@" | first) | trimPrefix ":" | trimPrefix "v" -}}
     {{- range .env }}{{ $_ := set $env .name (default "" .value) }}{{ end -}}
   {{- end -}}
 {{- end -}}
 {{- $peerSecret := "" -}}
 {{- $keySecret := "" -}}
-{{- $recordsRecoveries := false -}}
 {{- range $pod.volumes -}}
-  {{- if eq .name "release-state" }}{{ $recordsRecoveries = true }}{{ end -}}
   {{- if eq .name "encryption-key" }}{{ $keySecret = dig "secret" "secretName" "" . }}{{ end -}}
   {{- if eq .name "peer-certificate" }}{{ $peerSecret = dig "secret" "secretName" "" . }}{{ end -}}
 {{- end -}}
+{{- $version := "^(0|[1-9][0-9]{0,8})([.](0|[1-9][0-9]{0,8})){2}" -}}
+{{- $chartVersion := dig "metadata" "labels" "app.kubernetes.io/version" "" . | regexFind $version -}}
 {{- $annotations := default (dict) .metadata.annotations -}}
 {{- $founders := get $env "KVSTORE_INITIAL_CLUSTER" | splitList "," | len -}}
 {{- dict
   "generation" .metadata.generation
+  "chartVersion" $chartVersion
+  "version" (regexFind $version $tag | default $chartVersion)
+  "pods" (max (int .spec.replicas) (dig "status" "replicas" 0 . | int))
   "ready" (dig "status" "readyReplicas" 0 .)
   "members" (max (int .spec.replicas) (get $annotations "kvstore/members" | int) | default $founders)
   "founders" $founders
@@ -28,7 +33,6 @@ template where possible, because earlier versions of the chart wrote no annotati
   "peerTrust" (list $peerSecret (pick $env "KVSTORE_PEER_AUTO_TLS" "KVSTORE_PEER_TRUSTED_CA_FILE" "KVSTORE_PEER_CERT_ALLOWED_CN"))
   "rootSecret" (get $annotations "kvstore/root-password-secret")
   "keySecret" $keySecret
-  "recordsRecoveries" $recordsRecoveries
   "annotated" (hasKey $annotations "kvstore/members")
   "claim" (default (list (dict)) .spec.volumeClaimTemplates | first)
   | toJson -}}

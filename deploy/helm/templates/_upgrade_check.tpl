@@ -49,7 +49,6 @@ spec:
           env:
             - name: MEMBERS
               value: {{ join " " $names | quote }}
-            # A member of an earlier version reveals its /readyz only to a client that asks it directly.
             - name: KVSTORE_ENDPOINTS
               value: {{ join "," $urls | quote }}
             {{- range $name, $value := pick $env "KVSTORE_CACERT" "KVSTORE_CERT" "KVSTORE_KEY" "KVSTORE_INSECURE_SKIP_TLS_VERIFY" }}

@@ -19,10 +19,10 @@
     {{- $_ = set $context "liveRead" (include "kvstore.describe" $read | fromJson) }}
     {{- $versions = append $versions $read.metadata.generation }}
   {{- end }}
-  {{- range list "replay" "founders" "volumes" "backupVolume" "readReplicaChanges" }}
+  {{- range list "release" "replay" "founders" "volumes" "backupVolume" "readReplicaChanges" }}
     {{- $blocking = print $blocking (include (print "kvstore.check." .) $context) }}
   {{- end }}
-  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" "encryption" "survivor" "unrecordedReplay" }}
+  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" "encryption" "survivor" }}
     {{- $manual = print $manual (include (print "kvstore.check." .) $context) }}
   {{- end }}
   {{- with include "kvstore.check.unready" $context }}

@@ -26,6 +26,13 @@ running_release() {
   command_line "$1" | sed -n "1 { s,^$home/releases/\([^/]*\)/.*,\1,p; t; s/.*/original/p; }"
 }
 
+# Prints the version that the member runs, or would start. A release from a clone has none in its name.
+member_version() {
+  program=$home/releases/$(running_release kvstore)/bin/kvstore
+  [ -x "$program" ] || program=$home/bin/kvstore
+  PYTHONDONTWRITEBYTECODE=1 "$program" --version 2>/dev/null | grep -Eo '[0-9]+(\.[0-9]+){2}' | head -n1
+}
+
 is_encrypting() {
   command_line "$1" | grep -q '^--encrypt-to'
 }
@@ -68,6 +75,7 @@ cat <<EOF
 {
   "installed": "$(readlink $home/bin/kvstore | sed 's,/bin/kvstore$,,; s,.*/,,')",
   "has_release": $(flag ls "$home/releases/$1/systemd" $home/install.sh),
+  "version": "$(member_version)",
   "name": "${name%% *}",
   "is_empty": $(flag test -z "$(find "$data/" -mindepth 1 -maxdepth 1 ! -name lost+found 2>/dev/null)"),
   "has_data": $(flag ls "$data"/member/wal/*.wal),

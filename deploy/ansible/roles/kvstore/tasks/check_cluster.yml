@@ -25,7 +25,6 @@
   delegate_to: localhost
   vars:
     ansible_become: false
-    kvstore_version: "{{ kvstore_release.split('-')[0] }}"
   block:
     - name: Require the cluster's members in the inventory
       ansible.builtin.fail:
@@ -50,7 +49,7 @@
         kvstore_newer: "{{ kvstore_report.members | map(attribute='version') | select | select('version', kvstore_version, '>') | list }}"
       when: not kvstore_rollback_to and kvstore_newer | length > 0
 
-    - name: Ask which versions support the state format
+    - name: Ask which releases can run in the cluster
       ansible.builtin.command:
         argv: "{{ kvstore_admin + ['upgrade', 'status'] }}"
       register: kvstore_progress
@@ -58,10 +57,10 @@
       changed_when: false
       check_mode: false
 
-    - name: Require a state format that the older release supports
+    - name: Require an older release that can run in the cluster
       ansible.builtin.fail:
         msg: >-
-          The cluster's state format is {{ kvstore_report.state_format }}, which needs
+          This cluster, with state format {{ kvstore_report.state_format }}, needs
           {{ kvstore_oldest[0] | default('a newer archive than this playbook has') }} or later, so it cannot roll back
           to {{ kvstore_version }}. To restore a backup instead, see {{ kvstore_docs }}/operations/upgrades.md#rolling-back.
       vars:

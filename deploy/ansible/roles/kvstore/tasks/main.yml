@@ -19,6 +19,9 @@
   ansible.builtin.include_tasks: check_cluster.yml
   when: not kvstore_is_creating
 
+- name: Check that the releases can run together
+  ansible.builtin.import_tasks: check_releases.yml
+
 - name: Show the plan
   ansible.builtin.debug:
     msg: "{{ lookup('template', 'settings.j2').splitlines() | select | list + (kvstore_plan or ['Nothing needs to change.']) }}"
@@ -32,6 +35,10 @@
 - name: Stop here under --check
   ansible.builtin.meta: end_play
   when: ansible_check_mode
+
+- name: Upgrade the stopped members whose release is unsupported
+  ansible.builtin.include_tasks: upgrade_stopped_members.yml
+  when: kvstore_unsupported | length > 0
 
 - name: Create the cluster
   ansible.builtin.include_tasks: create_cluster.yml

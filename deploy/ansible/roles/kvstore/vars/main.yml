@@ -11,6 +11,11 @@ kvstore_inventory: >-
   {{ (groups.kvstore_members + groups.kvstore_gateways | default([]) + groups.kvstore_backups | default([])) | unique }}
 kvstore_is_limited: "{{ kvstore_inventory | difference(ansible_play_hosts_all) | length > 0 }}"
 
+# The oldest release that can run beside this one.
+kvstore_previous_version: 0.13.0
+kvstore_version: "{{ kvstore_release.split('-')[0] }}"
+kvstore_is_beyond_previous: "{{ kvstore_version is version(kvstore_previous_version, '>') }}"
+
 kvstore_cluster_settings: [kvstore_directory, kvstore_encrypt, kvstore_backup_public_key, kvstore_rollback_to, kvstore_archive]
 kvstore_host_settings: [kvstore_address, kvstore_gateway_options]
 
@@ -43,6 +48,7 @@ kvstore_own_list: "{{ kvstore_services | selectattr('host', '==', inventory_host
 kvstore_own: "{{ dict(kvstore_own_list | map(attribute='kind') | zip(kvstore_own_list)) }}"
 kvstore_members: "{{ kvstore_services | selectattr('kind', '==', 'member') | list }}"
 kvstore_selected: "{{ kvstore_services | selectattr('host', 'in', ansible_play_hosts_all) | list }}"
+kvstore_unsupported: "{{ kvstore_selected | selectattr('is_unsupported') | map(attribute='host') | list }}"
 kvstore_report: "{{ kvstore_status.stdout | from_json }}"
 
 kvstore_way_back: >-
