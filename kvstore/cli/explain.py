@@ -97,8 +97,8 @@ def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.Con
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
-            "this server does not support explain: it is etcd or a kvstore before 0.8.0",
-            hint="upgrade it, or select an upgraded member with --endpoints",
+            "this server does not support explain: it is etcd",
+            hint="select a kvstore member with --endpoints",
         ) from error
 
 

@@ -17,7 +17,7 @@ class RevocationList(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         number: The CRL number, which is higher for a newer list.
         serials: The lowest serial numbers in hexadecimal, if ``kvstore init`` created the CA.
-        digest: A hash of all those serial numbers; empty before version 0.8.0.
+        digest: A hash of all those serial numbers.
         dropped: How many revocations the member's earlier lists had that this one lacks.
     """
 
@@ -43,7 +43,7 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
         flag: The flag that names the file.
         seconds_left: Time until expiry; negative if it has expired.
         authorities: The name of its issuer or, for a CA file, of the CAs in it.
-        revocation_lists: For a CA file, the lists that its port checks; None before version 0.7.0.
+        revocation_lists: For a CA file, the lists that its port checks.
     """
 
     port: str = ""
@@ -136,8 +136,8 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         reachable: Whether it responds to the reporting member.
         unreachable_seconds: How long it has been unreachable.
         response_seconds: How long its health report took to arrive.
-        version: Its kvstore version. Empty if it is reachable but too old to report one.
-        build: Its release, processor, Python and TLS library; empty before version 0.11.0.
+        version: Its kvstore version. Empty if it has sent no report.
+        build: Its release, processor, Python and TLS library.
         state_format: The state format that it has applied.
         newest_format: The newest state format that it supports.
         leader: The ID of the leader that it currently knows, or empty.
@@ -159,7 +159,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         backup_age_seconds: Time since a client last downloaded a complete backup from any member;
             None if it knows of none. It cannot tell whether the client saved that backup.
         backups_known_seconds: How long the members have kept track of backups, across rolling
-            restarts. None before version 0.13.0, which knew only its own since it started.
+            restarts.
         tokens: The first few tokens in use that expire, soonest first.
         plaintext_urls: The client and peer URLs beyond loopback on which it listens without TLS.
         open_client_urls: Its client URLs beyond loopback that require no credentials.
@@ -185,14 +185,12 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         compaction_age_seconds: Time since the last compaction; None if it knows of none.
         started_unix_seconds: When its process started; distinguishes processes with one member ID.
         is_restored: Whether a restore or a recovery created its data directory.
-        settings: Empty for version 0.1.0.
+        settings: The settings that the checks compare.
         memory_capacity_bytes: The largest store that fits its memory limit; None without a limit.
-        history_policy_bytes: The usage of the prefixes whose policies keep history; None before
-            version 0.3.0.
+        history_policy_bytes: The usage of the prefixes whose policies keep history.
         compacted_revision: The revision of its last compaction.
-        prefix_quotas: The first few prefixes that reject writes or are near their quota; None
-            before version 0.12.0.
-        connections_max: How many client connections it accepts; None before version 0.12.0.
+        prefix_quotas: The first few prefixes that reject writes or are near their quota.
+        connections_max: How many client connections it accepts.
     """
 
     id: str = ""

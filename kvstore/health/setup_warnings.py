@@ -108,6 +108,5 @@ def _different_settings(members: list[MemberHealth]) -> Iterator[Problem]:
 
 
 def _settings(member: MemberHealth) -> dict[str, str]:
-    # Version 0.1.0 reports no settings, but does report the quota.
     quota = {QUOTA_FLAG: str(member.db_quota_bytes or "unlimited")}
     return quota | {each.flag: each.value for each in member.settings}

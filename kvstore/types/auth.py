@@ -69,7 +69,7 @@ class AuthStatusResponse(Record):
     enabled: bool = False
     authRevision: Uint64 = 0
     caller: Annotated[AuthCaller | None, numbered(100)] = None
-    """An extension: set on request, if authentication is enabled. Older members omit it."""
+    """An extension: set on request, if authentication is enabled."""
 
 
 class AuthenticateRequest(Record):

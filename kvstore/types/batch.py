@@ -6,7 +6,7 @@ from kvstore.types.base import Record
 from kvstore.types.kv import TxnRequest
 
 FORMAT_WITH_HINTS: Final = 7
-"""The state format of 0.5.0, which hints need."""
+"""The state format that hints need."""
 
 DOCUMENT_LEAVES_MAX: Final = 5_000
 BATCH_CHANGES_MAX: Final = 2 * DOCUMENT_LEAVES_MAX

@@ -1,8 +1,7 @@
 """An instance's health check: its options, their stored form, and its thresholds.
 
-The options are stored in ``metadata``, which every version of the gateway and the server accepts.
-A 0.1.0 gateway would ignore them, run a different check and eject a healthy instance. So a check
-that depends on them is stored there too, and that gateway uses the instance unchecked.
+The options are stored in ``metadata``. A check that depends on them is stored there too, so that a
+reader which ignores the options does not run a different check.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from kvstore.util.durations import nanoseconds
 TCP: Final = "tcp"
 """The ``health`` and ``protocol`` of an instance that does not speak HTTP."""
 HEALTH_CHECK: Final = "health_check"
-"""The metadata key that stores a ``health`` that 0.1.0 gateways must not see."""
+"""The metadata key that stores a ``health`` that depends on the options."""
 OPTIONS: Final = ("health_host", "health_port", "health_interval", "health_timeout")
 
 INTERVAL_SECONDS: Final = 5.0

@@ -20,8 +20,7 @@ TURN_SECONDS: Final = 120
 TURN_SECONDS_MAX: Final = 3600
 MAX_DOWN: Final = "25%"
 FILES_FORMAT: Final = "files"
-"""The format of an instance that reads each key as a file, which a later layer replaces whole.
-Members before version 0.11.0 store it, but check writes as if the instance had named none."""
+"""The format of an instance that reads each key as a file, which a later layer replaces whole."""
 
 RELOAD_RESTART: Final = "restart"
 RELOAD_LIVE: Final = "live"
@@ -154,7 +153,7 @@ class ConfigViewResponse(Record):
         rollout: The comma-separated IDs of the rollouts whose candidates are included.
         unchanged: Whether the digest is the request's, so layers and violations are omitted.
         violations: Violations of the policy rules that span keys.
-        policy_stamp: Changes with any policy. It is 0 before version 0.10.0.
+        policy_stamp: Changes with any policy.
     """
 
     header: ResponseHeader | None = None
@@ -215,10 +214,10 @@ class ConfigReportRequest(Record):
         unready: Why the program is no longer ready, although it applied the view, or why it is
             not ready yet with the candidates that it is loading.
         kept_files: The deleted keys whose files the program still has, without their prefixes and
-            the latest first. Members store ``KEPT_FILES_MAX``, or none before version 0.11.0.
-        file_access: Its program's access to its files. Members before version 0.12.0 ignore it.
+            the latest first. Members store ``KEPT_FILES_MAX``.
+        file_access: Its program's access to its files.
         worker_access: The same for each user of the workers of a main process that stays root.
-            Members store ``WORKER_USERS_MAX``, or none before version 0.13.0.
+            Members store ``WORKER_USERS_MAX``.
     """
 
     reporter: Reporter | None = None
@@ -249,9 +248,9 @@ class ConfigReportResponse(Record):
     Attributes:
         turn: As in ``InstanceReport``. An instance may restart unless this is ``waiting``.
         outage_round: The group, from 1, in which it restarts if the cluster becomes unavailable.
-        member_stamp: Changes with the member list. It is 0 before version 0.10.0.
-        renewal: The result of the request's renewal. It is absent before version 0.10.0, and
-            unless the caller may read and write the key.
+        member_stamp: Changes with the member list.
+        renewal: The result of the request's renewal. It is absent unless the caller may read and
+            write the key.
     """
 
     header: ResponseHeader | None = None
@@ -267,18 +266,18 @@ class InstanceHealth(StoredRecord):
     Attributes:
         state: ``starting``, ``passing``, ``ejected`` after failed requests, ``failing`` its health
             check, or empty if nobody reports the result of that check.
-        is_counted: Whether a gateway is recent enough to count its failed requests.
+        is_counted: Whether a gateway counts its failed requests.
         requests_per_hour: Its share of the service's recent traffic.
         requests: With ``failures``, set only while an instance of its service is clearly failing.
         earlier_requests: With ``earlier_failures``, its counts from before that.
         traffic: Its running totals while its service has canaries, summed over all gateway
-            processes. It is unset if any of them is too old to publish those.
+            processes. It is unset if any of them does not publish those.
         earlier_traffic: Its traffic shortly before the rollout.
         source: Identifies the gateway processes. Totals from different sources are not comparable.
         is_sticky: Whether its service has canaries, and clients that stay with one instance.
         last_traffic: Its requests and failures in the last 10, 20, 40 and 80 seconds before the
-            rollout. Empty if a gateway or the member is older than version 0.7.0.
-        is_drained: Whether it is draining or has no weight. Members before 0.10.0 do not set it.
+            rollout.
+        is_drained: Whether it is draining or has no weight.
         is_standby: Whether the gateway's routes give its version no share. It is set only for an
             affected instance, if the caller may read the routes, and never stored.
     """
@@ -378,7 +377,7 @@ class InstanceReport(StoredRecord):
 
     @property
     def reads_files(self) -> bool:
-        """Whether it reads each key as a file. Instances before version 0.11.0 do not say."""
+        """Whether it reads each key as a file."""
         return self.format == FILES_FORMAT
 
     @property

@@ -325,8 +325,7 @@ def _value_of(name: str, option: click.Option, args: list[str]) -> str:
     if option.is_flag:
         return "true"
     if option.type is click.BOOL:
-        # For backward compatibility. etcdctl reads the `false` in `--insecure-transport false` as a
-        # key.
+        # Unlike etcdctl, which reads the `false` in `--insecure-transport false` as a key.
         return args.pop(0) if args[:1] in (["true"], ["false"]) else "true"
     # In `policy delete a/ --prefix --dry-run`, the last word is not a prefix.
     if not args or (isinstance(option, _ArgumentOption) and args[0].startswith("--")):

@@ -326,8 +326,6 @@ def abort(client: Client, prefix: bytes, now: bool, reason: str) -> None:
     if ended.state is t.RolloutState.COMMITTED:
         raise click.ClickException(f"too late: {outcome_of(ended)}; 'kvstore revert' undoes it")
     print(outcome_of(ended))
-    if now and not ended.immediate:
-        print_status("warning: --now had no effect: the member is too old")
 
 
 def _forecast(record: t.Rollout, listing: t.RolloutStatusResponse, from_member: list[str]) -> None:

@@ -1,7 +1,7 @@
 """Slow start: a new instance's weight rises over the period in its metadata ``slow_start``.
 
-The period is metadata, and no field of a route, because it describes the program, applies to calls
-by name too, and is ignored by gateways before 0.6.0, which reject unknown route fields.
+The period is metadata, and no field of a route, because it describes the program, and applies to
+calls by name too.
 
 The weight that slow start withholds is carried by the other instances. That is harmless when
 instances are added, but a rolling restart also takes those others away, until the last old one gets

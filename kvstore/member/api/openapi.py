@@ -70,7 +70,7 @@ _ERROR: Final = response_object(
         "details": _DETAILS,
     },
     optional=["details"],
-    description="`error` and `message` are the same; old clients read one, new ones the other.",
+    description="`error` and `message` are the same; etcd's versions differ in which they send.",
 )
 _STREAM_ERROR_FIELDS: Final[Json] = {
     "grpc_code": {"type": "integer", "minimum": 1, "maximum": 16},

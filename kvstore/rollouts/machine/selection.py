@@ -102,7 +102,7 @@ def _groups(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[_Group]
     """Divide the instances that read the changed keys into groups."""
     affected = [instance for instance in status.instances if instance.affected]
     group_ids = _group_ids(rollout, affected)
-    # Prefer a canary's current group, because version 0.5.0 recorded different IDs.
+    # Prefer a canary's current group, because rollouts that 0.5.0 stored have other IDs.
     canary_counts = Counter(group_ids.get(canary.id, canary.group) for canary in rollout.canaries)
     canary_ids = {canary.id for canary in rollout.canaries}
     uncovered_keys = _uncovered_keys(rollout, affected)

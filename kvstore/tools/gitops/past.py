@@ -46,8 +46,8 @@ def requiring_prefix_history() -> Iterator[None]:
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
-            "this server has no history for a prefix: it is etcd or a kvstore before 0.3.0",
-            hint="upgrade it, or use 'kvstore export --rev' and 'kvstore apply --prune'",
+            "this server has no history for a prefix: it is etcd",
+            hint="use 'kvstore export --rev' and 'kvstore apply --prune'",
         ) from error
 
 

@@ -353,7 +353,7 @@ def test_error_is_followed_by_a_hint(fake, run):
     )
     assert run("put", "k", "v")[2] == "error: etcdserver: key not found\n"
     fake.responses["children"] = KvError(Code.NOT_FOUND, "Not Found")
-    assert "etcd and older versions of kvstore do not support this request" in run("tree")[2]
+    assert "the server does not support this request; it may be etcd" in run("tree")[2]
 
 
 def test_hints_name_commands_and_options_that_exist(run):

@@ -39,7 +39,7 @@ def test_comparison_exits_as_diff_does(run, db):
     assert run("explain", "a/", "--against", "b/")[0] == run("explain")[0] == 2
 
 
-def test_older_member_is_not_reported_as_a_missing_prefix(run, fake):
+def test_etcd_is_not_reported_as_a_missing_prefix(run, fake):
     fake.responses["config_explain"] = KvError(Code.NOT_FOUND, "Not Found")
     assert "does not support explain" in run("explain", "a/")[2]
     assert run("explain", "a/", "--against", "b/")[0] == 2

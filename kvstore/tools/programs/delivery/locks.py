@@ -21,8 +21,8 @@ POLL_SECONDS: Final = 0.02
 class InstallationLock:
     """Keeps two processes from installing files in one folder at the same time.
 
-    It locks the folder itself, as version 0.11.0 does. So can the user, as with
-    ``flock DIR kvstore run``, and then waiting is useless.
+    It locks the folder itself. So can the user, as with ``flock DIR kvstore run``, and then waiting
+    is useless.
 
     Args:
         is_shared: Returns whether another ``run`` may be using the folder.

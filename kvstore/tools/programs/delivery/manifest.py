@@ -82,7 +82,7 @@ class Removed(msgspec.Struct, frozen=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The records of a folder, by relative path. Version 0.10.0 drops the fields that it lacks.
+    """The records of a folder, by relative path. Those of 0.10.0 lack some fields.
 
     Attributes:
         folders: The subfolders that ``run`` has created.

@@ -12,7 +12,7 @@ from kvstore.testing import MemoryServer
 from tests.e2e.cluster import free_ports
 
 
-def test_tcp_health_check_is_stored_in_a_form_that_older_gateways_accept() -> None:
+def test_tcp_health_check_is_stored_in_the_metadata() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with MemoryServer() as server, server.connect() as db, db.register("db", address, health="tcp"):
         assert db.instances("db") == [Instance(name=address, address=address, health="tcp")]

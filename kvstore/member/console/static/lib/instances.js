@@ -40,7 +40,7 @@ export function instanceOf(record) {
   };
 }
 
-/** Return a health check that is stored in the metadata, where older gateways ignore it. */
+/** Return a health check that is stored in the metadata. */
 function storedHealth(metadata) {
   const hasOptions = ["host", "port", "interval", "timeout"].some((option) => `health_${option}` in metadata);
   return hasOptions || metadata.health_check === "tcp" ? metadata.health_check : "";
