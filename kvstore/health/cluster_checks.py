@@ -401,7 +401,6 @@ def unknown_backups(cluster: ClusterHealth) -> str:
 
 
 def _elections(cluster: ClusterHealth) -> Iterator[Problem]:
-    # Before 0.8.0, a replica also counted each time that it reconnected to the same leader.
     changes = max([each.leader_changes for each in cluster.members if each.votes], default=0)
     if changes > LEADER_CHANGES_MAX:
         yield warning(

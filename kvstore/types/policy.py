@@ -98,8 +98,8 @@ class PolicyAction(enum.IntEnum):
 class PolicyChangeRequest(Record):
     """Set, update or delete the policy of a prefix.
 
-    This extends ``PolicySetRequest`` and ``PolicyDeleteRequest``. Those are also log entries, and
-    a 0.2.0 member would ignore a new field in them, whereas it rejects an unknown call.
+    This extends ``PolicySetRequest`` and ``PolicyDeleteRequest``. Those are also log entries,
+    whose fields can change only with a state format.
 
     Attributes:
         policy: The prefix, and the new rules.

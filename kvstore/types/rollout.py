@@ -215,7 +215,7 @@ class Rollout(StoredRecord):
 
     @property
     def has_traffic_options(self) -> bool:
-        """Whether it has options that version 0.4.0 would drop."""
+        """Whether it has options about judging its traffic."""
         return bool(self.ignore) or self.require_traffic
 
     @property
@@ -230,7 +230,7 @@ class Rollout(StoredRecord):
 
     @property
     def state_name(self) -> str:
-        """The state as users see it. ``RolloutState`` cannot grow: 0.2.0 clients parse it."""
+        """The state as users see it. ``RolloutState`` is stored, and has no value for approvals."""
         return "awaiting_approval" if self.awaits_approval else self.state.name.lower()
 
     def described(self) -> dict[str, object]:

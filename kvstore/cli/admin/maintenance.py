@@ -87,7 +87,7 @@ def repair_times(client: Client, *, dry_run: bool) -> None:
     They get the members' current time, which cannot be undone. Check the members' clocks first: if
     they are behind, retained history expires early.
     """
-    with requiring_upgraded_member():
+    with requiring_kvstore():
         response = client.repair_times(dry_run=True)
     behind = datetime.now(UTC).timestamp() - response.time / 1000
     if response.ahead_ms and behind > BEHIND_SECONDS_MAX:
@@ -109,15 +109,15 @@ def repair_times(client: Client, *, dry_run: bool) -> None:
 
 
 @contextmanager
-def requiring_upgraded_member() -> Iterator[None]:
-    """Explain the failure of a call that members before 0.3.0 lack."""
+def requiring_kvstore() -> Iterator[None]:
+    """Explain the failure of a call that etcd lacks."""
     try:
         yield
     except KvError as error:
         if not is_unknown_call(error):
             raise
         raise click.ClickException(
-            "the member that responded runs an earlier version; upgrade all members first"
+            "the server does not support this command, which needs kvstore; check --endpoints"
         ) from error
 
 

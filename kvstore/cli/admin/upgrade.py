@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import click
 import msgspec
 
-from kvstore.cli.admin.maintenance import requiring_upgraded_member
+from kvstore.cli.admin.maintenance import requiring_kvstore
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
@@ -125,7 +125,7 @@ def finalize(client: Client, *, yes: bool, dry_run: bool) -> None:
     Until then, the previous version can be started again, and changes that need the new format are
     off. Every member and read replica must be running the new version.
     """
-    with requiring_upgraded_member():
+    with requiring_kvstore():
         response = client.upgrade()
     if response.obstacles:
         raise ErrorKind.UPGRADE_REQUIRED.detailed(", ".join(response.obstacles))

@@ -56,9 +56,8 @@ def _pages(client: Client, request: t.RecentChangesRequest) -> Iterator[t.Recent
                 raise
             raise KvError(
                 Code.UNIMPLEMENTED,
-                "this server does not support --since: it is etcd or a kvstore before 0.8.0",
-                hint="upgrade it, select an upgraded member with --endpoints, "
-                "or use 'kvstore history --prefix PREFIX --limit N'",
+                "this server does not support --since: it is etcd",
+                hint="select a kvstore member with --endpoints",
             ) from error
         yield page
         if not page.next_revision:

@@ -10,7 +10,7 @@
     # hint number:a0 "db/port"
 
 Scalars are read as strings, exactly as written: ``on``, ``1.10``, ``0755`` and dates are not
-converted. Hints are comments, because versions before 0.5.0 reject unknown fields.
+converted. Hints are comments.
 """
 
 from __future__ import annotations

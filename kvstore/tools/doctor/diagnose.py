@@ -178,9 +178,6 @@ def _unreported(members: Sequence[MemberHealth]) -> Iterator[str]:
         "free disk space on {} (it could not be read)": [
             each for each in reporting if each.disk_free_bytes is None
         ],
-        "prefix quotas and the connection limit on {} (this needs version 0.12.0)": [
-            each for each in reporting if each.prefix_quotas is None
-        ],
     }
     for area, affected in gaps.items():
         if affected:
@@ -210,7 +207,7 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
         except KvError as error:
             if not is_unknown_call(error):
                 raise
-            skipped.append("the health of services (the member is too old)")
+            skipped.append("the health of services (the server is etcd)")
         else:
             findings += check_service_health(health)
             if health.more:

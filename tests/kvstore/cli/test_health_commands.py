@@ -322,7 +322,6 @@ def test_downloaded_backup_is_not_claimed_to_be_saved(reports, run):
         ({"reachable": False, "version": ""}, "disks, clocks, versions, certificates and settings"),
         ({"clock_seconds": None}, "clocks"),
         ({"disk_free_bytes": None}, "free disk space"),
-        ({"prefix_quotas": None}, "prefix quotas and the connection limit"),
     ],
 )
 def test_check_without_evidence_is_listed_as_skipped(reports, run, missing, area):
