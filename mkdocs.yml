@@ -90,7 +90,6 @@ nav:
       - Upgrading:
           - docs/operations/upgrades.md
           - docs/reference/versions.md
-          - Upgrade notes: docs/reference/older-versions.md
           - Changelog: CHANGELOG.md
       - Migration:
           - docs/guides/migrating.md
