@@ -1,59 +1,95 @@
-"""Build an archive of data files by running an earlier version of kvstore.
+"""Build an archive of everything that a release stores, by running that release.
 
 From the repository root::
 
-    git worktree add --detach ../former COMMIT
-    python -m tests.e2e.upgrades.former_formats.make ../former NAME
-    git worktree remove ../former
+    unshare --map-root-user --net --uts sh -c 'hostname example && ip link set lo up &&
+        python -m tests.e2e.upgrades.former_formats.make COMMIT STATE_FORMAT NAME'
 
-``NAME.tar.xz`` contains a data directory, a backup of it, a directory restored from that backup,
-and everything a client read from both. ``first`` comes from ccf8c53, ``second`` from de7dd6f,
-``third`` from b1a53b3, ``fourth`` from 8d448ae9, ``fifth`` from 55abdc3f, ``sixth`` from
-9e9facf2, ``seventh`` from a65fbefd, ``eighth`` from 85b42300, ``ninth`` from 3d5b0532,
-``tenth`` from aaf8a96c, ``eleventh`` from 461ea0cd, ``twelfth`` from 9f9a255b,
-``thirteenth`` from 33da7cf8, and ``fourteenth`` from eea3f83f. Each release gets an archive and a
-row in ``test_former_formats.py``. The log is zero-padded, so it needs compression.
+The namespaces keep the machine's name out of ``NAME.tar.xz``. It contains ``record.json``, and
+those of the following that the release can write:
+
+=========================== ========================================================================
+``node1``                   The leader. Its last entry is not committed.
+``node2``                   A follower with every committed entry.
+``node3``                   A follower that was killed halfway. All three have different snapshots.
+``backup``, ``restored``    A backup, and a directory that was restored from it and never started.
+``exports``                 ``plain/`` as a YAML file, a folder and an exact folder, and ``shop/``.
+``gateway``, ``agent``      Their data directories.
+``run``                     A cache, delivered files and their records.
+=========================== ========================================================================
+
+The archives in ``one_member`` cover the other releases. They hold keys, a lease and users: in the
+directory of one cleanly stopped member, a backup, and a restored directory.
 """
 
 from __future__ import annotations
 
+import contextlib
+import json
+import os
+import re
+import socket
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
 import msgspec
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from kvstore import types as t
-from kvstore.cli.serve.cluster_nodes import LocalNode
+from kvstore.cli.serve.cluster_nodes import plan
 from kvstore.client import Client
-from tests.e2e.cluster import free_ports
+from kvstore.errors import KvError
+from kvstore.member.node.backup.file import read_backup
+from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE
-from tests.e2e.processes import Member, environment
+from tests.e2e.processes import READY_SECONDS, Member, Program, environment, start_all, wait_for
+from tests.e2e.upgrades.former_formats import contents
+from tests.e2e.upgrades.former_formats.contents import ARCHIVES, PEER_PORTS, Record, request
+from tests.e2e.versions import source_of
+from wal.disk import OsDisk
 
-LEASE_SECONDS = 1_000_000_000
-SEGMENT = "--wal-segment-bytes=65536"
+LEASE_SECONDS: Final = 3_000_000_000
+CENTURY: Final = "36500d"
+SNAPSHOT_COUNTS: Final = (100_000, 17, 11)
+SCHEMA: Final = {"properties": {"port": {"type": "integer", "maximum": 65535}}}
+READS: Final = {
+    2: [
+        "/v3/auth/user/list {}",
+        '/v3/auth/user/get {"name": "reader"}',
+        '/v3/auth/role/get {"role": "r"}',
+        "/v3/lease/leases {}",
+    ],
+    3: ["/v1/kv/counter?history", "/v1/services/web"],
+    4: [
+        *("/v1/policies", "/v1/tokens", "/v1/issuers", "/v1/rollouts/flags/"),
+        *("/v1/kv/kept/a?history", "/v1/kv/kept/gone?history", "/v1/kv/flags/color?history"),
+    ],
+    5: ["/v1/history/kept/", "/v1/rollouts/gated/", "/v1/config?prefix=shop/&format=json"],
+}
+"""The reads to record, by the first state format whose releases serve them."""
 
 
-def write(db: Client) -> None:
-    """Write the history, lease and users that ``test_former_formats.py`` expects."""
+def write_keys(db: Client) -> None:
     db.put(b"text", "Grüße".encode())
     db.put(b"bytes", b"a\0b")
     db.put(b"deleted", b"")
     db.delete(b"deleted")
-    lease = db.lease_grant(LEASE_SECONDS).ID
-    db.put(b"leased", b"yes", lease=lease)
+    db.put(b"leased", b"yes", lease=db.lease_grant(LEASE_SECONDS).ID)
     for start in range(0, 160, 40):
         keys = [b"many/%03d" % number for number in range(start, start + 40)]
-        puts = [t.RequestOp(request_put=t.PutRequest(key, b"v" * 10)) for key in keys]
-        db.txn([], puts)
+        db.txn([], [t.RequestOp(request_put=t.PutRequest(key, b"v" * 10)) for key in keys])
     db.put(b"counter", b"1")
-    second = db.put(b"counter", b"2").header
-    assert second is not None
-    db.compact(second.revision)
-    db.put(b"counter", b"3")
+
+
+def write_users(db: Client) -> None:
     db.role_add("r")
     db.role_grant_permission("r", t.PermissionType.READ, b"text")
+    db.role_grant_permission("r", t.PermissionType.READ, b"shop/", b"shop0")
     db.user_add("reader", "secret")
     db.user_grant_role("reader", "r")
     db.user_add("root", "secret")
@@ -62,53 +98,231 @@ def write(db: Client) -> None:
     db.auth_enable()
 
 
-def history(db: Client) -> dict[str, list[t.KeyValue]]:
-    """Return all keys at each readable revision. Hashes would not work: ``first`` has others."""
-    now = db.hash_kv()
-    revisions = range(now.compact_revision, now.hash_revision + 1)
-    return {str(each): db.get(b"\0", b"\0", revision=each).kvs for each in revisions}
+class Maker:
+    """Runs one release in the current directory, so that its files hold no absolute paths."""
 
+    def __init__(self, source: Path, state_format: int) -> None:
+        self.record = Record(state_format)
+        self._release = ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={source}"]
+        nodes = plan(Path(), free_ports(3), PEER_PORTS)
+        flags = ["--wal-segment-bytes=65536", "--bcrypt-cost=4"]
+        self.members = [
+            Member(node, nodes, [*flags, f"--snapshot-count={count}"], self._release)
+            for node, count in zip(nodes, SNAPSHOT_COUNTS, strict=True)
+        ]
+        self._url = self.members[0].client_url
+        login = [f"KVSTORE_ENDPOINTS={self._url}", "KVSTORE_USER=root:secret"]
+        self._command = [*self._release, *login, *KVSTORE]
 
-def make(former: Path, archive: Path) -> None:
-    """Run the earlier version and archive its files."""
-    version = ["env", f"--chdir={former}", f"PYTHONPATH={former}", "PYTHONDONTWRITEBYTECODE=1"]
+    def make(self, db: Client) -> None:
+        """Write everything through ``db``, which logs in as root, and kill the members."""
+        state_format = self.record.state_format
+        self._start_cluster()
+        if state_format >= 4:
+            self._write_policies()
+            self._write_credentials()
+        self.members[2].kill()
+        if state_format >= 4:
+            self._write_documents()
+            self._write_rollouts()
+        second = db.put(b"counter", b"2").header
+        assert second is not None
+        db.compact(second.revision)
+        db.put(b"counter", b"3")
+        if state_format >= 3:
+            self._write_exports(db)
+            self._run_gateway(db)
+        if state_format >= 5:
+            self._run_agent()
+            self._run_programs(db)
+        # No lease may expire after the archive is opened.
+        for lease in db.lease_list().leases:
+            if db.lease_time_to_live(lease.ID).grantedTTL < LEASE_SECONDS:
+                db.lease_revoke(lease.ID)
+        self._save_backup_and_record(db)
+        self.members[1].kill()
+        with contextlib.suppress(KvError):
+            db.put(b"unacknowledged", b"yes")
+        self.members[0].kill()
 
-    def run(*arguments: str) -> None:
-        subprocess.run([*version, *KVSTORE, *arguments], env=environment(), check=True)
-
-    with tempfile.TemporaryDirectory() as name:
-        directory = Path(name)
-        client, peer = free_ports(2)
-        node = LocalNode(
-            name="default",
-            client_port=client,
-            peer_port=peer,
-            data_dir=directory / "member",
-            log_path=directory / "log",
+    def _run(self, line: str, *more: str, code: int = 0) -> str:
+        command = [*self._command, *line.split(), *more]
+        done = subprocess.run(
+            command, env=environment(), stdin=subprocess.DEVNULL, capture_output=True, check=False
         )
-        member = Member(node, [node], ["--snapshot-count=10", SEGMENT], version)
-        backup = str(directory / "backup")
+        assert done.returncode == code, (line, done.stdout, done.stderr)
+        return done.stdout.decode()
+
+    def _has_option(self, command: str, option: str) -> bool:
+        return f"  {option} " in self._run(command, "--help")
+
+    @contextlib.contextmanager
+    def _running(self, line: str, *more: str) -> Iterator[Program]:
+        program = Program(line, [*self._command, *line.split(), *more], Path("log"), is_cold=True)
+        program.start()
         try:
-            member.start()
-            member.wait_ready()
-            with member.client() as db:
-                write(db)
-            run("snapshot", "save", backup, f"--endpoints={node.client_url}", "--user=root:secret")
-            with Client(node.client_url, user="root", password="secret") as db:
-                histories = {"restored": history(db)}
-                # This write exists only in the log.
-                db.put(b"late", b"yes")
-                histories["member"] = history(db)
-            (directory / "histories").write_bytes(msgspec.json.encode(histories))
-            assert member.stop() == 0, member.log()
+            yield program
         finally:
-            member.discard()
-        run("snapshot", "restore", backup, f"--data-dir={directory / 'restored'}")
-        # Omit machine-specific metadata and the lock file, which is recreated at startup.
-        nothing = ["--owner=root:0", "--group=root:0", "--mtime=@0", "--exclude=lock"]
-        packed = ["tar", "--create", "--xz", f"--file={archive}", f"--directory={directory}"]
-        subprocess.run([*packed, *nothing, "member", "restored", "backup", "histories"], check=True)
+            program.stop()
+
+    def _start_cluster(self) -> None:
+        first = self.members[0]
+        start_all(self.members)
+        for member in self.members[1:]:
+            if member.status().leader == member.member_id():
+                with member.client() as db:
+                    db.move_leader(first.member_id())
+        wait_for("the leader", lambda: first.status().leader == first.member_id(), READY_SECONDS)
+        with first.client() as db:
+            write_keys(db)
+            write_users(db)
+
+        def has_format() -> bool:
+            self._run("snapshot save probe")
+            saved = read_backup(OsDisk(lambda *_: None), "probe").machine.agreed_format
+            Path("probe").unlink()
+            return saved == self.record.state_format
+
+        wait_for("the state format", has_format, READY_SECONDS)
+
+    def _write_policies(self) -> None:
+        Path("schema.json").write_text(json.dumps(SCHEMA))
+        self._run("policy set shop/ --schema schema.json --quota 1MB")
+        self._run("policy set secrets/ --secret")
+        self._run("policy set flags/ --keep-history", CENTURY)
+        self._run("policy set kept/ --keep-history 2 --require-message")
+        self._run("put secrets/password hidden")
+        self._run("put kept/gone 1 -m added")
+        self._run("del kept/gone -m deleted")
+        for number in range(5):
+            self._run(f"put kept/a {number} -m", f"change {number}")
+
+    def _write_credentials(self) -> None:
+        record = self.record
+        record.tokens.append(self._run("token create app --role r --expires", CENTURY).strip())
+        record.revoked_token = self._run("token create old --role r").strip()
+        self._run("token revoke old")
+        if record.state_format >= 5:
+            record.tokens.append(self._run("token rotate app --overlap 36000d").strip())
+        key = ec.generate_private_key(ec.SECP256R1()).public_key()
+        pem = serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
+        Path("key.pem").write_bytes(key.public_bytes(*pem))
+        self._run("issuer set ci --issuer https://id.test --audience kvstore --keys-file key.pem")
+        self._run("issuer map ci --subject job-* --claim branch=main --role r")
+
+    def _write_documents(self) -> None:
+        Path("shop.json").write_text(json.dumps(contents.SHOP))
+        self._run("apply shop.json --prefix shop/ --yes")
+
+    def _write_rollouts(self) -> None:
+        """Leave a completed rollout, a rolled-back one, and one that awaits approval."""
+        self._run("put flags/color red")
+        self._run("put gated/size 1")
+        change = Path("change.json")
+        start = f"rollout start {change} --bake 1s --steps 1,100%"
+        instance = "run --prefix flags/ --prefix gated/ --instance one --min-uptime 1s"
+
+        def has_reported() -> bool:
+            return bool(contents.read(self._url, "/v1/rollouts/flags/")["instances"])
+
+        with self._running(instance, "--", "sleep", "600"):
+            wait_for("the instance's report", has_reported, READY_SECONDS, interval=0.2)
+            change.write_text('{"color": "green"}')
+            self._run(f"{start} --prefix flags/ -m completed")
+            change.write_text('{"color": "blue"}')
+            self._run(f"{start} --prefix flags/ -m failed --check false", code=1)
+            if self.record.state_format >= 5:
+                bake = "--min-bake 1s" if self.record.state_format >= 6 else ""
+                self._run(f"policy set gated/ --require-rollout --require-approval {bake}")
+                change.write_text('{"size": "2"}')
+                self._run(f"{start} --prefix gated/ -m pending --detach")
+
+    def _write_exports(self, db: Client) -> None:
+        for name, value in contents.PLAIN.items():
+            db.put(f"plain/{name}".encode(), value.encode())
+        Path("exports").mkdir()
+        self._run("export plain/ exports/plain.yaml")
+        self._run("export plain/ exports/plain")
+        self._run("export plain/ exports/exact --exact")
+        if self.record.state_format >= 4:
+            self._run("export shop/ exports/shop.yaml")
+            self._run("export shop/ exports/shop")
+
+    def _run_gateway(self, db: Client) -> None:
+        db.put(b"services/web/1", f"{HOST}:{contents.BACKEND_PORT}".encode())
+        for name, route in contents.ROUTES.items():
+            db.put(f"gateway/routes/{name}".encode(), route.encode())
+        api_key = self.record.api_key = self._run("gateway consumer add ci --group staff").strip()
+        address = f"{HOST}:{free_ports(1)[0]}"
+        line = f"gateway run --listen={address} --workers=1 --shutdown-delay=0s --data-dir=gateway"
+
+        def is_serving() -> bool:
+            responses = contents.gateway_responses(f"http://{address}", api_key)
+            return responses == contents.GATEWAY_RESPONSES and Path("gateway/gateway.copy").exists()
+
+        with contents.backend(), self._running(line):
+            wait_for("the gateway's responses", is_serving, READY_SECONDS, interval=0.2)
+
+    def _run_agent(self) -> None:
+        address = f"{HOST}:{free_ports(1)[0]}"
+        url = f"http://{address}"
+        token = self.record.agent_token = self._run("token create agent --role root").strip()
+        service = json.dumps({"Name": "legacy", "ID": "legacy-1", "Port": 8000, "Tags": ["a"]})
+        line = f"agent --listen={address} --data-dir=agent --advertise={HOST} --node=example"
+        with self._running(line):
+            wait_for("the agent", lambda: request(url, "/v1/agent/self", {})[0], READY_SECONDS)
+            owner = {"X-Consul-Token": token}
+            registered = request(url, "/v1/agent/service/register", owner, "PUT", service)
+            assert registered[0] == 200, registered
+            if self.record.state_format >= 8:
+                reader = {"Authorization": f"Bearer {self.record.tokens[-1]}"}
+                assert request(url, "/v1/config?prefix=shop/&format=json", reader)[0] == 200
+                wait_for("the copy", lambda: [*Path("agent/copies").glob("*-*-*")], READY_SECONDS)
+
+    def _run_programs(self, db: Client) -> None:
+        Path("run").mkdir()
+        program = ["--min-uptime=1s", "--", "sh", "-c", "sleep 3"]
+        self._run("run --prefix shop/ --cache run/shop.cache", *program)
+        if self._has_option("run", "--dir"):
+            db.put(b"files/kept.conf", b"1")
+            db.put(b"files/old/removed.conf", b"1")
+            Path("run/files").mkdir()
+            Path("run/files/own.conf").write_text("the user's")
+            self._run("run --prefix files/ --dir run/files --cache run/files.cache", *program)
+            db.put(b"files/kept.conf", b"2")
+            db.delete(b"files/old/removed.conf")
+
+    def _save_backup_and_record(self, db: Client) -> None:
+        record = self.record
+        self._run("snapshot save backup")
+        self._run("snapshot restore backup --data-dir=restored")
+        record.backup_revision = db.hash_kv().hash_revision
+        for since, queries in READS.items():
+            if since <= record.state_format:
+                record.responses |= {query: contents.read(self._url, query) for query in queries}
+        db.put(b"late", b"yes")
+        now = db.hash_kv()
+        record.revisions = contents.keys_at(db, range(now.compact_revision, now.hash_revision + 1))
+        Path("record.json").write_bytes(msgspec.json.encode(record))
+
+
+def main(commit: str, state_format: str, name: str) -> None:
+    assert socket.gethostname() == "example", "run this in namespaces, as the docstring shows"
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+        maker = Maker(source_of(commit, Path(directory, "source")), int(state_format))
+        try:
+            with Client(maker.members[0].client_url, user="root", password="secret") as db:
+                maker.make(db)
+        finally:
+            for member in maker.members:
+                member.discard()
+        kept = "node[123]|backup|restored|exports|gateway|agent|run|record.json"
+        files = sorted(each for each in os.listdir() if re.fullmatch(kept, each))
+        # The logs are padded with zeros. A lock file is recreated at startup.
+        packed = ["tar", "--create", "--xz", f"--file={ARCHIVES / name}.tar.xz", "--sort=name"]
+        anonymous = ["--owner=root:0", "--group=root:0", "--mtime=@0", "--exclude=lock"]
+        subprocess.run([*packed, *anonymous, *files], check=True)
 
 
 if __name__ == "__main__":
-    make(Path(sys.argv[1]).resolve(), Path(__file__).with_name(f"{sys.argv[2]}.tar.xz"))
+    main(*sys.argv[1:])
