@@ -95,6 +95,8 @@ async def change(host: ClientHost, request: t.ChangeRequest) -> t.ChangeResponse
         is_missing = is_unknown_call(error) and not ErrorKind.LEASE_NOT_FOUND.matches(error)
         if not (is_missing or (is_too_large(error) and request.document is None)):
             raise
+        if request.batch and ErrorKind.RESPONSE_TOO_LARGE.matches(error):
+            raise  # The batch may have been written.
     # Imported lazily for startup time.
     from kvstore.changes import engine
 

@@ -5,7 +5,7 @@ They need no plan, and so no read permission, and never conflict with another wr
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from kvstore import types as t
 from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
@@ -14,14 +14,20 @@ from kvstore.changes.host import Host
 from kvstore.changes.readers import check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
 from kvstore.changes.send import Send, send_batch
+from kvstore.client.neighbors import check_neighbors
 from kvstore.types import NoticeKind, calls
+from kvstore.types.prefixes import check_all_keys
 
 
 async def run_batch(
     host: Host, request: t.ChangeRequest, batch: t.BatchRequest, response: t.ChangeResponse
 ) -> None:
     """Fill in the response as the change proceeds. Raises as ``engine.run`` does."""
-    operations = list(_operations(batch))
+    await _check_deletions(host.send, request, _operations([*batch.success, *batch.failure]))
+    # Only one branch runs, so together they could seem to break a document.
+    probe = t.BatchRequest(batch.compare)
+    holds = not batch.compare or (await send_batch(host.send, probe, idempotent=True)).succeeded
+    operations = list(_operations(batch.success if holds else batch.failure))
     puts = [op.request_put for op in operations if op.request_put]
     deletes = [op.request_delete_range for op in operations if op.request_delete_range]
     writes = KeyChanges(
@@ -31,10 +37,11 @@ async def run_batch(
     )
     response.notices = await notices_for(Reader(host.send), writes, with_readers=False)
     response.notices += await reader_notices(host, writes)
-    rollouts = write_warnings(host.send, writes)
-    response.notices += await checked(
-        NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
-    )
+    if not request.for_rollout:
+        rollouts = write_warnings(host.send, writes)
+        response.notices += await checked(
+            NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
+        )
     if not request.force:
         check_unbroken(response)
     response.transactions = 1
@@ -44,14 +51,24 @@ async def run_batch(
         response.revision = response.result.header.revision
 
 
-def _operations(txn: t.TxnRequest) -> Iterator[t.RequestOp]:
-    """Yield the operations of all branches, any of which may run."""
-    pending = [txn]
+async def _check_deletions(
+    send: Send, request: t.ChangeRequest, operations: Iterable[t.RequestOp]
+) -> None:
+    """Reject the deletion of a prefix that covers more keys than it names."""
+    for delete in filter(None, (each.request_delete_range for each in operations)):
+        if (delete.key, delete.range_end) == (b"\0", t.OPEN_END):
+            check_all_keys(b"", all_keys=request.all_keys, spelling="'all_keys'")
+        if not request.force:
+            await check_neighbors(send, delete, force="--force ('force' in the API)")
+
+
+def _operations(branch: list[t.RequestOp]) -> Iterator[t.RequestOp]:
+    """Yield the operations of a branch, and of both branches of its nested transactions."""
+    pending = [branch]
     while pending:
-        branches = pending.pop()
-        for operation in (*branches.success, *branches.failure):
-            if operation.request_txn is not None:
-                pending.append(operation.request_txn)
+        for operation in pending.pop():
+            if (nested := operation.request_txn) is not None:
+                pending += [nested.success, nested.failure]
             yield operation
 
 

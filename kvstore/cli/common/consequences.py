@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from kvstore.changes.consequences import Action, KeyChanges, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
-from kvstore.cli.common.escaping import escape_text, write_lines
+from kvstore.cli.common.escaping import write_lines
 from kvstore.client.lowlevel import run
-from kvstore.errors import KvError
-from kvstore.types import NoticeKind, PolicyValidateRequest, PutRequest
+from kvstore.types import NoticeKind
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
@@ -22,15 +21,6 @@ def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -
     write_lines(*map(str, run(notices_for(Reader.of(transport), action))), stream=sys.stderr)
     if rollouts and isinstance(action, KeyChanges):
         warn_about_rollouts(transport, action)
-
-
-def warn_about_types(transport: Transport, values: Iterable[tuple[bytes, bytes]]) -> None:
-    """Print which values lack their keys' types, or break a document. It never fails."""
-    if puts := [PutRequest(key, value) for key, value in values]:
-        try:
-            warn_about(transport, PolicyValidateRequest(puts, types_only=True))
-        except KvError as error:
-            print_warnings([f"cannot check the types of the keys: {escape_text(error.message)}"])
 
 
 def warn_about_rollouts(transport: Transport, subject: KeyChanges | bytes) -> None:

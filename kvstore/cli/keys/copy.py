@@ -7,9 +7,11 @@ from typing import Any, Final
 
 import click
 
-from kvstore.changes.consequences import KeyChanges
-from kvstore.changes.permissions import check_writable
-from kvstore.cli.common.consequences import warn_about
+import kvstore.types as t
+from kvstore.cli.common.changing import (
+    force_option,
+    make_change,
+)
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
@@ -17,11 +19,7 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded
-from kvstore.client import Client, Store
-from kvstore.client.lowlevel import run
-from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.validation import check_values
-from kvstore.tools.key_copy import CopyOptions, plan_copy, write_copy
+from kvstore.client import Client
 
 _ROLLOUT_ADVICE: Final = "make the change in an export, and pass that to 'kvstore rollout'"
 
@@ -33,6 +31,7 @@ def _copy_parameters(function: Callable[..., Any]) -> Callable[..., Any]:
         click.option("--prefix", is_flag=True, help="SOURCE and TARGET are folders of keys."),
         click.option("--overwrite", is_flag=True, help="Replace keys that already exist."),
         click.option("--unmask", is_flag=True, help="Let secrets leave their secret policy."),
+        force_option,
         message_option,
         dry_run_option,
     ]
@@ -69,21 +68,13 @@ def _copy(client: Client, options: dict[str, Any], *, move: bool) -> None:
     source, target = encoded(options["source_key"]), encoded(options["target_key"])
     if not (source and target):
         raise click.UsageError("SOURCE and TARGET must not be empty")
-    store = Store(client.transport)
-    flags = {name: options[name] for name in ("prefix", "overwrite", "unmask")}
-    copy = plan_copy(store, source, target, CopyOptions(move=move, **flags))
-    plan = copy.plan
-    plan.check_direct(_ROLLOUT_ADVICE)
-    plan.check_message(options["message"])
-    run(check_writable(client.transport.invoke, [change.key for change in plan.changes]))
-    # As with 'del', a required key that is missing afterward gets only a warning.
-    check_values(store, plan)
-    for notice in plan.notices:
-        print_status(notice)
-    warn_about(client.transport, KeyChanges.of_plan(plan.changes))
-    revision = None if options["dry_run"] else write_copy(store, copy)
+    flags = {name: options[name] for name in ("overwrite", "unmask")}
+    copy = t.CopySource(target, is_folder=options["prefix"], move=move, **flags)
+    request = t.ChangeRequest(source, copy=copy, dry_run=options["dry_run"], force=options["force"])
+    response = make_change(client.transport, request, rollout_advice=_ROLLOUT_ADVICE)
+    revision = None if request.dry_run else response.revision
 
-    pairs = copy.names.items()
+    pairs = [(each.source, each.key) for each in response.changes if each.source]
     if current_options().write_out == "json":
         names = [named("source", old) | named("target", new) for old, new in pairs]
         write_line(encode_printable({"revision": revision, "keys": names}))

@@ -8,9 +8,12 @@ from typing import Final
 
 import click
 
-from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.policies import Policies
-from kvstore.cli.common.consequences import warn_about, warn_about_types
+from kvstore.cli.common.changing import (
+    batch_change,
+    force_option,
+    make_change,
+)
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -25,20 +28,23 @@ from kvstore.cli.keys.edit_session import (
     report_unchanged,
 )
 from kvstore.cli.keys.editor import Draft
-from kvstore.client import Client, Item, Store
+from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError
+from kvstore.types import BatchRequest
 
 _HEX_LINE_BYTES: Final = 16
+_CORRECTABLE: Final = (ErrorKind.POLICY_VIOLATION, ErrorKind.BREAKS_READER)
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("key")
 @click.option("--prefix", is_flag=True, help="Edit all keys under KEY as one YAML file.")
+@force_option
 @message_option
 @reveal_option
 @client_command
-def edit(client: Client, key: str, *, prefix: bool, reveal: bool) -> None:
+def edit(client: Client, key: str, *, prefix: bool, force: bool, reveal: bool) -> None:
     """Edit the value of KEY, or a whole prefix, in an editor.
 
     Uses VISUAL, EDITOR or vi. If KEY changes while you edit, nothing is overwritten: you see both
@@ -52,10 +58,10 @@ def edit(client: Client, key: str, *, prefix: bool, reveal: bool) -> None:
     if prefix:
         from kvstore.cli.keys.edit_prefix import PrefixEditing  # Imported lazily for startup time.
 
-        PrefixEditing(client, encoded(key), reveal=reveal).run()
+        PrefixEditing(client, encoded(key), reveal=reveal, force=force).run()
         return
     store = Store(client.transport)
-    Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal).run()
+    Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal, force=force).run()
 
 
 class Editing:
@@ -71,6 +77,7 @@ class Editing:
         *,
         as_hex: bool,
         reveal: bool = False,
+        force: bool = False,
         roll_out: Callable[[Item | None, bytes], None] | None = None,
     ) -> None:
         self._roll_out = roll_out
@@ -80,6 +87,7 @@ class Editing:
         self._as_hex = as_hex
         self._item = store.get(key)
         self._reveal = reveal
+        self._force = force
         self._session = EditSession(self._name)
 
     def run(self) -> None:
@@ -108,11 +116,12 @@ class Editing:
         if self._roll_out is not None:
             self._roll_out(self._item, value)
             return True
-        warn_about(self._store.transport, KeyChanges.of([(self._key, value)]))
+        batch = BatchRequest(success=[op.put(self._key, value)])
         try:
+            make_change(self._store.transport, batch_change(batch, force=self._force, dry_run=True))
             revision, newer = self._session.with_message(partial(self._save, value))
         except KvError as error:
-            if not ErrorKind.POLICY_VIOLATION.matches(error):
+            if not any(kind.matches(error) for kind in _CORRECTABLE):
                 raise
             confirm_retry(escape_text(error.message))
             return False
@@ -123,7 +132,6 @@ class Editing:
         if revision:
             what = "changed" if self._item is not None else "created"
             write_lines(f"{self._name} {what}, at revision {revision}")
-            warn_about_types(self._store.transport, [(self._key, value)])
             return True
         self._show_both(value, newer)
         confirm_retry("the newer value was kept")

@@ -6,19 +6,22 @@ import os
 import sys
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
 import click
 
 import kvstore.types as t
-from kvstore.changes.consequences import Delete, KeyChanges
+from kvstore.changes.client import run_change
 from kvstore.changes.permissions import describe_range
-from kvstore.cli.common.consequences import (
-    print_warnings,
-    warn_about,
-    warn_about_types,
+from kvstore.cli.common.changing import (
+    batch_change,
+    force_deletion_option,
+    force_option,
+    make_change,
 )
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
+from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import (
     ClientCommand,
     TtlType,
@@ -31,10 +34,7 @@ from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.get import selected_range
 from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
 from kvstore.client import Client
-from kvstore.client.lowlevel import run
-from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import KvError
-from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 
 RANGE_DELAY_SECONDS: Final = 2
@@ -53,6 +53,7 @@ RANGE_DELAY_SECONDS: Final = 2
 @click.option("--prev-kv", is_flag=True, help="Print the previous value.")
 @click.option("--ignore-value", is_flag=True, help="Keep the value, change only the lease.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the lease, change only the value.")
+@force_option
 @message_option
 @client_command
 def put(client: Client, **options: Any) -> None:
@@ -72,20 +73,23 @@ def put(client: Client, **options: Any) -> None:
             file=sys.stderr,
         )
     request = put_request(options, content)
-    if not request.ignore_value:
-        changes = KeyChanges.of([(request.key, request.value)])
-        warn_about(client.transport, changes, rollouts=is_interactive())
+
+    def write(request: t.PutRequest) -> t.PutResponse:
+        batch = t.BatchRequest(success=[t.RequestOp(request_put=request)])
+        change = batch_change(batch, force=options["force"])
+        response = _only_result(make_change(client.transport, change)).response_put
+        assert response is not None
+        return response
+
     if options["ttl"]:
         from kvstore.tools.expiring_put import put_with_ttl  # Imported lazily for startup time.
 
-        response = put_with_ttl(client, request, options["ttl"])
+        response = put_with_ttl(client, request, options["ttl"], write)
     else:
-        response = client.call(calls.PUT, request)
+        response = write(request)
     show(response, lambda: show_put(response))
     if is_interactive():
         explain_leading_slash(client, request.key)
-    if not request.ignore_value:
-        warn_about_types(client.transport, [(request.key, request.value)])
 
 
 def read_value(argument: str | None) -> bytes:
@@ -140,35 +144,45 @@ def show_put(response: t.PutResponse) -> None:
 @click.argument("range_end", required=False)
 @range_options
 @click.option("--all", "all_keys", is_flag=True, help="Delete all keys. Omit KEY.")
-@click.option(
-    "--force", is_flag=True, help="Also delete the neighbors of a prefix without a slash."
-)
 @click.option("--range", "is_range", is_flag=True, help="Delete up to RANGE_END without a delay.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted keys and values.")
+@force_deletion_option
 @message_option
 @dry_run_option
 @client_command
 def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
     """Delete KEY, or the keys from KEY up to RANGE_END."""
     request = delete_request(options)
-    if not options["force"]:
-        run(check_neighbors(client.transport.invoke, request, force="--force"))
-    changes = KeyChanges(deletes=[Delete(request.key, request.range_end)])
-    warn_about(client.transport, changes, rollouts=dry_run or is_interactive())
+    batch = t.BatchRequest(success=[t.RequestOp(request_delete_range=request)])
+    change = partial(batch_change, batch, force=options["force"])
     if dry_run:
+        make_change(client.transport, change(dry_run=True))
         preview_deletion(client, request, options["message"])
         return
     if options["range_end"] and not options["is_range"] and is_interactive():
-        warning = (
-            f"two arguments are a range: deleting {describe_range(request.key, request.range_end)} "
-            f"in {RANGE_DELAY_SECONDS} seconds; press Ctrl-C to cancel, or pass --range not to wait"
+        # The notices must come before the delay, and only once.
+        make_change(client.transport, change(dry_run=True))
+        write_lines(
+            "warning: two arguments are a range: "
+            f"deleting {describe_range(request.key, request.range_end)} "
+            f"in {RANGE_DELAY_SECONDS} seconds; "
+            "press Ctrl-C to cancel, or pass --range not to wait",
+            stream=sys.stderr,
         )
-        print_warnings([warning])
         time.sleep(RANGE_DELAY_SECONDS)
-    response = client.delete(request.key, request.range_end, prev_kv=request.prev_kv)
+        done = run_change(client.transport, change())
+    else:
+        done = make_change(client.transport, change())
+    response = _only_result(done).response_delete_range
+    assert response is not None
     show(response, lambda: show_delete(response))
     if not response.deleted and is_interactive():
         explain_no_match(client, "del", request.key, request.range_end)
+
+
+def _only_result(response: t.ChangeResponse) -> t.ResponseOp:
+    assert response.result is not None, "a batch has a result"
+    return response.result.responses[0]
 
 
 def delete_request(options: Mapping[str, Any]) -> t.DeleteRangeRequest:

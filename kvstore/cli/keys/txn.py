@@ -18,21 +18,22 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
-from kvstore.cli.common.consequences import warn_about_rollouts, warn_about_types
+from kvstore.cli.common.changing import (
+    batch_change,
+    force_deletion_option,
+    make_change,
+)
 from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.message import message_option
-from kvstore.cli.common.output import is_interactive, show, write_line, write_pair
+from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
 from kvstore.cli.keys.get import get, range_request
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.client import Client
-from kvstore.client.lowlevel import run
-from kvstore.client.neighbors import check_neighbors
 from kvstore.util.text_encoding import decode_text
 
 _RESULTS: Final = {
@@ -75,9 +76,7 @@ Compare version (ver), create (c), mod (m), value (val) or lease using =, !=, < 
 
 @click.command(cls=ClientCommand, epilog=EXAMPLE)
 @click.option("-i", "--interactive", is_flag=True, help="Prompt for each section.")
-@click.option(
-    "--force", is_flag=True, help="Also delete the neighbors of a prefix without a slash."
-)
+@force_deletion_option
 @message_option
 @dry_run_option
 @client_command
@@ -98,48 +97,19 @@ def txn(client: Client, message: str, *, interactive: bool, force: bool, dry_run
     if not typed:
         raise click.UsageError("standard input is empty: expected a transaction")
     compares, success, failure = parts_of(decode_text(typed, "standard input"))
-    request = t.TxnRequest(
+    request = t.BatchRequest(
         [compare_of(line) for line in compares],
         [request_of(line) for line in success],
         [request_of(line) for line in failure],
     )
-    for each in (*request.success, *request.failure):
-        if each.request_delete_range is not None and not force:
-            run(
-                check_neighbors(client.transport.invoke, each.request_delete_range, force="--force")
-            )
-    _warn(client, request)
-    if dry_run or is_interactive():
-        is_true = client.txn(request.compare, []).succeeded
-        branch = request.success if is_true else request.failure
-        warn_about_rollouts(client.transport, _changes(branch))
+    if any(each.request_range is None for each in (*request.success, *request.failure)):
+        make_change(client.transport, batch_change(request, force=force, dry_run=True))
     if dry_run:
         _show_dry_run(client, request, message)
         return
+    # The engine would send a batch, which has other limits than etcdctl's transaction.
     response = client.txn(request.compare, request.success, request.failure)
     show(response, lambda: _show(response))
-    written = _changes(request.success if response.succeeded else request.failure)
-    warn_about_types(client.transport, [(put.key, put.value) for put in written.puts])
-
-
-def _warn(client: Client, request: t.TxnRequest) -> None:
-    """Print the warnings about the branch that would run now."""
-    reader = Reader.of(client.transport)
-    success, failure = (
-        run(notices_for(reader, _changes(branch))) for branch in (request.success, request.failure)
-    )
-    if success or failure:
-        notices = success if client.txn(request.compare, []).succeeded else failure
-        write_lines(*map(str, notices), stream=sys.stderr)
-
-
-def _changes(branch: list[t.RequestOp]) -> KeyChanges:
-    puts = [one.request_put for one in branch if one.request_put is not None]
-    deletes = [one.request_delete_range for one in branch if one.request_delete_range is not None]
-    return KeyChanges(
-        [Put(put.key, put.value) for put in puts if not put.ignore_value],
-        [Delete(each.key, each.range_end) for each in deletes],
-    )
 
 
 def _show_dry_run(client: Client, request: t.TxnRequest, message: str) -> None:

@@ -8,14 +8,16 @@ from typing import Any, Final
 
 import click
 
-from kvstore.changes.consequences import KeyChanges
-from kvstore.cli.common.consequences import warn_about, warn_about_types
+import kvstore.types as t
+from kvstore.cli.common.changing import (
+    make_change,
+)
 from kvstore.cli.common.global_options import client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys import kv
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
-from kvstore.client import Client, Item, Store
+from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 
 
@@ -75,8 +77,9 @@ def roll_out_key(
                 raise click.ClickException(f"nothing was written: {describe(each)}")
         print("nothing to change")
         return
-    warn_about(client.transport, KeyChanges.of([(key, value)]), rollouts=False)
-    warn_about_types(client.transport, [(key, value)])
+    batch = t.BatchRequest(success=[op.put(key, value)])
+    check = t.ChangeRequest(batch=batch, dry_run=True, for_rollout=True, force=options["force"])
+    make_change(client.transport, check)
     folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value)]
     plan = Plan(folder, 0, changes, [], is_emptying=False, notices=[])
     roll_out(client, plan, options)

@@ -15,18 +15,24 @@ from kvstore.client import Client
 from kvstore.client.base import ClientMethods
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.sync import Endpoint
+from kvstore.errors import Code, KvError
 from kvstore.member.config.sources import CLIENT_VARIABLES
-from kvstore.types import AuthStatusResponse, MemberListResponse, StatusResponse
+from kvstore.types import AuthStatusResponse, MemberListResponse, StatusResponse, calls
 
 
 class FakeTransport:
-    def __init__(self, endpoints):
+    def __init__(self, endpoints, call=None):
+        self._call = call
         self.endpoints = [Endpoint(url) for url in endpoints]
         self.timeout_seconds = 5.0
         self.login = self.tls = self.tracker = None
 
     async def invoke(self, row, request, **_):
-        """Respond to the reads of checks as an empty store does."""
+        """Act as an empty store that lacks the engine. Only writes get canned responses."""
+        if row is calls.CHANGE:
+            raise KvError(Code.UNIMPLEMENTED, "unknown method")
+        if row in (calls.PUT, calls.DELETE_RANGE):
+            return self._call(row, request)
         return row.response()
 
     def follow(self, tracker):
@@ -43,7 +49,7 @@ class FakeClient:
     calls: ClassVar[list[Any]]
 
     def __init__(self, endpoints, timeout, **login):
-        self.transport = FakeTransport(endpoints)
+        self.transport = FakeTransport(endpoints, self.call)
         self.calls.append(("connect", tuple(endpoints), timeout, *login.values()))
 
     def call(self, row, request, endpoint=None):

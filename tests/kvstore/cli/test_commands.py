@@ -98,7 +98,7 @@ def test_json_output_is_the_whole_response(fake, run):
 
 @pytest.mark.parametrize("arguments", [["k", "-"], ["k"]])
 def test_put_reads_standard_input(fake, run, monkeypatch, arguments):
-    fake.responses["put"] = PutResponse(prev_kv=B)
+    fake.responses["put"] = PutResponse(ResponseHeader(), prev_kv=B)
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"\xff\n")))
     assert run("put", *arguments, "--prev-kv", "--lease=2a") == (0, b"OK\nb\n2\n", "")
     _, [request], _ = fake.calls[-1]
@@ -106,7 +106,7 @@ def test_put_reads_standard_input(fake, run, monkeypatch, arguments):
 
 
 def test_put_with_ignore_value_takes_none(fake, run):
-    fake.responses["put"] = PutResponse()
+    fake.responses["put"] = PutResponse(ResponseHeader())
     assert run("put", "k", "--ignore-value")[0] == 0
     assert from_object(PutRequest, fake.calls[-1][1][0]) == PutRequest(b"k", ignore_value=True)
     code, _, err = run("put", "k", "v", "--ignore-value")
@@ -115,9 +115,9 @@ def test_put_with_ignore_value_takes_none(fake, run):
 
 
 def test_del_prints_how_many(fake, run):
-    fake.responses["delete"] = DeleteRangeResponse(deleted=2, prev_kvs=[B])
+    fake.responses["delete_range"] = DeleteRangeResponse(ResponseHeader(), deleted=2, prev_kvs=[B])
     assert run("del", "a", "c", "--prev-kv") == (0, b"2\nb\n2\n", "")
-    assert fake.calls[-1][1] == (b"a", b"c")
+    assert fake.calls[-1][1] == ({"key": "YQ==", "range_end": "Yw==", "prev_kv": True},)
 
 
 def test_a_range_has_one_end(fake, run):

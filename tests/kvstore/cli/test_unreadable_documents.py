@@ -60,7 +60,7 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
     )
     assert run("put", "prod/server/port", "81")[2] == ""
     assert run("del", "prod/server/port")[2] == ""
-    assert run("put", "prod/path", "/")[2].startswith(warning)
+    assert run("put", "prod/path", "/", "--force")[2].startswith(warning)
     assert run("del", "prod/path")[2] == ""
     for command in (("prod/server/host",), ("--prefix", "prod/")):
         errors = run("del", "--dry-run", *command)[2]
@@ -144,16 +144,14 @@ def test_apply_stores_no_mask(apply, db):
     ],
 )
 @pytest.mark.usefixtures("apply")
-def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(
-    add_reader, db, run, key, value, problem
-):
+def test_forced_put_warns_and_doctor_names_the_prefix(add_reader, db, run, key, value, problem):
     client = Client.of(db.transport)
     add_reader("env", "shop/")
     add_reader("dotenv", "shop/")
     db.put("plain/a", "1")
     db.put("plain/a/b", "1")
     assert list(check_documents(client, [])) == []
-    code, output, errors = run("put", f"shop/{key}", value)
+    code, output, errors = run("put", f"shop/{key}", value, "--force")
     assert (code, output) == (0, b"OK\n")
     expected = f"/v1/config cannot serve shop/ in {problem}"
     formats, _, reason = problem.partition(": ")

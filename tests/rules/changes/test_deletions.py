@@ -104,7 +104,7 @@ def filled(site):
     ["del '' --from-key", "del --prefix '' --dry-run", "del --prefix config/shop --dry-run", "del"],
 )
 def test_other_forms_of_the_command_are_rejected(filled, line):
-    with pytest.raises(RejectedError, match=r"--all if|--force if|missing argument KEY"):
+    with pytest.raises(RejectedError, match=r"--all if|or --force|missing argument KEY"):
         filled.cli(line)
     assert filled.contents() == KEYS
 

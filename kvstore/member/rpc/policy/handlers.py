@@ -238,22 +238,26 @@ class PolicyHandlers:
         response = t.PolicyValidateResponse(self._backend.header())
         readers = await self._readers.under(request.common_prefix)
         access, warnings = self._access(identity), []
+        hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
+
+        def may_read(key: bytes) -> bool:
+            return access is None or access.read.covers_key(key)
+
+        def changes_nothing(put: t.PutRequest) -> bool:
+            record = self._backend.machine.store.get(put.key) if may_read(put.key) else None
+            return record is not None and record.value == put.value and put.key not in hints
+
+        # The engine asks before it writes, so a stored value has had its warnings.
+        puts = [put for put in request.puts if not (request.lists_broken and changes_nothing(put))]
         if request.types_only:
-            hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
-            warnings += await self.types.warnings(request.puts, caller, hints)
-            warnings += await self._puts.warnings(
-                request.puts,
-                caller.address,
-                lambda key: access is None or access.read.covers_key(key),
-                readers,
-                hints,
-            )
+            warnings += await self.types.warnings(puts, caller, hints)
+            warnings += await self._puts.warnings(puts, caller.address, may_read, readers, hints)
         if readers:
             check = self._readers.check
             effects = await check(readers, request, caller, identity, self.view_violations)
             warnings += effects.warnings
             response.broken = effects.broken
-        warnings += await secret_write_warnings(self._backend, request.puts, identity)
+        warnings += await secret_write_warnings(self._backend, puts, identity)
         response.warnings = warnings
         return response
 

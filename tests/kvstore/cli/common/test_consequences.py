@@ -557,7 +557,7 @@ def test_servers_without_tokens_and_issuers_are_checked(log_in):
     ("module", "limit", "enough", "message"),
     [
         (limits, "KEYS_MAX", 5, "it involves over 4 keys"),
-        (limits, "READS_MAX", 10, "it takes over 9 requests"),
+        (limits, "READS_MAX", 9, "it takes over 8 requests"),
         (consequences, "WARNINGS_MAX", 5, "only the first 4 warnings are shown"),
     ],
 )

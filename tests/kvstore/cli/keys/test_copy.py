@@ -4,8 +4,9 @@ import json
 
 import pytest
 
-from kvstore.cli.keys import copy
-from kvstore.tools.key_copy import write_copy
+from kvstore import types as t
+from kvstore.changes import planned
+from kvstore.types import calls
 from tests.kvstore.cli.support import set_policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -94,8 +95,25 @@ def test_lease_is_moved_but_not_copied(run, db):
     assert (db.get("b").lease, db.get("c").lease) == (0, lease)
 
 
-@pytest.mark.parametrize("key", ["app/port", "new/port"])
-def test_concurrent_write_stops_the_move(run, db, monkeypatch, key):
-    monkeypatch.setattr(copy, "write_copy", lambda *a: db.put(key, "9") and write_copy(*a))
-    assert "changed in the meantime" in run("mv", "--prefix", "app/", "new/")[2]
-    assert (stored(db)[key], db.get("new/debug")) == ("9", None)
+def write_during_the_plan(monkeypatch, key):
+    """Let another client write a key just before the first attempt to commit."""
+    pending, send_batch = [t.PutRequest(key, b"9")], planned.send_batch
+
+    async def interrupted(send, batch):
+        if pending:
+            await send(calls.PUT, pending.pop())
+        return await send_batch(send, batch)
+
+    monkeypatch.setattr(planned, "send_batch", interrupted)
+
+
+def test_concurrent_write_to_a_source_is_moved_too(run, db, monkeypatch):
+    write_during_the_plan(monkeypatch, b"app/port")
+    assert run("mv", "--prefix", "app/", "new/")[0] == 0
+    assert (stored(db)["new/port"], db.get("app/port")) == ("9", None)
+
+
+def test_concurrent_write_to_a_target_stops_the_move(run, db, monkeypatch):
+    write_during_the_plan(monkeypatch, b"new/port")
+    assert "requires --overwrite" in run("mv", "--prefix", "app/", "new/")[2]
+    assert (stored(db)["new/port"], db.get("new/debug")) == ("9", None)
