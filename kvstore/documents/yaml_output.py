@@ -51,7 +51,7 @@ def yaml_lines(document: dict[str, Any]) -> Iterator[str]:
 
 
 def yaml_text(document: dict[str, Any]) -> str:
-    """Encode an object at once."""
+    """Encode an object as one string."""
     return "".join(yaml_lines(document))
 
 
