@@ -137,9 +137,9 @@ async def _check(
     if plan.changes and not request.planned:
         response.notices += await notices_for(Reader(host.send), writes, with_readers=False)
     response.notices += await reader_notices(host, writes)
-    if request.keys is not None and request.keys.compare_only:
-        return []
-    _check_rollouts(request, plan)
+    is_comparison = request.keys is not None and request.keys.compare_only
+    if not is_comparison:
+        _check_rollouts(request, plan)
     if not plan.changes:
         return []
     if request.keys is not None and plan.is_emptying and not request.keys.may_empty:
@@ -163,7 +163,7 @@ async def _check(
     response.notices += [t.Notice.warning(NoticeKind.REQUIRED_KEY, each) for each in warnings]
     if draft.objection is not None:
         raise copy_of(draft.objection)
-    if not is_rollout:
+    if not (is_rollout or is_comparison):
         _check_method(host, request, plan, response)
     if not request.force:
         check_unbroken(response)

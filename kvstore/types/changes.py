@@ -68,7 +68,8 @@ class KeysSource(Record):
         types: When unchanged keys get the types that they lack: ``if_different``, ``always``, or
             by default only along with other changes. ``none`` removes the types.
         may_empty: Allow a prune to delete every key.
-        compare_only: Only plan, as if the caller could write every key. Nothing is rejected.
+        compare_only: Plan as if the caller could write every key, and do not check for a message
+            or for rollouts, which depend on how and when the change is made.
     """
 
     keys: list[SourceKey] = []

@@ -1,14 +1,23 @@
-"""Imitates servers that have no batched writes."""
+"""Imitates servers that lack some calls."""
 
 from __future__ import annotations
 
-from kvstore.types import TxnRequest, calls
+from kvstore.errors import Code, KvError
+from kvstore.types import calls
 
 
-def without_batches(monkeypatch):
-    """Limit plans to ordinary transactions, as etcd and 0.4.0 do."""
+def without_calls(monkeypatch, store, *rows, code=Code.UNIMPLEMENTED):
+    """Make a store's transport fail these calls as a server without them does."""
+    invoke = store.transport.invoke
 
-    def write_txn(transport, batch):
-        return transport.invoke(calls.TXN, TxnRequest(batch.compare, batch.success))
+    async def limited(row, *arguments, **options):
+        if row in rows:
+            raise KvError(code, f"unknown method {row.method}")
+        return await invoke(row, *arguments, **options)
 
-    monkeypatch.setattr("kvstore.tools.gitops.plan_writer.write_batch", write_txn)
+    monkeypatch.setattr(store.transport, "invoke", limited)
+
+
+def without_batches(monkeypatch, store):
+    """Limit plans to ordinary transactions, which the command plans itself, as with etcd."""
+    without_calls(monkeypatch, store, calls.CHANGE, calls.BATCH)

@@ -11,6 +11,7 @@ from kvstore.changes.folders.normalize import needs_exactness, value_of
 from kvstore.documents.file_names import EXACT, is_skipped_name, key_of, printable
 from kvstore.documents.parsing.key_file import Document, read_document, write_document
 from kvstore.documents.parsing.placeholders import placeholder_problem
+from kvstore.documents.parsing.reader import MissingPrefixError
 from kvstore.errors import ConfigError
 
 SETTINGS: Final = ".kvstore.yaml"
@@ -61,7 +62,7 @@ def read_tree(files: Mapping[str, bytes], source: str, prefix: bytes | None = No
     if SETTINGS in files:
         settings = read_document(files[SETTINGS], f"{source}/{SETTINGS}")
     elif prefix is None:
-        raise ConfigError(
+        raise MissingPrefixError(
             f"{source} has no {SETTINGS} to name the key prefix: "
             "create it with 'kvstore export PREFIX DIR', or pass --prefix"
         )

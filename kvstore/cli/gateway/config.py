@@ -10,11 +10,12 @@ from typing import Final
 
 import click
 
-from kvstore.changes.consequences import KeyChanges, Reader, notices_for
+from kvstore.changes.client import run_change
+from kvstore.changes.consequences import KeyChanges, Reader
 from kvstore.changes.consequences.gateway import route_plan
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.permissions import check_writable
-from kvstore.cli.common.consequences import warn_about_rollouts
+from kvstore.changes.send import send_batch
 from kvstore.cli.common.dry_run import check_message, dry_run_option
 from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
@@ -42,7 +43,7 @@ from kvstore.gateway.config.document_types import (
 )
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.tools.common.terminal import print_escaped
-from kvstore.types import Compare, NoticeKind, RequestOp
+from kvstore.types import BatchRequest, ChangeRequest, Compare, NoticeKind
 from kvstore.util.quoting import counted, escape_text
 
 SIMPLE: Final = ("simple",)
@@ -57,6 +58,9 @@ files_option: Final = click.option(
     metavar="FILE|DIR",
     help="A document, or a directory of *.yaml, *.yml and *.json documents. Repeatable.",
 )
+force_option: Final = click.option(
+    "--force", is_flag=True, help="Make the change even if it breaks a configuration's reader."
+)
 wait_option: Final = click.option(
     "--wait",
     is_flag=True,
@@ -67,9 +71,10 @@ wait_option: Final = click.option(
 @click.command(cls=ClientCommand, forms=SIMPLE)
 @files_option
 @wait_option
+@force_option
 @message_option
 @client_command
-def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
+def apply(client: Client, paths: tuple[Path, ...], *, wait: bool, force: bool) -> int:
     """Validate documents and store them atomically.
 
     Each file defines a route named after the file, or a consumer or issuer if it is in a directory
@@ -90,7 +95,7 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     """  # noqa: D301 - click does not wrap a paragraph that follows \b.
     documents = read_files(paths)
     store = Store(client.transport)
-    _print_consequences(store, documents)
+    _preview(store, documents, force=force)
     revisions = write(store, documents)
     return wait_until_applied(store, revisions) if wait else 0
 
@@ -103,7 +108,7 @@ def diff(client: Client, paths: tuple[Path, ...]) -> int:
     documents = read_files(paths)
     store = Store(client.transport)
     stored = read_documents(store, documents)
-    _print_consequences(store, documents)
+    _preview(store, documents, force=True)
     changed = False
     for key, data in documents.items():
         item = stored.get(key)
@@ -144,11 +149,12 @@ def get(client: Client, name: str | None) -> None:
 @click.command(cls=ClientCommand, forms=SIMPLE)
 @click.argument("names", nargs=-1, required=True)
 @wait_option
+@force_option
 @message_option
 @dry_run_option
 @client_command
 def delete(
-    client: Client, names: tuple[str, ...], message: str, *, wait: bool, dry_run: bool
+    client: Client, names: tuple[str, ...], message: str, *, wait: bool, force: bool, dry_run: bool
 ) -> int:
     """Delete documents atomically; fail if any does not exist.
 
@@ -157,16 +163,17 @@ def delete(
     """
     store = Store(client.transport)
     keys = {_key_of(name): name for name in names}
+    deletions = dict.fromkeys(keys)
     if dry_run:
         _require_existing(store, keys)
         run(check_writable(store.transport.invoke, map(str.encode, keys)))
         check_message(client, [key.encode() for key in keys], message)
-    _print_consequences(store, dict.fromkeys(keys))
+    _preview(store, deletions, force=force)
     if dry_run:
         print(*(f"would delete {name_of(key)}" for key in keys), sep="\n")
         return 0
     with writing(store, keys):
-        done = _transact(store, [op.exists(key) for key in keys], [op.delete(key) for key in keys])
+        done = _transact(store, [op.exists(key) for key in keys], deletions)
     if not done:
         _require_existing(store, keys)
         raise click.ClickException("the documents were modified concurrently; try again")
@@ -175,14 +182,20 @@ def delete(
     return wait_until_applied(store, dict.fromkeys(keys, done)) if wait else 0
 
 
-def _print_consequences(store: Store, documents: Mapping[str, bytes | None]) -> None:
+def _preview(store: Store, documents: Mapping[str, bytes | None], *, force: bool) -> None:
+    """Print the consequences of storing or deleting documents, or raise the engine's rejection."""
+    request = ChangeRequest(batch=_batch([], documents), dry_run=True, force=force)
+    write_lines(*map(str, run_change(store.transport, request).notices), stream=sys.stderr)
     changes = KeyChanges.of((encoded(key), data) for key, data in documents.items())
-    reader = Reader.of(store.transport)
-    write_lines(*map(str, run(notices_for(reader, changes))), stream=sys.stderr)
-    warn_about_rollouts(store.transport, changes)
+    plan = route_plan(Reader.of(store.transport), changes)
     question = "whether this makes a service public" if changes.puts else "who loses access"
-    for note in run(checked(NoticeKind.GATEWAY, question, route_plan(reader, changes), ROUTES)):
+    for note in run(checked(NoticeKind.GATEWAY, question, plan, ROUTES)):
         print(f"note: {note.text}", file=sys.stderr)
+
+
+def _batch(conditions: list[Compare], documents: Mapping[str, bytes | None]) -> BatchRequest:
+    writes = [op.delete(key) if it is None else op.put(key, it) for key, it in documents.items()]
+    return BatchRequest(conditions, writes)
 
 
 def _require_existing(store: Store, keys: Mapping[str, str]) -> None:
@@ -244,8 +257,8 @@ def write(store: Store, documents: Mapping[str, bytes]) -> dict[str, int]:
             for key, item in stored.items()
             if key not in unchanged
         ]
-        changed = [op.put(key, data) for key, data in documents.items() if key not in unchanged]
-        with writing(store, [key for key in documents if key not in unchanged]):
+        changed = {key: data for key, data in documents.items() if key not in unchanged}
+        with writing(store, changed):
             revision = _transact(store, conditions, changed)
         if revision:
             break
@@ -255,18 +268,21 @@ def write(store: Store, documents: Mapping[str, bytes]) -> dict[str, int]:
     return {key: unchanged.get(key, revision) for key in documents}
 
 
-def _transact(store: Store, conditions: Sequence[Compare], operations: Sequence[RequestOp]) -> int:
-    """Run a transaction and return its revision, or 0 if a condition failed."""
+def _transact(
+    store: Store, conditions: list[Compare], documents: Mapping[str, bytes | None]
+) -> int:
+    """Make a change that was previewed, and return its revision, or 0 if a condition failed."""
     try:
-        done = store.txn(when=conditions, then=operations)
+        done = run(send_batch(store.transport.invoke, _batch(conditions, documents)))
     except KvError as error:
-        if error != ErrorKind.TOO_MANY_OPS.error():
+        if not ErrorKind.TOO_MANY_OPS.matches(error):
             raise
         raise click.ClickException(
-            f"{len(operations)} documents exceed the transaction limit (the nodes' --max-txn-ops); "
+            f"{len(documents)} documents exceed the transaction limit (the nodes' --max-txn-ops); "
             "split them into smaller batches"
         ) from error
-    return done.revision if done else 0
+    assert done.header is not None, "response has no header"
+    return done.header.revision if done.succeeded else 0
 
 
 def wait_until_applied(store: Store, revisions: Mapping[str, int]) -> int:

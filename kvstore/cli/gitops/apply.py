@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Iterator, Sequence
-from functools import partial
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any
 
 import click
 
 from kvstore.changes.plan import Plan
 from kvstore.cli.common import logs
+from kvstore.cli.common.commit import Committer
 from kvstore.cli.common.dry_run import dry_run_option
-from kvstore.cli.common.escaping import escape_bytes, escape_text
+from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import (
     ClientCommand,
@@ -26,6 +26,7 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import reveal_option
 from kvstore.cli.gitops.common import (
+    change_settings,
     force_option,
     kept_fixes,
     keys_only_option,
@@ -42,23 +43,15 @@ from kvstore.client import Client, Store, attributed
 from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.planning.source import DIRTY
 from kvstore.documents.whole_file import KEEP_UNCHANGED
-from kvstore.errors import KvstoreError
 from kvstore.rollouts.api import RolloutApi
-from kvstore.tools.common.retry import print_status, with_retries
+from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
-from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
-from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
-from kvstore.tools.gitops.source_plan import plan_source
+from kvstore.tools.gitops.source_plan import SourcePlan, default_message, plan_source
 from kvstore.tools.gitops.sources import SourcePoller
-from kvstore.tools.gitops.undo import undo_advice
-from kvstore.tools.gitops.validation import check_plan
 from kvstore.tools.rollout.kept_files import check_deletions
 from kvstore.tools.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
-from kvstore.types import InstanceReport
+from kvstore.types import ChangeResponse, InstanceReport, KeysSource
 from kvstore.util.quoting import some_of
-
-RETRY_TIMEOUT_SECONDS: Final = 30.0
-"""How long to retry a transaction while no member responds."""
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -129,12 +122,7 @@ def apply(client: Client, location: Path, **options: Any) -> int:
     logs.set_up("info", "text", sys.stderr)
     follow_cluster(client)
     loop = ApplyLoop(
-        Store(client.transport),
-        states,
-        prune=options["prune"],
-        message=options["message"],
-        types=not options["no_types"],
-        force=options["force"],
+        Store(client.transport), states, change_settings(options), message=options["message"]
     )
     with terminable():
         loop.run(options["every"])
@@ -147,34 +135,24 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         raise click.UsageError("--write-out=json cannot prompt: pass --yes or --dry-run")
     store = Store(client.transport)
     source = read_source(location, options)
-    plan_of = partial(
-        plan_for,
-        store,
-        prune=options["prune"],
-        force=options["force"],
-        types=not options["no_types"],
-    )
-    planned = plan_source(store, source, location, plan_of, force=options["force"])
-    plan = planned.plan
+    settings = change_settings(options, KeysSource(may_empty=not options["yes"]))
+    settings.no_rollouts = options["wait"]
     display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
-    if not as_json:
-        show_plan(plan, **display)
-    show_notices(plan, location)
-    _note_one_way_format(plan, location, options["file_format"])
-    plan.check_rollouts(any_key=options["wait"])
-    planned.check_not_stale()
-    instances = require_instances(store, plan.prefix) if options["wait"] else []
-    if plan.changes and source.commit.endswith(DIRTY):
-        print_status(
-            f"{location} has uncommitted changes: recording commit {source.commit[:12]}{DIRTY}"
-        )
     revision = None
-    if plan.changes:
-        options["message"] = options["message"] or default_message(source)
-        with attributed(options["message"], source.commit):
-            revision = confirm_and_write(store, plan, options).revision
-    if revision is not None:
-        planned.record(print_warning, is_applied=True)
+    with attributed(options["message"] or default_message(source), source.commit):
+        planned = plan_source(store, source, location, settings)
+        plan = planned.plan
+        if not as_json:
+            show_plan(plan, **display)
+        show_notices(plan, location)
+        _note_one_way_format(plan, location, options["file_format"])
+        planned.check()
+        instances = require_instances(store, plan.prefix) if options["wait"] else []
+        if plan.changes and source.commit.endswith(DIRTY):
+            commit = source.commit[:12] + DIRTY
+            print_status(f"{location} has uncommitted changes: recording commit {commit}")
+        if plan.changes:
+            revision = _commit(client, planned, yes=options["yes"], dry_run=options["dry_run"])
     if as_json:
         show_json(plan, **display, **kept_fixes(planned), new_revision=revision)
     elif not plan.changes:
@@ -208,95 +186,19 @@ def _wait(
         print_status(f"warning: {escape_text(warning)}")
 
 
-class Written(NamedTuple):
-    """The result of writing a plan.
-
-    Attributes:
-        revision: The revision of the last transaction, or None if nothing was written.
-        skipped: The keys that were left alone because they had changed.
-        undo: The advice that was printed, if the plan could take several revisions.
-    """
-
-    revision: int | None = None
-    skipped: frozenset[bytes] = frozenset()
-    undo: str = ""
-
-
-def confirm_and_write(
-    store: Store, plan: Plan, options: dict[str, Any], *, skips_changed: bool = False
-) -> Written:
-    """Confirm and write a plan. With --dry-run, run all checks but write nothing.
-
-    A key that has changed since the plan was made is an error, unless ``skips_changed`` is set.
-
-    Raises:
-        click.ClickException: Keys have changed.
-        click.exceptions.Exit: The user declined.
-        KvError: The user may not write these keys, or a value is too large.
-        PolicyViolationError: The changes violate a schema.
-    """
-    if options["yes"]:
-        check_not_emptying(plan)
-    elif not options["dry_run"] and not sys.stdin.isatty():
+def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) -> int | None:
+    """Confirm and write a plan, and return its revision. A dry run returns None."""
+    if not (yes or dry_run or sys.stdin.isatty()):
         raise click.UsageError("cannot prompt without a terminal: pass --yes to apply")
-    plan.check_direct()
-    retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
-    for warning in retry(lambda: check_plan(store, plan)):
-        print_status(f"warning: {warning}")
-    plan.check_message(options["message"])
-    writer = PlanWriter(store, retry)
-    batches = writer.split(plan.changes)
-    parts = "one transaction"
-    if len(batches) > 1:
-        parts = f"{len(batches)} transactions"
-        print_status(
-            f"using {parts} to stay within --max-txn-ops and --max-request-bytes; "
-            "if interrupted, run the command again to finish"
-        )
-    if options["dry_run"]:
-        return Written()
-    url = store.transport.endpoints[0].url
-    question = f"{plan.counts()} at {url}, in {parts}: apply?"
-    if not options["yes"] and not click.confirm(question, err=True):
-        print("nothing was written")
-        raise click.exceptions.Exit(1)
-    undo = ""
-    if len(batches) > 1 or skips_changed:
-        undo = undo_advice(Client.of(store.transport), plan.prefix)
-        print_status(undo)
-    skipped: set[bytes] = set()
-    writes = writer.write_unchanged(batches, skipped) if skips_changed else writer.write(batches)
-    revision = _write(writes, batches)
-    is_written = any(change.subject not in skipped for change in plan.changes)
-    return Written(revision if is_written else None, frozenset(skipped), undo)
-
-
-def _write(writes: Iterator[int], batches: Sequence[Any]) -> int:
-    """Run all transactions, and return the revision of the last one.
-
-    Raises:
-        click.ClickException: Keys have changed.
-    """
-    revisions = []
-    try:
-        for revision in writes:
-            revisions.append(revision)  # noqa: PERF402 # an error must not lose those before it
-    except ConcurrentChangeError as error:
-        names = some_of(list(map(escape_bytes, error.keys)))
-        written = _progress(revisions, batches) if revisions else "nothing was written"
-        raise click.ClickException(
-            f"{names} changed since the plan was made, and {written}. Run the command again to "
-            "see the new plan"
-        ) from error
-    except (KvstoreError, KeyboardInterrupt):
-        if len(batches) > 1:
-            print_status(f"{_progress(revisions, batches)}; run the command again to finish")
-        raise
-    return revisions[-1]
-
-
-def _progress(done: Sequence[int], batches: Sequence[Any]) -> str:
-    return f"{len(done)} of {len(batches)} transactions were applied"
+    committer = Committer(client)
+    committer.show_notices(ChangeResponse(transactions=planned.preview.transactions))
+    if dry_run:
+        return None
+    if not yes:
+        committer.confirm(planned.preview, planned.plan.counts())
+    revision = committer.send(planned.commit_request()).revision
+    planned.record(print_warning, is_applied=True)
+    return revision
 
 
 def _note_one_way_format(plan: Plan, location: Path, file_format: str | None) -> None:

@@ -7,7 +7,9 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
+from msgspec.structs import replace
 
+from kvstore import types as t
 from kvstore.changes.plan import Plan
 from kvstore.cli.common.escaping import escape_bytes
 from kvstore.cli.common.output_json import named
@@ -27,7 +29,8 @@ keys_only_option: Final = click.option(
 force_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Overwrite changes that DIR has not seen, and record missing types and order.",
+    help="Overwrite changes that DIR has not seen, accept breaking a reader, and record "
+    "missing types and order.",
 )
 no_types_option: Final = click.option(
     "--no-types", is_flag=True, help="Store only text, and remove the types that the keys have."
@@ -40,6 +43,12 @@ def source_options(command: F, *, required: bool = True) -> F:
     options = [
         click.argument("location", metavar=metavar, type=path, required=required),
         click.option("--prefix", help="Target prefix.  [default: the one that DIR names]"),
+        click.option(
+            "--all",
+            "all_keys",
+            is_flag=True,
+            help="In place of --prefix, DIR describes all keys in the store.",
+        ),
         click.option(
             "--format",
             "file_format",
@@ -59,14 +68,29 @@ def source_options(command: F, *, required: bool = True) -> F:
 
 
 def read_options(options: Mapping[str, Any]) -> ReadOptions:
-    """Return the values of ``--prefix``, ``--format`` and ``--profile``."""
+    """Return the values of ``--prefix``, ``--all``, ``--format`` and ``--profile``."""
     prefix = None if options["prefix"] is None else encoded(options["prefix"])
-    return ReadOptions(prefix, options["file_format"] or "", options["profile"])
+    return ReadOptions(
+        prefix, options["file_format"] or "", options["profile"], options["all_keys"]
+    )
 
 
 def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
     """Read the keys that a command's ``source_options`` select."""
     return read_keys(location, options["branch"], read_options(options))
+
+
+def change_settings(
+    options: Mapping[str, Any], keys: t.KeysSource | None = None
+) -> t.ChangeRequest:
+    """Return the values of ``--prune``, ``--all``, ``--force`` and ``--no-types`` as a request."""
+    keys = replace(keys or t.KeysSource(), types="none" if options["no_types"] else "")
+    return t.ChangeRequest(
+        keys=keys,
+        prune=options["prune"],
+        all_keys=options["all_keys"],
+        force=options.get("force", False),
+    )
 
 
 def show_notices(plan: Plan, location: Path) -> None:

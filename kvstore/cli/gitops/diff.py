@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import click
 
-from kvstore.changes.permissions import check_writable
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
@@ -18,6 +17,7 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.cli.gitops.common import (
+    change_settings,
     kept_fixes,
     keys_only_option,
     no_types_option,
@@ -28,15 +28,15 @@ from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, changes_of
-from kvstore.errors import KvError, KvstoreError
+from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.planner import plan_changes
+from kvstore.documents.planning.source import SourceKeys
+from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error, print_error
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.drift import Drift
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan import plan_for
-from kvstore.tools.gitops.source_plan import SourcePlan, plan_source
-from kvstore.tools.gitops.validation import PolicyViolationError, check_plan
-from kvstore.types import KeyVersion
+from kvstore.tools.gitops.source_plan import SourcePlan, plan_source, with_ignored
+from kvstore.types import KeysSource, KeyVersion
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -68,11 +68,13 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
     changes under --prefix since then are shown.
     """
     store, at = Store(client.transport), point_of(options["revision"], options["moment"])
-    planned = None
+    fixes = {}
     try:
-        if location is not None:
-            planned = _compare_source(store, location, at, options)
-            plan = planned.plan
+        if location is not None and at:
+            plan = _compare_with_past(store, read_source(location, options), at, options)
+        elif location is not None:
+            planned = _compare(store, location, options)
+            plan, fixes = planned.plan, kept_fixes(planned)
         elif at and options["prefix"] is not None:
             plan = _changes_since(store, encoded(options["prefix"]), at)
         else:
@@ -80,9 +82,6 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
     except KvstoreError as error:
         print_error(error)
         return FAILED
-    fixes = kept_fixes(planned) if planned else {}
-    if planned and not at:
-        _check_applicable(store, planned)
     if current_options().write_out == "json":
         show_json(plan, keys_only=keys_only, reveal=options["reveal"], **fixes)
     else:
@@ -94,17 +93,28 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
     return DIFFERENT if plan.changes or plan.rollouts or fixes else 0
 
 
-def _compare_source(
-    store: Store, location: Path, at: int | datetime, options: Mapping[str, Any]
-) -> SourcePlan:
+def _compare(store: Store, location: Path, options: Mapping[str, Any]) -> SourcePlan:
     source = read_source(location, options)
-    prune = options["prune"] and not source.is_prefix_inferred
-    past = read_listing(store, source.prefix, at) if at else None
-    types = not options["no_types"]
-    plan_of = partial(plan_for, store, prune=prune, past=past, types=types, skip_forbidden=False)
-    if at:
-        return SourcePlan(plan_of(source), source, location, Drift())
-    return plan_source(store, source, location, plan_of)
+    settings = change_settings(options, KeysSource(may_empty=True, compare_only=True))
+    settings.prune &= not source.is_prefix_inferred
+    planned = plan_source(store, source, location, settings)
+    # Read-only users can still see the diff.
+    rejection = planned.rejection and describe_error(planned.rejection)
+    for problem in filter(None, (planned.staleness(), rejection)):
+        print_status(f"not all of this can be applied: {problem}")
+    return planned
+
+
+def _compare_with_past(
+    store: Store, source: SourceKeys, at: int | datetime, options: Mapping[str, Any]
+) -> Plan:
+    prefix, prune = source.prefix, options["prune"] and not source.is_prefix_inferred
+    past = read_listing(store, prefix, at)
+    policies = run(Policies.read(store.transport.invoke, prefix))
+    first_hints = FirstHints.IF_DIFFERENT if source.baseline else FirstHints.WITH_CHANGES
+    plan_options = PlanOptions(prune, first_hints, not options["no_types"], bool(past.hints))
+    result = plan_changes(with_ignored(source, past.items), past, policies, plan_options)
+    return Plan.of(prefix, past.revision, result, policies, PrefixActivity(), prune=prune)
 
 
 def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
@@ -125,16 +135,3 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
         if values.get(key) == item.value and hint != old_hint:
             changes.append(PlannedChange(key, item, item.value, hint, old_hint))
     return Plan(prefix, then.revision, changes, (), False, notices, policies, activity.rollouts)
-
-
-def _check_applicable(store: Store, planned: SourcePlan) -> None:
-    plan = planned.plan
-    if problem := planned.staleness():
-        print_status(f"not all of this can be applied: {problem}")
-    try:
-        run(check_writable(store.transport.invoke, [change.key for change in plan.changes]))
-        for warning in check_plan(store, plan):
-            print_status(f"warning: {warning}")
-    except (KvError, PolicyViolationError) as error:
-        # Read-only users can still see the diff.
-        print_status(f"not all of this can be applied: {describe_error(error)}")

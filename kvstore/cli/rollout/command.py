@@ -7,14 +7,15 @@ import os
 import secrets
 import shlex
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import click
 from click.core import ParameterSource
+from msgspec.structs import replace
 
 import kvstore.types as t
+from kvstore.changes.errors import is_too_large
 from kvstore.changes.plan import Plan
 from kvstore.changes.rollouts import changes
 from kvstore.cli.common.dry_run import dry_run_option
@@ -22,6 +23,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import note_skipped
 from kvstore.cli.gitops.common import (
+    change_settings,
     force_option,
     keys_only_option,
     no_types_option,
@@ -49,9 +51,7 @@ from kvstore.rollouts.api import RolloutApi, after_takeover
 from kvstore.rollouts.driver import Driver
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.retry import print_status, with_retries
-from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
-from kvstore.tools.gitops.plan_writer import is_too_large
-from kvstore.tools.gitops.source_plan import plan_source
+from kvstore.tools.gitops.source_plan import default_message, plan_source
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.follower import Follower, approval_hint
 from kvstore.tools.rollout.kept_files import check_deletions
@@ -91,6 +91,7 @@ class RolloutGroup(ClientGroup):
     cls=RolloutGroup,
     switches=[
         "--prune",
+        "--all",
         "--force",
         "--no-types",
         "--keys-only",
@@ -130,20 +131,13 @@ def start(client: Client, location: Path, **options: Any) -> int:
     _settings(options)
     source = read_source(location, options)
     store = Store(client.transport)
-    plan_of = partial(
-        plan_for,
-        store,
-        prune=options["prune"],
-        force=options["force"],
-        types=not options["no_types"],
-        is_rollout=True,
-    )
-    planned = plan_source(store, source, location, plan_of, force=options["force"])
+    settings = replace(change_settings(options), for_rollout=True, no_rollouts=True)
+    planned = plan_source(store, source, location, settings)
     plan = planned.plan
     show_plan(plan, keys_only=options["keys_only"])
     show_notices(plan, location)
+    planned.check()
     if not plan.changes:
-        plan.check_rollouts()
         if plan.rejecting:
             raise click.ClickException(
                 "these values are already stored, but not all instances run them; roll out values "
@@ -151,8 +145,6 @@ def start(client: Client, location: Path, **options: Any) -> int:
             )
         print("nothing to change")
         return 0
-    check_not_emptying(plan)
-    planned.check_not_stale()
     options["message"] = options["message"] or default_message(source)
     if not options["dry_run"]:
         planned.record(print_warning, is_applied=False)

@@ -625,7 +625,8 @@ class Failover(ABC, Generic[A]):
         until = self.call_clock() + seconds
         ip, shares, result = "", 1, None
         fields = headers(token)
-        if not safe:
+        # A dry run checks the message and the emergency, as its write will.
+        if not safe or path == path_of(calls.CHANGE):
             fields.update(attribution_headers())
         try:
             async with self.borrow(endpoint, seconds) as connection:

@@ -328,7 +328,7 @@ def _managed_items(
         stored = {key: item for key, item in stored.items() if key[len(prefix) :] in source.values}
     names = {key[len(prefix) :] for key in stored}
     notices = []
-    protected = protected_keys(names - source.values.keys(), source.skipped, source.ignored)
+    protected = protected_keys(names - source.values.keys(), source.skipped)
     for name in sorted(protected):
         del stored[prefix + name]
         if prune:
@@ -387,7 +387,7 @@ def _skipped(text: str) -> Notice:
 def _source_notices(source: SourceKeys) -> Iterator[Notice]:
     yield from map(_warning_notice, source.warnings)
     for file in source.skipped:
-        if not file.is_metadata:
+        if file.reason and not file.is_metadata:
             slash = "/" if file.may_be_folder and file.reason != SPARSE else ""
             yield _skipped(f"skipped {printable(file.path)}{slash} ({file.reason})")
     if any(file.reason == HIDDEN and not file.is_metadata for file in source.skipped):

@@ -27,7 +27,7 @@ class SkippedFile(NamedTuple):
 
     Attributes:
         path: Relative to the folder of keys.
-        reason: Why it is skipped.
+        reason: Why it is skipped; empty if it would be, but does not exist.
         may_be_folder: Whether keys below the path are affected too.
     """
 
@@ -48,21 +48,8 @@ def skip_reason(name: str) -> str | None:
     return HIDDEN if name.startswith(".") else BACKUP
 
 
-def protected_keys(
-    keys: Iterable[bytes],
-    skipped: Iterable[SkippedFile],
-    ignored: Callable[[Collection[str]], Collection[str]],
-) -> set[bytes]:
-    """Return the keys whose file was skipped, or would be ignored by Git if it existed.
-
-    An ignored file exists in at most one checkout. Using the ignore rules gives the same result for
-    every checkout and for the commit.
-
-    Args:
-        keys: Candidates for deletion, without the prefix.
-        skipped: The files that were not read.
-        ignored: Selects the paths that match an ignore rule.
-    """
+def protected_keys(keys: Iterable[bytes], skipped: Iterable[SkippedFile]) -> set[bytes]:
+    """Return the keys, without the prefix, whose files were skipped."""
     files: set[bytes] = set()
     folders: set[bytes] = set()
     for file in skipped:
@@ -73,17 +60,27 @@ def protected_keys(
         if file.may_be_folder:
             folders |= {name + b"/" for name in names}
     prefixes = tuple(folders)
-    protected = set()
-    paths: list[tuple[str, bytes]] = []
-    for key in keys:
-        if key in files or key.startswith(prefixes):
-            protected.add(key)
-        elif key:
-            paths.append(("/".join(parts_of(key)), key))
-            if b"\0" not in key and not {b"", b".", b".."} & set(key.split(b"/")):
-                paths.append((key.decode("utf-8", "surrogateescape"), key))
-    matches = ignored({path for path, _ in paths}) if paths else ()
-    return protected | {key for path, key in paths if path in matches}
+    return {key for key in keys if key in files or key.startswith(prefixes)}
+
+
+def ignored_files(
+    keys: Iterable[bytes], ignored: Callable[[Collection[str]], Collection[str]]
+) -> list[SkippedFile]:
+    """Return the files of some keys that Git would ignore if they existed.
+
+    An ignored file exists in at most one checkout. Using the ignore rules gives the same result for
+    every checkout and for the commit.
+
+    Args:
+        keys: Candidates for deletion, without the prefix.
+        ignored: Selects the paths that match an ignore rule.
+    """
+    paths = set()
+    for key in filter(None, keys):
+        paths.add("/".join(parts_of(key)))
+        if b"\0" not in key and not {b"", b".", b".."} & set(key.split(b"/")):
+            paths.add(key.decode("utf-8", "surrogateescape"))
+    return [SkippedFile(path, "") for path in sorted(ignored(paths))] if paths else []
 
 
 def beyond_prefix(

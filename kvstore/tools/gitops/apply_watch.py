@@ -6,21 +6,18 @@ import logging
 import math
 import time
 from collections.abc import Callable
-from functools import partial
 from typing import Final, TypeVar
 
-from kvstore.changes.plan import Plan
+from kvstore.changes.client import run_change
 from kvstore.client import Client, Store, attributed
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error
 from kvstore.tools.common.retry import with_retries
 from kvstore.tools.gitops.baseline import read_header
-from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
-from kvstore.tools.gitops.plan_writer import PlanWriter
-from kvstore.tools.gitops.source_plan import plan_source
+from kvstore.tools.gitops.source_plan import default_message, plan_source
 from kvstore.tools.gitops.sources import SourcePoller, State
 from kvstore.tools.gitops.undo import undo_advice
-from kvstore.tools.gitops.validation import check_plan
+from kvstore.types import ChangeRequest
 
 T = TypeVar("T")
 
@@ -38,10 +35,8 @@ class ApplyLoop:
     Args:
         store: The store to write to.
         states: The source to poll.
-        prune: Delete keys that are not in the source.
+        settings: The options of each change, such as ``prune``.
         message: The message for every change; by default the subject of its commit.
-        types: Record the types of a file's values.
-        force: Overwrite the versions that the source has not seen.
         pause: Sleeps for a number of seconds.
         clock: A monotonic clock.
     """
@@ -50,20 +45,16 @@ class ApplyLoop:
         self,
         store: Store,
         states: SourcePoller,
+        settings: ChangeRequest,
         *,
-        prune: bool,
         message: str = "",
-        types: bool = True,
-        force: bool = False,
         pause: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._store = store
         self._states = states
-        self._prune = prune
+        self._settings = settings
         self._message = message
-        self._types = types
-        self._force = force
         self._pause = pause
         self._clock = clock
         self._applied: object = None
@@ -112,35 +103,25 @@ class ApplyLoop:
         source = state.read()
         self._prefix = source.prefix
         self._check_cluster()
-        plan_of = partial(plan_for, self._store, prune=self._prune, types=self._types)
-        planned = self._retry(
-            lambda: plan_source(
-                self._store, source, self._states.location, plan_of, force=self._force
-            )
-        )
-        plan = planned.plan
-        self._log_notices(state, list(map(str, plan.notices)))
-        plan.check_rollouts(any_key=False)
-        if not plan.changes:
-            return f"nothing to change at revision {plan.revision}"
-        check_not_emptying(plan)
-        planned.check_not_stale()
-        for warning in self._retry(lambda: check_plan(self._store, plan)):
-            log.warning("%s", warning)
-        self._write(plan, self._message or default_message(source), source.commit)
+        with attributed(self._message or default_message(source), source.commit):
+            location = self._states.location
+            planned = plan_source(self._store, source, location, self._settings, self._retry)
+            plan = planned.plan
+            self._log_notices(state, list(map(str, plan.notices)))
+            planned.check()
+            if not plan.changes:
+                return f"nothing to change at revision {plan.revision}"
+            request = planned.commit_request()
+            self._revision = run_change(
+                self._store.transport, request, retry=self._retry, progress=self._log_progress
+            ).revision
         planned.record(log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"
 
-    def _write(self, plan: Plan, message: str, commit: str) -> None:
-        plan.check_direct()
-        plan.check_message(message)
-        writer = PlanWriter(self._store, self._retry)
-        with attributed(message, commit):
-            batches = writer.split(plan.changes)
-            if len(batches) > 1:
-                advice = undo_advice(Client.of(self._store.transport), plan.prefix)
-                log.warning("using %d transactions; %s", len(batches), advice)
-            *_, self._revision = writer.write(batches)
+    def _log_progress(self, done: int, total: int) -> None:
+        if not done:
+            advice = undo_advice(Client.of(self._store.transport), self._prefix)
+            log.warning("using %d transactions; %s", total, advice)
 
     def _log_notices(self, state: State, notices: list[str]) -> None:
         """Log a state's notices, unless an earlier attempt to apply it did."""

@@ -37,7 +37,7 @@ class Drift(NamedTuple):
         fixes: The keys whose emergency fixes must be kept.
     """
 
-    notices: Sequence[str] = ()
+    notices: Sequence[t.Notice] = ()
     stale_keys: Sequence[bytes] = ()
     fixes: Sequence[bytes] = ()
 
@@ -68,7 +68,9 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
     histories = {each.key: versions_of(store, each.key) for each in added[:LOOKUPS_MAX]}
     notices, stale_keys, fixes = [], [], []
     for change in changes:
-        version = change.before if isinstance(change.before, t.KeyVersion) else None
+        # The versions of etcd have no number, author or commit.
+        before = change.before
+        version = before if isinstance(before, t.KeyVersion) and before.version else None
         earlier = histories.get(change.key, [])
         if earlier:
             *earlier, version = earlier
@@ -80,21 +82,25 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
             continue
         if version is not None and not force and _is_pending_fix(change, version, earlier, source):
             fixes.append(change.subject)
+            kept = _describe(change, "in an emergency", version)
+            advice = "copy it to the files, or pass --force to undo it"
             notices.append(
-                f"keeping an emergency fix: {_describe(change, 'in an emergency', version)}; "
-                "copy it to the files, or pass --force to undo it"
+                t.Notice.info(t.NoticeKind.PLAN, f"keeping an emergency fix: {kept}; {advice}")
             )
             continue
         when = _unseen(change, version, earlier, source)
         if when and not force:
             stale_keys.append(change.subject)
         if when := when or _bypassed(version, source):
+            undone = _describe(change, when, version)
             notices.append(
-                f"warning: {_describe(change, when, version)}, and this plan undoes that"
+                t.Notice.warning(t.NoticeKind.PLAN, f"{undone}, and this plan undoes that")
             )
     if rest := len(added) - len(histories):
-        notices.append(f"not checking whether someone deleted {counted(rest, 'more added key')}")
-    return Drift([*dict.fromkeys(notices)], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)])
+        text = f"not checking whether someone deleted {counted(rest, 'more added key')}"
+        notices.append(t.Notice.info(t.NoticeKind.UNCHECKED, text))
+    unique = {each.text: each for each in notices}.values()
+    return Drift([*unique], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)])
 
 
 def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:

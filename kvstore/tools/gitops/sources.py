@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from kvstore.changes.folders.tree import SETTINGS, keys_of, read_tree
 from kvstore.documents.file_names import printable
-from kvstore.documents.parsing.reader import FileSyntaxError, read_file
+from kvstore.documents.parsing.reader import FileSyntaxError, MissingPrefixError, read_file
 from kvstore.documents.planning.baseline import Stamp
 from kvstore.documents.planning.source import DIRTY, SourceKeys
 from kvstore.documents.whole_file import KEEP_UNCHANGED
@@ -35,11 +35,13 @@ class ReadOptions(NamedTuple):
         prefix: The target prefix.
         file_format: The format of a single file.
         profile: The Spring profile to read from a single file.
+        all_keys: Use the empty prefix if the source names none.
     """
 
     prefix: bytes | None = None
     file_format: str = ""
     profile: str = ""
+    all_keys: bool = False
 
 
 DEFAULTS: Final = ReadOptions()
@@ -78,7 +80,17 @@ class _Snapshot(NamedTuple):
         return cls(label, content, tree)
 
     def keys(self, location: Path, options: ReadOptions) -> SourceKeys:
-        prefix, file_format, profile = options
+        try:
+            keys = self._keys(location, options)
+        except MissingPrefixError:
+            if not options.all_keys:
+                raise
+            return self._keys(location, options._replace(prefix=b""))
+        is_own_prefix = options.prefix is None and not keys.is_prefix_inferred
+        return keys._replace(names_all_keys=is_own_prefix and not keys.prefix)
+
+    def _keys(self, location: Path, options: ReadOptions) -> SourceKeys:
+        prefix, file_format, profile, _ = options
         if isinstance(self.content, bytes):
             try:
                 file = read_file(

@@ -11,6 +11,7 @@ from kvstore.client import attributed
 from kvstore.tools.gitops import drift
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import ReadOptions, SourcePoller
+from kvstore.types import ChangeRequest
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import commit, git, isolate, write
 
@@ -154,7 +155,7 @@ def test_watch_waits_until_a_stale_clone_has_pulled(db, first, caplog):
     first.apply(mode="one", rps=50)
     options = ReadOptions(b"app/")
     states = SourcePoller(second.location, "", uncommitted=False, report=print, options=options)
-    loop = ApplyLoop(db, states, prune=True)
+    loop = ApplyLoop(db, states, ChangeRequest(prune=True))
     loop.poll()
     assert "app/rps changed in commits that" in caplog.text
     assert stored(db)["rps"] == "50"

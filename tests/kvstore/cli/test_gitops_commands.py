@@ -169,7 +169,7 @@ def test_key_keeps_its_lease_and_the_plan_shows_it(folder, run, db):
 
 
 def test_large_plan_is_split_with_a_notice(run, db, tmp_path, monkeypatch):
-    without_batches(monkeypatch)
+    without_batches(monkeypatch, db)
     big = tmp_path / "big"
     run("export", "big/", str(big))
     for number in range(200):
@@ -189,7 +189,7 @@ def test_rerun_finishes_an_interrupted_apply(run, db, tmp_path, monkeypatch):
     run("export", "big/", str(big))
     for number in range(200):
         (big / f"{number:03}").write_text("x")
-    without_batches(monkeypatch)
+    without_batches(monkeypatch, db)
     invoke = db.transport.invoke
 
     async def interrupted(row, request, **options):
@@ -319,3 +319,17 @@ def test_yaml_file_keeps_extra_keys_until_pruned(folder, run, db, tmp_path):
     (tmp_path / "mine.yaml").write_text("a: b\n")
     assert "line 1: expected prefix, keys" in run("export", "a", str(tmp_path / "mine.yaml"))[2]
     assert (tmp_path / "mine.yaml").read_text() == "a: b\n"
+
+
+def test_apply_makes_two_calls_and_diff_makes_one(folder, run, db, monkeypatch):
+    (folder / "port").write_text("8081")
+    invoke, made = db.transport.invoke, []
+
+    def counting(row, *arguments, **options):
+        made.append(row)
+        return invoke(row, *arguments, **options)
+
+    monkeypatch.setattr(db.transport, "invoke", counting)
+    assert (run("diff", str(folder))[0], made) == (1, [calls.CHANGE])
+    made.clear()
+    assert (run("apply", "--yes", str(folder))[0], made) == (0, [calls.CHANGE] * 2)

@@ -16,7 +16,7 @@ from kvstore.rollouts.messages import LINK_ADVICE
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller
 from kvstore.tools.rollout import wait
-from kvstore.types import calls
+from kvstore.types import ChangeRequest, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -98,7 +98,7 @@ def test_apply_warns_about_a_rollout_that_it_leaves_alone_or_aborts(run, source)
 def test_watch_applies_a_state_only_after_the_rollout(run, db, source, tmp_path, caplog):
     source(rps="1", other="1")
     states = SourcePoller(tmp_path / "shop.json", "", uncommitted=True, report=print)
-    loop = ApplyLoop(db, states, prune=False)
+    loop = ApplyLoop(db, states, ChangeRequest(prune=False))
     for _ in range(3):
         loop.poll()
     assert (db.get("shop/other"), PAUSED in caplog.text) == (None, True)

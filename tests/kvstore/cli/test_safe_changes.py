@@ -10,14 +10,14 @@ import sys
 import pytest
 
 from kvstore.cli.keys.editor import Draft
-from kvstore.client.rpc.policies import PolicyMethods
 from kvstore.client.transport import json_codec
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller
-from kvstore.types import ConfigReportRequest, Reporter, calls
+from kvstore.types import ChangeRequest, ConfigReportRequest, Reporter, calls
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import commit, isolate, write
+from tests.support.batches import without_calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -123,7 +123,7 @@ def test_watch_uses_the_commit_subject_as_its_message(db, tmp_path, monkeypatch,
 
     def follow(*, uncommitted, message=""):
         states = SourcePoller(folder, "", uncommitted=uncommitted, report=print)
-        loop = ApplyLoop(db, states, prune=False, message=message)
+        loop = ApplyLoop(db, states, ChangeRequest(prune=False), message=message)
         for _ in range(3 if uncommitted else 1):
             loop.poll()
 
@@ -213,10 +213,8 @@ def test_gateway_documents_take_a_message(run, db):
 
 @pytest.mark.parametrize("code", [Code.NOT_FOUND, Code.UNIMPLEMENTED, Code.INTERNAL])
 def test_only_a_server_without_policies_counts_as_having_none(run, db, tmp_path, monkeypatch, code):
-    def fail(*_):
-        raise KvError(code, "failed")
-
-    monkeypatch.setattr(PolicyMethods, "policy_list", fail)
+    without_calls(monkeypatch, db, calls.CHANGE)
+    without_calls(monkeypatch, db, calls.POLICY_LIST, code=code)
     write(tmp_path, {**SETTINGS, "a": "1"})
     assert run("apply", "-y", str(tmp_path))[0] == (1 if code is Code.INTERNAL else 0)
 

@@ -13,6 +13,7 @@ from kvstore.cli.gateway import config
 from kvstore.client.recipes.gateway_status import wait_gateways
 from kvstore.gateway.auth.api_keys import digest
 from kvstore.gateway.auth.consumer import read_consumer
+from tests.support.batches import without_batches
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -87,7 +88,8 @@ def test_invalid_documents_are_all_reported_and_nothing_is_stored(run, db, folde
     assert "expected files ending in .yaml" in run("gateway", "apply", "-f", str(empty))[2]
 
 
-def test_transaction_limit_counts_only_changed_documents(run, db, tmp_path):
+def test_transaction_limit_counts_only_changed_documents(run, db, tmp_path, monkeypatch):
+    without_batches(monkeypatch, db)
     for number in range(129):
         (tmp_path / f"r{number}.yaml").write_text(f"path: /{number}\nservice: web\n")
     code, _, err = run("gateway", "apply", "-f", str(tmp_path))

@@ -13,6 +13,7 @@ from kvstore.client.rpc.kv import KvMethods
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller, read_keys
+from kvstore.types import ChangeRequest
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -66,7 +67,7 @@ def follower(db, location, branch="", *, uncommitted=False, prune=True) -> Apply
 
     tell = logging.getLogger("kvstore.apply").warning
     states = SourcePoller(location, branch, uncommitted=uncommitted, report=tell)
-    return ApplyLoop(db, states, prune=prune, pause=no_pause)
+    return ApplyLoop(db, states, ChangeRequest(prune=prune), pause=no_pause)
 
 
 def stored(db) -> dict[str, str]:
@@ -170,7 +171,7 @@ def test_store_error_is_logged_once_and_retried(git, db, log, monkeypatch):
         raise ErrorKind.PERMISSION_DENIED.error()
 
     with monkeypatch.context() as patch:
-        patch.setattr("kvstore.tools.gitops.plan_writer.write_batch", reject)
+        patch.setattr("kvstore.tools.gitops.apply_watch.run_change", reject)
         watch.poll()
         watch.poll()
     assert len(log.messages) == 1
@@ -199,7 +200,9 @@ def test_large_folder_is_polled_less_often(db, tmp_path, root):
 
     times = iter((0.0, 0.1, 1.0, 3.0))
     states = SourcePoller(tmp_path, "", uncommitted=True, report=print)
-    ApplyLoop(db, states, prune=False, pause=pause, clock=lambda: next(times)).run(5.0)
+    ApplyLoop(db, states, ChangeRequest(prune=False), pause=pause, clock=lambda: next(times)).run(
+        5.0
+    )
     assert pauses == [5.0, 20.0]
 
 
@@ -327,7 +330,7 @@ def test_commit_is_applied_again_to_a_replaced_cluster(git, db, log, monkeypatch
 def test_outage_is_logged_without_a_new_commit(git, db, log, monkeypatch):
     pauses: list[float] = []
     states = SourcePoller(git.location, "", uncommitted=False, report=print)
-    watch = ApplyLoop(db, states, prune=False, pause=pauses.append)
+    watch = ApplyLoop(db, states, ChangeRequest(prune=False), pause=pauses.append)
     watch.poll()
     get = KvMethods.get
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import Phase, given, seed, settings
 from hypothesis import strategies as st
 
-from kvstore.documents.planning.safeguards import protected_keys
+from kvstore.documents.planning.safeguards import ignored_files, protected_keys
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.sources import read_keys
@@ -102,7 +102,7 @@ def files_in(folder: Path) -> dict[bytes, bytes]:
 
 
 def protected(stored: set[bytes], source: SourceKeys) -> set[bytes]:
-    return protected_keys(stored, source.skipped, source.ignored)
+    return protected_keys(stored, [*source.skipped, *ignored_files(stored, source.ignored)])
 
 
 @pytest.mark.long

@@ -1,0 +1,66 @@
+"""The rules for folders and files, which only the CLI reads."""
+
+from pathlib import Path
+
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+NO_FILES = dict.fromkeys(("rest", "python", "console"), "it reads neither Git nor exports")
+
+
+def write_files(site):
+    Path("shop.yaml").write_text("port: 80\n")
+    Path("all.yaml").write_text("prefix: ''\nkeys:\n  port: '80'\n")
+    Path("shop").mkdir()
+    Path("shop/.kvstore.yaml").write_text("prefix: shop/\n")
+    Path("shop/port").write_text("80")
+
+
+ONLY_PORT = {"port": "80", "billing/rate": None}
+EMPTY_PREFIX = Rule(
+    name="empty prefix of a source",
+    given={"billing/rate": "1"},
+    prepare=write_files,
+    ways={"cli": lambda site, arguments: site.cli(f"apply --yes {arguments}")},
+    absent=NO_FILES,
+    outcomes=[
+        Rejected("unset", "shop.yaml --prefix '' --prune --force", "use --all"),
+        Rejected("unset for a folder", "shop --prefix '' --prune --dry-run", "use --all"),
+        Rejected("all and a prefix", "shop.yaml --prefix shop/ --prune --all", "omit either"),
+        Rejected("all and a folder's prefix", "shop --prune --all", "omit either"),
+        Done("all", "shop.yaml --prune --all", ONLY_PORT),
+        Done("all and the empty prefix", "shop.yaml --prefix '' --prune --all", ONLY_PORT),
+        Done("named by the file", "all.yaml --prune", ONLY_PORT),
+        Done("without prune", "shop.yaml --prefix ''", {"port": "80"}),
+    ],
+)
+
+
+def export_around_a_change(site):
+    for name in ("stale", "fresh"):
+        site.cli(f"export shop/ {name}")
+        Path(f"{name}.yaml").write_text(site.cli("export shop/ -").replace("hello", "bonjour"))
+        Path(name, "greeting").write_text("bonjour")
+        if name == "stale":
+            site.db.put("shop/pool", "50")
+
+
+STALE_EXPORT = Rule(
+    name="stale export",
+    given={"shop/greeting": "hello", "shop/pool": "10"},
+    prepare=export_around_a_change,
+    ways={
+        "cli: folder": lambda site, name: site.cli(f"apply --yes {name}"),
+        "cli: stamp": lambda site, name: site.cli(f"apply --yes {name}.yaml"),
+    },
+    absent=NO_FILES,
+    outcomes=[
+        Rejected("stale", "stale", "shop/pool changed after stale"),
+        Done("fresh", "fresh", {"shop/greeting": "bonjour"}),
+        Done("forced", "--force stale", {"shop/greeting": "bonjour", "shop/pool": "10"}),
+    ],
+)
+
+
+@rows(EMPTY_PREFIX, STALE_EXPORT)
+def test_rule(row, site):
+    row.check(site)
