@@ -271,7 +271,7 @@ class ErrorKind(enum.Enum):
     ROOT_REQUIRED = (Code.PERMISSION_DENIED, "kvstore: the root role is required")
     PRECONDITION_FAILED = (Code.FAILED_PRECONDITION, "precondition failed")
     KEYS_CHANGED = (Code.ABORTED, "kvstore: concurrent change")
-    DELETES_MOST = (Code.FAILED_PRECONDITION, "kvstore: the upload would delete most keys")
+    DELETES_MOST = (Code.FAILED_PRECONDITION, "kvstore: the upload would delete most properties")
     BREAKS_READER = (Code.FAILED_PRECONDITION, "kvstore: the change would break a reader")
     PARTIAL_UPDATE = (Code.FAILED_PRECONDITION, "kvstore: readers would see half of the change")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")

@@ -65,8 +65,8 @@ def check_unbroken(response: t.ChangeResponse) -> None:
     broken = [each for each in response.notices if each.kind == NoticeKind.BROKEN_READER]
     if broken:
         response.notices = [each for each in response.notices if each not in broken]
-        more = f", and {len(broken)} documents would break" if broken[1:] else ""
-        detail = f"nothing was written{more}; to write it anyway, {FORCE}. {broken[0].text}"
+        more = f", and {len(broken) - 1} more would break" if broken[1:] else ""
+        detail = f"{broken[0].text}. Nothing was written{more}; to write it anyway, {FORCE}"
         raise conflict(ErrorKind.BREAKS_READER, detail)
 
 

@@ -57,6 +57,7 @@ async def write_all(host: Host, batches: Sequence[Changes]) -> int:
         if not (await _send(host, [], batch))[0]:
             await _check_done(host, batch, "nothing was written")
     host.progress(0, len(batches))
+    revision = 0
     for done, batch in enumerate(batches):
         succeeded, revision = await _send(host, batch, batch)
         if not succeeded:
@@ -70,6 +71,7 @@ async def write_all(host: Host, batches: Sequence[Changes]) -> int:
 async def write_unchanged(host: Host, batches: Sequence[Changes], skipped: set[bytes]) -> int:
     """Like ``write_all``, but add the keys that have changed to ``skipped``, and write the rest."""
     host.progress(0, len(batches))
+    revision = 0
     for done, batch in enumerate(batches, 1):
         revision = await _write_unchanged(host, batch, skipped)
         host.progress(done, len(batches))
@@ -77,6 +79,7 @@ async def write_unchanged(host: Host, batches: Sequence[Changes], skipped: set[b
 
 
 async def _write_unchanged(host: Host, batch: Changes, skipped: set[bytes]) -> int:
+    revision = 0
     for _ in range(ATTEMPTS_MAX):
         succeeded, revision = await _send(host, batch, batch)
         if succeeded:
@@ -98,7 +101,7 @@ async def _write_unchanged(host: Host, batch: Changes, skipped: set[bytes]) -> i
 
 
 async def _send(host: Host, changes: Changes, guarded: Changes) -> tuple[bool, int]:
-    response = await send_batch(host.send, batch_of(changes, _conditions(guarded)), idempotent=True)
+    response = await send_batch(host.send, batch_of(changes, _conditions(guarded)))
     assert response.header is not None, "response has no header"
     return response.succeeded, response.header.revision
 

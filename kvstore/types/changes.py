@@ -7,7 +7,8 @@ from kvstore.types.kv import TxnResponse
 from kvstore.types.notices import Notice
 from kvstore.types.policy import Policy, Violation
 from kvstore.types.prefix_history import PastKey
-from kvstore.types.rollout import InstanceReport, Rollout
+from kvstore.types.reports import InstanceReport
+from kvstore.types.rollout import Rollout
 
 
 class DocumentSource(Record):

@@ -15,6 +15,7 @@ from kvstore.changes.readers import check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
 from kvstore.changes.send import Send, send_batch
 from kvstore.client.neighbors import check_neighbors
+from kvstore.errors import ErrorKind
 from kvstore.types import NoticeKind, calls
 from kvstore.types.prefixes import check_all_keys
 
@@ -42,13 +43,25 @@ async def run_batch(
         response.notices += await checked(
             NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
         )
-    if not request.force:
+    if not request.force and any(it.kind == NoticeKind.BROKEN_READER for it in response.notices):
+        await _check_allowed(host, puts, batch.hints)
         check_unbroken(response)
     response.transactions = 1
     if not request.dry_run:
         response.result = await _write(host.send, batch)
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
+
+
+async def _check_allowed(host: Host, puts: list[t.PutRequest], hints: list[t.KeyHint]) -> None:
+    """Raise the store's own errors first, because forcing the puts would not get past them."""
+    from kvstore.shared.policy.checker import ViolationError
+
+    if await host.forbidden([put.key for put in puts]):
+        raise ErrorKind.PERMISSION_DENIED.error()
+    result = await host.send(calls.POLICY_VALIDATE, t.PolicyValidateRequest(puts, hints=hints))
+    if result.violations:
+        raise ViolationError(result.violations)
 
 
 async def _check_deletions(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import asdict
@@ -20,6 +21,7 @@ from kvstore.documents.editing.body import Body, parse_body, source_of
 from kvstore.documents.editing.request import requested_document
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys
 from kvstore.documents.keys import completed_prefix
+from kvstore.documents.parsing.leaves import format_of_value
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.planning.changes import PlannedChange
@@ -27,6 +29,7 @@ from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing, is_empty_layer, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
 from kvstore.documents.properties import dotted_key, list_name
+from kvstore.documents.whole_file import is_whole_file
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes
 from kvstore.util.text_encoding import TextError, decode_text
@@ -174,21 +177,35 @@ def _mass_deletion(
     prefix: bytes, body: Body, listing: Listing, changes: Sequence[PlannedChange]
 ) -> KvError | None:
     """Return the error for deleting most keys, as when a file is sent to the wrong prefix."""
-    names = [change.key.removeprefix(prefix) for change in changes if change.value is None]
-    if not names:
+    replaced = [
+        change.key
+        for change in changes
+        if change.before
+        and (change.value is None or is_whole_file(change.key, change.before.value))
+    ]
+    if not replaced:
         return None
+    stored = {key: _properties(key, value) for key, value in stored_layer(listing).values.items()}
     # A property may move to another key: in another spelling, or in a file that is stored whole.
     kept = {_property_of(leaf.name) for leaf in body.leaves}
-    deleted = [prefix + name for name in names if _property_of(name) not in kept]
-    total = len(stored_layer(listing).values)
-    if total <= SMALL_DOCUMENT_MAX or 2 * len(deleted) <= total:
+    names = (name for key in replaced for name in stored.get(key, ()))
+    lost = [name for name in names if _property_of(name.removeprefix(prefix)) not in kept]
+    total = sum(map(len, stored.values()))
+    if total <= SMALL_DOCUMENT_MAX or 2 * len(lost) <= total:
         return None
     return conflict(
         ErrorKind.DELETES_MOST,
-        f"{len(deleted):,} of the {total:,} keys under {escape_bytes(prefix)} "
-        f"({some_keys(deleted)}). Check the prefix; then send prune=true to delete them, or "
-        "prune=false to keep them",
+        f"{len(lost):,} of the {total:,} under {escape_bytes(prefix)} ({some_keys(lost)}). Check "
+        "the prefix; then send prune=true to delete them, or prune=false to keep them",
     )
+
+
+def _properties(key: bytes, value: bytes) -> list[bytes]:
+    """Return the full names of the properties in a key, which are several in a whole file."""
+    if is_whole_file(key, value):
+        with suppress(FormatError, KvError):
+            return [key + leaf.name for leaf in parse_body(value, format_of_value(value)).leaves]
+    return [key]
 
 
 def _property_of(name: bytes) -> str:

@@ -147,3 +147,9 @@ def test_secrets_are_masked_unless_the_request_reveals_them(db):
         assert masked.before is None or masked.before.value == t.MASK
         (revealed,) = client.call(calls.CHANGE, replace(request, reveal=True)).changes
         assert revealed.value.startswith(b"123")
+
+
+def test_each_of_several_transactions_has_the_message(db, change):
+    with attributed("large files"):
+        assert change(keys(a="x" * 900_000, b="x" * 900_000)).transactions == 2
+    assert [db.history(key)[-1].message for key in ("shop/a", "shop/b")] == ["large files"] * 2

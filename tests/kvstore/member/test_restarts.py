@@ -57,7 +57,7 @@ async def reader_at_startup(cluster: Cluster) -> Observer:
     await read_once(cluster)
 
     async def observe(host: Host) -> list[str]:
-        target = "/v1/config?prefix=prod/&dry_run"
+        target = "/v1/config?prefix=prod/&dry_run&force"
         response = await RestClient(host)("PATCH", target, b'{"port": "many"}')
         return [each.partition(":")[0] for each in response.json["warnings"]]
 

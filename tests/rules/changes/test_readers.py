@@ -127,7 +127,7 @@ def test_command_in_the_error_forgets_the_reader_until_it_reads_again(site):
     serve(site)
     with pytest.raises(RejectedError, match="409") as raised:
         site.rest("PUT", "/v1/kv/shop/port", "many")
-    command = str(raised.value).rpartition("run: kvstore ")[2]
+    command = str(raised.value).partition("run 'kvstore ")[2].partition("'")[0]
     assert shlex.split(command) == ["readers", "shop/", "--forget", "127.0.0.1"]
     assert site.cli("readers mail/ --forget 127.0.0.1") == "forgot 0 readers\n"
     assert site.rest("DELETE", "/v1/readers/shop/?address=192.0.2.1") == {"forgotten": 0}

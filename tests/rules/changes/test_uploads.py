@@ -29,10 +29,8 @@ MOST_KEYS = Rule(
     },
     absent=NO_UPLOADS,
     outcomes=[
-        Rejected(
-            "parent", ("config/", {"host": "2"}), r"4 of the 4 keys under config/.*prune=true"
-        ),
-        Rejected("three of four", ("config/", {"shop": {"host": "1"}}), "3 of the 4 keys"),
+        Rejected("parent", ("config/", {"host": "2"}), r"4 of the 4 under config/.*prune=true"),
+        Rejected("three of four", ("config/", {"shop": {"host": "1"}}), "3 of the 4"),
         Done(
             "half",
             ("config/", {"shop": {"host": "1", "port": "1"}}),
@@ -87,8 +85,18 @@ def test_only_the_tag_of_a_read_allows_deleting_most_keys(site):
         site.db.put(key, value)
     target = "/v1/config?prefix=config/"
     for query, headers in (("&dry_run", {}), ("&force", {}), ("", {"If_Match": "*"})):
-        with pytest.raises(RejectedError, match=r"409.*most keys"):
+        with pytest.raises(RejectedError, match=r"409.*most properties"):
             site.rest("PUT", target + query, {"a": "1"}, **headers)
     tag = site.rest("PUT", f"{target}&dry_run&prune=false", {"a": "1"})["etag"]
     site.rest("PUT", target, {"a": "1"}, If_Match=tag)
     assert site.contents() == {"config/a": "1"}
+
+
+def test_properties_of_a_whole_file_count(site):
+    document = {"host": "db1", "port": 80, "tls": True}
+    site.rest("PUT", "/v1/config?prefix=config/shop/&whole", document)
+    for target in ("config/", "config/shop/", "config/shop/&whole"):
+        with pytest.raises(RejectedError, match="3 of the 3"):
+            site.rest("PUT", f"/v1/config?prefix={target}", {"name": "mail"})
+    site.rest("PUT", "/v1/config?prefix=config/shop/&whole", {"host": "db2", "port": 81})
+    site.rest("PUT", "/v1/config?prefix=config/shop/", document)

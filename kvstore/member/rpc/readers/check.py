@@ -130,7 +130,7 @@ class ReaderCheck:
         command = ["kvstore", "readers", key_text(layer)]
         for address in [*dict.fromkeys(each.address for each in group)][:NAMES_MAX]:
             command += ["--forget", address]
-        return f". To forget a reader that is gone, run: {shlex.join(command)}"
+        return f". To forget a reader that is gone, run '{shlex.join(command)}'"
 
     async def _unmasked(self, reader: t.ConfigReader) -> dict[bytes, bytes]:
         """Return the written keys that expose a reader's secret property, with its secret key."""

@@ -9,6 +9,7 @@ from kvstore.changes import planned
 from kvstore.changes.planned import ATTEMPTS_MAX
 from kvstore.documents.editing.body import KEYS_BYTES_MAX, parse_body
 from kvstore.errors import KvError
+from kvstore.member.rpc.documents import host
 from tests.kvstore.member.api.rest.document_writes import JSON, URL, before_commit, shop
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
@@ -41,8 +42,8 @@ def test_number_of_stored_keys() -> None:
 def test_size_of_the_stored_keys() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        await client("PUT", JSON, b'{"a": 1}')
-        with mock.patch.object(planned, "DOCUMENT_BYTES_MAX", len(b"shop/a" + b"1")):
+        await client("PUT", f"{JSON}&prune=true", b'{"a": 1}')
+        with mock.patch.object(host, "DOCUMENT_BYTES_MAX", len(b"shop/a" + b"1")):
             assert (await client("PATCH", URL, b'{"a": 10}')).status == 200
             assert (await client("PATCH", URL, b'{"a": 11}')).status == 413
 

@@ -84,23 +84,6 @@ def test_forms_parts_and_joined_lines_are_rejected() -> None:
     run_scenario(work, 1)
 
 
-def test_line_that_deletes_keys_warns_and_names_the_revision_to_revert_to() -> None:
-    async def work(cluster: Cluster) -> None:
-        client = await shop(cluster)
-        revision = (await client("GET", JSON)).revision
-        most, line = (await client("PUT", YAML, b"port: 80", Content_Type=FORM)).json["warnings"]
-        assert most.startswith("this deletes 3 of 4 keys under shop/")
-        assert most.endswith(f"kvstore revert --prefix shop/ --to {revision}")
-        assert "curl -T" in line
-        assert (await client("PUT", YAML, b"port: 81", Content_Type=FORM)).json["warnings"] == []
-        await client("POST", f"/v1/revert/shop/?revision={revision}")
-        assert (await client("GET", JSON)).body == MERGED
-        half = await client("PUT", YAML, b"db: {pin: '007', debug: false}\n")
-        assert (len(changes(half)), half.json["warnings"]) == (2, [])
-
-    run_scenario(work, 1)
-
-
 @pytest.mark.parametrize(
     ("properties", "yaml"),
     [
@@ -113,33 +96,35 @@ def test_other_spelling_of_a_property_is_not_a_deletion(properties: bytes, yaml:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
 
-        async def warnings(name: str, body: bytes) -> list[str]:
-            response = await client("PUT", f"/v1/config?prefix=new/&format={name}", body)
-            return [each for each in response.json["warnings"] if "this deletes" in each]
+        async def status(name: str, body: bytes) -> int:
+            return (await client("PUT", f"/v1/config?prefix=new/&format={name}", body)).status
 
-        for name, body in [("properties", properties), ("yaml", yaml), ("properties", properties)]:
-            assert await warnings(name, body) == []
-        (warning,) = await warnings("yaml", b"other: 1\n")
-        assert warning.startswith("this deletes 2 of 2 keys under new/")
+        flat = properties + b"name=shop\n"
+        for name, body in [
+            ("properties", flat),
+            ("yaml", yaml + b"name: shop"),
+            ("properties", flat),
+        ]:
+            assert await status(name, body) == 200
+        assert await status("yaml", b"name: shop\n") == 409
 
     run_scenario(work, 1)
 
 
-def test_line_that_may_hide_assignments_warns_under_a_new_prefix() -> None:
+def test_line_that_may_hide_assignments_is_rejected_under_a_new_prefix() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        for number, (body, count) in enumerate(
+        for number, (body, status) in enumerate(
             [
-                (b"name=shopport=80", 1),
-                (b"name: shopport: 80", 1),
-                (b"name=shopport=80\n", 0),
-                (b"key=YWJjZA==", 0),
-                (b"url=http://db/?a=1&b=2", 0),
+                (b"name=shopport=80", 400),
+                (b"name: shopport: 80", 400),
+                (b"name=shopport=80\n", 200),
+                (b"key=YWJjZA==", 200),
+                (b"url=http://db/?a=1&b=2", 200),
             ]
         ):
             target = f"/v1/config?prefix=new{number}/&format=properties"
-            warnings = (await client("PUT", target, body, Content_Type=FORM)).json["warnings"]
-            assert ["curl -T" in each for each in warnings] == [True] * count, body
+            assert (await client("PUT", target, body, Content_Type=FORM)).status == status, body
 
     run_scenario(work, 1)
 

@@ -48,7 +48,9 @@ async def test_prefix_is_read_and_reverted_after_compaction(cluster: Cluster) ->
     (rollout,) = (await client("GET", "/v1/rollouts/a/")).json["rollouts"]
     assert (rollout["id"], rollout["steps"]) == (result["rollout"], ["1", "100%"])
     assert rollout["no_health"]
-    assert "is in progress" in str((await client("POST", "/v1/revert/a/?revision=7")).json)
+    assert "the rollout of 'a/' is running" in str(
+        (await client("POST", "/v1/revert/a/?revision=7")).json
+    )
 
 
 @scenario(size=1)

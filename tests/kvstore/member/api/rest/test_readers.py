@@ -8,8 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.member.node.peer_notes import PULL_SECONDS
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.readers import check, registry
+from kvstore.member.rpc.readers.forgotten import FORGOTTEN_MAX, Forgetting, ForgottenReaders
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status
@@ -109,7 +111,7 @@ def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() ->
         assert (result["complete_since"], len(result["readers"])) == (None, 1)
         assert result["missing_members"][0].endswith("it is unreachable")
         started = leader.service.now()
-        assert len(await patch(RestClient(leader), "prod/", {"path": "/"})) == 1
+        assert len(await patch(RestClient(leader), "prod/&force", {"path": "/"})) == 1
         assert leader.service.now() - started < registry.PEER_SECONDS_MAX
 
         await asyncio.sleep(registry.SILENT_SECONDS)
@@ -157,12 +159,12 @@ def test_write_warns_about_the_layers_and_format_of_each_reader(
         assert await patch(client, "prod/&dry_run", {"path": "/", "db": {"port": "many"}}) == []
         await read(follower, f"{LAYERS}&format=json")
         assert await patch(client, "prod/&dry_run", {"path": "/"}) == []
-        (warning,) = await patch(client, "prod/&dry_run", {"db": {"port": "many"}})
+        (warning,) = await patch(client, "prod/&dry_run&force", {"db": {"port": "many"}})
         assert warning.startswith("a client at 10.0.0.7 reads base/ + prod/ in json format: ")
         assert "port" in warning
         await read(follower, f"{LAYERS}&format=env")
         assert await patch(client, "other/", {"path": "/"}) == []
-        (warning,) = await patch(client, "prod/", {"path": "/"})
+        (warning,) = await patch(client, "prod/&force", {"path": "/"})
         assert "in env format:" in warning
         assert "protected variable PATH" in warning
         assert await read(leader, f"{LAYERS}&format=env") == 409
@@ -194,7 +196,7 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         assert (first[0], first[1][:7], second[1][:7]) == (b"base/", b"(hidden", b"(hidden")
         assert first != second
 
-        (warning,) = await patch(RestClient(host, dev), "base/&dry_run", {"path": "/"})
+        (warning,) = await patch(RestClient(host, dev), "base/&dry_run&force", {"path": "/"})
         assert warning.startswith("root at 10.0.0.7 reads base/ + (hidden) in env format: ")
         assert "PATH" not in warning
         probe = t.PolicyValidateRequest([t.PutRequest(b"base/path", b"/")], readers_only=True)
@@ -326,3 +328,29 @@ async def test_override_of_a_secret_warns_until_it_is_secret_too(cluster: Cluste
     await enable(leader)
     dev = RestClient(leader, await log_in(leader, "dev"))
     assert await patch(dev, "host/", {"pin": "over hidden layers"}) == []
+
+
+def test_forgotten_reader_stays_forgotten_on_every_member() -> None:
+    async def work(cluster: Cluster) -> None:
+        leader = await ready(cluster)
+        follower, absent = await cluster.followers()
+        await read(follower, f"{LAYERS}&format=env")
+        await asyncio.sleep(2 * PULL_SECONDS)
+        cluster.wire.cut(leader.member_id, absent.member_id)
+        forgotten = await RestClient(leader)("DELETE", "/v1/readers/prod/?address=10.0.0.7")
+        assert forgotten.json == {"forgotten": 1}
+        assert (await listing(follower))["readers"] == []
+        cluster.wire.heal()
+        await asyncio.sleep(3 * PULL_SECONDS)
+        assert [(await listing(host))["readers"] for host in cluster.up] == [[]] * 3
+        await read(follower, f"{LAYERS}&format=env")
+        assert [len((await listing(host))["readers"]) for host in cluster.up] == [1] * 3
+
+    run_scenario(work, 3)
+
+
+def test_oldest_forgetting_is_dropped_at_the_limit() -> None:
+    forgotten = ForgottenReaders(lambda: 5000.0)
+    for number in range(FORGOTTEN_MAX + 1):
+        forgotten.merge(Forgetting(b"shop/", str(number)), float(number))
+    assert [forgotten.covers(each, [b"shop/"], 6000.0) for each in "01"] == [False, True]
