@@ -1,4 +1,4 @@
-"""An old state format rises by itself to the baseline, and beyond it only by finalizing."""
+"""An old state format rises automatically to the baseline, and beyond it only by finalizing."""
 
 import asyncio
 import logging
