@@ -255,6 +255,8 @@ class Node:
             # The applied state now shows whether this member is a learner; clients depend on that.
             self.coordination.links.refresh()
             self.coordination.freshness.confirm(started)
+            # A new cluster holds writes back until it has chosen its state format.
+            await self._wait(self._has_version, self.view.timeout_seconds)
             self.ready.set()
 
     def fail(self, error: BaseException) -> None:

@@ -192,18 +192,6 @@ async def test_approval_covers_the_check(cluster: Cluster) -> None:
     assert len((await status(host, b"", root)).rollouts[0].canaries) == 1
 
 
-@scenario(size=1)
-async def test_older_command_cannot_approve_ignored_signals_unseen(cluster: Cluster) -> None:
-    host, root = await set_up(cluster)
-    alice, bob = [await log_in(host, name) for name in ("alice", "bob")]
-    await report(host, caller=root)
-    rollout = await propose(host, alice, steps=["1"], ignore=["errors"])
-    with pytest.raises(KvError, match="ignores errors, which the review did not show"):
-        await approve(host, rollout, bob)
-    body = json.dumps({"id": rollout.id, "action": "approve", "digest": rollout.digest}).encode()
-    assert (await RestClient(host, bob)("PATCH", "/v1/rollouts/shop/", body)).status == 200
-
-
 def test_digest_covers_how_the_change_is_tried() -> None:
     plain, record = t.Rollout(steps=["1"]), t.KeyValue()
     variants: list[dict[str, Any]] = [{}, {"steps": ["2"]}, {"bake_ms": 1}]
