@@ -38,8 +38,7 @@ class ConfigReadersRequest(Record):
     """List the readers of any key under a prefix.
 
     Attributes:
-        with_instances: Also list the reporting instances that writes are checked for. Members
-            before version 0.9.0 neither list nor check them.
+        with_instances: Also list the reporting instances that writes are checked for.
     """
 
     prefix: bytes = b""

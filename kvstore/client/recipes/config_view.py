@@ -79,7 +79,7 @@ class ConfigView(msgspec.Struct, frozen=True):
 
 
 def is_unsupported(error: KvError) -> bool:
-    """Return whether the cluster lacks views and reports: it is etcd, or its format is too old."""
+    """Return whether the cluster lacks views and reports: it is etcd, or must raise its format."""
     return is_unknown_call(error) or ErrorKind.UPGRADE_REQUIRED.matches(error)
 
 

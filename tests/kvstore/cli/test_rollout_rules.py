@@ -3,11 +3,10 @@
 import json
 
 import pytest
-from msgspec.structs import replace
 
 from kvstore.client import KvError, attributed
 from kvstore.client.rpc.policies import PolicyMethods
-from kvstore.types import ConfigReportRequest, Policy, Reporter, calls
+from kvstore.types import ConfigReportRequest, Reporter, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -62,19 +61,6 @@ def test_rollout_of_the_first_keys_advises_an_emergency(db, run, tmp_path) -> No
     assert (code, "apply the keys with --emergency" in errors) == (1, True)
     assert run("apply", *source, "--yes", "--emergency", "-m", "first values")[0] == 0
     assert [each.message for each in db.history("shop/a")] == ["[emergency] first values"]
-
-
-def test_member_that_ignores_a_rule_is_not_sent_the_change(db, monkeypatch) -> None:
-    client, call = PolicyMethods(db.transport), PolicyMethods.call
-
-    def older(self, row, request):
-        return call(self, row, replace(request, policy=Policy(request.policy.prefix)))
-
-    with monkeypatch.context() as patch:
-        patch.setattr(PolicyMethods, "call", older)
-        with pytest.raises(KvError, match="does not support require_rollout"):
-            client.policy_set(Policy(b"shop/", require_rollout=True))
-    assert client.policy_list().policies == []
 
 
 def test_missing_required_key_is_reported(db, run, tmp_path) -> None:

@@ -13,6 +13,7 @@ from kvstore.gateway.listeners import ListeningSockets, open_sockets
 from kvstore.gateway.worker import Worker, WorkerSettings
 from kvstore.shared.tracing.settings import read_environment
 from kvstore.testing import MemoryServer
+from kvstore.version import KVSTORE_VERSION
 
 GET = b"GET /web/ HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -38,6 +39,16 @@ async def running(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Running]:
             worker.stopping.set()
             async with asyncio.timeout(20):
                 await started.task
+
+
+async def test_status_has_the_version_and_the_fields_that_the_previous_release_reads(
+    running: Running,
+) -> None:
+    status = running.worker._describe()
+    assert status.version == KVSTORE_VERSION
+    for feature in ("buffer", "by_name", "claims", "auth_services"):
+        assert getattr(status, f"knows_{feature}")
+    assert status.counts_errors
 
 
 async def test_request_that_races_with_shutdown_is_served(
