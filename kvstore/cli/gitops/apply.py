@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,7 @@ import click
 
 from kvstore.changes.plan import Plan
 from kvstore.cli.common import logs
-from kvstore.cli.common.commit import Committer
+from kvstore.cli.common.commit import RETRY_TIMEOUT_SECONDS, Committer
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.following import follow_cluster
@@ -44,7 +45,7 @@ from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.planning.source import DIRTY
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.rollouts.api import RolloutApi
-from kvstore.tools.common.retry import print_status
+from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
 from kvstore.tools.gitops.source_plan import SourcePlan, default_message, plan_source
 from kvstore.tools.gitops.sources import SourcePoller
@@ -194,9 +195,14 @@ def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) ->
     committer.show_notices(ChangeResponse(transactions=planned.preview.transactions))
     if dry_run:
         return None
-    if not yes:
+    revision = None
+    if yes:
+        retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
+        revision = planned.write_at_once(Store(client.transport), retry)
+    else:
+        # Other keys may change during the prompt, so the engine checks the plan again.
         committer.confirm(planned.preview, planned.plan.counts())
-    revision = committer.send(planned.commit_request()).revision
+    revision = revision or committer.send(planned.commit_request()).revision
     planned.record(print_warning, is_applied=True)
     return revision
 

@@ -14,7 +14,7 @@ from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error
 from kvstore.tools.common.retry import with_retries
 from kvstore.tools.gitops.baseline import read_header
-from kvstore.tools.gitops.source_plan import default_message, plan_source
+from kvstore.tools.gitops.source_plan import SourcePlan, default_message, plan_source
 from kvstore.tools.gitops.sources import SourcePoller, State
 from kvstore.tools.gitops.undo import undo_advice
 from kvstore.types import ChangeRequest
@@ -111,12 +111,17 @@ class ApplyLoop:
             planned.check()
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
-            request = planned.commit_request()
-            self._revision = run_change(
-                self._store.transport, request, retry=self._retry, progress=self._log_progress
-            ).revision
+            self._revision = planned.write_at_once(self._store, self._retry) or self._commit(
+                planned
+            )
         planned.record(log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"
+
+    def _commit(self, planned: SourcePlan) -> int:
+        transport, request = self._store.transport, planned.commit_request()
+        return run_change(
+            transport, request, retry=self._retry, progress=self._log_progress
+        ).revision
 
     def _log_progress(self, done: int, total: int) -> None:
         if not done:

@@ -16,8 +16,11 @@ from kvstore import types as t
 from kvstore.changes.client import RejectedError, Retry, run_change
 from kvstore.changes.folders.file_warnings import missed_file_warning, whole_file_command
 from kvstore.changes.plan import Plan
+from kvstore.changes.send import send_batch
 from kvstore.changes.sources.keys import keys_source
 from kvstore.client import Store
+from kvstore.client.lowlevel import run
+from kvstore.documents.planning.changes import batch_of
 from kvstore.documents.planning.safeguards import ignored_files
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvstoreError
@@ -61,8 +64,21 @@ class SourcePlan(NamedTuple):
             raise self.rejection
 
     def commit_request(self) -> t.ChangeRequest:
-        """Return the request that makes these changes, unless their keys have changed."""
+        """Return the request that checks and makes these changes, unless their keys changed."""
         return replace(self.request, dry_run=False, planned=self.preview.planned())
+
+    def write_at_once(self, store: Store, retry: Retry) -> int | None:
+        """Write the transaction that the engine has just checked, to avoid planning it twice.
+
+        Returns:
+            Its revision, or None if ``commit_request`` is needed: the changes take several
+            transactions, a key has changed, or an earlier attempt lost its response.
+        """
+        if self.preview.transactions > 1:
+            return None
+        batch = batch_of(self.plan.changes, [each.condition() for each in self.plan.changes])
+        written = retry(lambda: run(send_batch(store.transport.invoke, batch, idempotent=True)))
+        return written.header.revision if written.succeeded else None
 
     def record(self, warn: Callable[[str], None], *, is_applied: bool) -> None:
         """Update an export's baseline, so that these changes do not count as someone else's."""

@@ -10,7 +10,7 @@ from typing import ClassVar
 import pytest
 
 from kvstore.client import op
-from kvstore.types import calls
+from kvstore.types import PutRequest, calls
 from tests.kvstore.changes.folders.keys import MARKUP, NASTY
 from tests.support.batches import without_batches
 
@@ -332,4 +332,19 @@ def test_apply_makes_two_calls_and_diff_makes_one(folder, run, db, monkeypatch):
     monkeypatch.setattr(db.transport, "invoke", counting)
     assert (run("diff", str(folder))[0], made) == (1, [calls.CHANGE])
     made.clear()
-    assert (run("apply", "--yes", str(folder))[0], made) == (0, [calls.CHANGE] * 2)
+    assert (run("apply", "--yes", str(folder))[0], made) == (0, [calls.CHANGE, calls.BATCH])
+
+
+def test_unattended_apply_never_overwrites_a_change_after_its_dry_run(folder, run, db, monkeypatch):
+    (folder / "port").write_text("8081")
+    invoke = db.transport.invoke
+
+    async def racing(row, *arguments, **options):
+        if row is calls.BATCH:
+            await invoke(calls.PUT, PutRequest(b"config/port", b"theirs"))
+        return await invoke(row, *arguments, **options)
+
+    monkeypatch.setattr(db.transport, "invoke", racing)
+    code, _, err = run("apply", "--yes", str(folder))
+    assert (code, db.get("config/port").text) == (1, "theirs")
+    assert "config/port changed since the plan was made, and nothing was written" in err
