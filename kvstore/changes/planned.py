@@ -121,7 +121,10 @@ def _described(draft: Draft, change: PlannedChange, *, reveal: bool) -> t.Planne
     described.source = draft.origins.get(key, b"")
     described.lease = draft.leases.get(key, 0) if draft.leases else 0
     is_secret = draft.plan.policies.is_secret
-    if not (reveal or change.is_marker) and (is_secret(key) or is_secret(described.source or key)):
+    is_masked = not reveal and (
+        is_secret(key) or (described.source and is_secret(described.source))
+    )
+    if is_masked and not change.is_marker:
         described.masked, described.value = True, b"" if change.value is None else t.MASK
         described.before = before and replace(before, value=t.MASK, masked=True)
     return described

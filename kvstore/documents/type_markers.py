@@ -86,13 +86,18 @@ def marked_type(key: bytes, exists: _KeyTest) -> str:
     return next((each.kind for each in markers_of(key) if exists(each.key)), "")
 
 
-def restored_hint(key: bytes, hint: Hint, existed: _KeyTest, exists: _KeyTest) -> Hint:
-    """Return a past version's hint, with the types from those of its markers that are gone."""
+def restored_hint(
+    key: bytes, hint: Hint, existed: _KeyTest, exists: _KeyTest, *, may_have_own: bool = True
+) -> Hint:
+    """Return a past version's hint, with the types from those of its markers that are gone.
+
+    If ``may_have_own`` is false, the key's ``marker_prefix`` is known to have had no keys.
+    """
 
     def is_removed(marker: TypeMarker) -> bool:
         return existed(marker.key) and not exists(marker.key)
 
-    kind = marked_type(key, existed)
+    kind = marked_type(key, existed) if may_have_own else ""
     if kind and is_removed(TypeMarker(key, kind)):
         hint = hint._replace(kind=kind)
     levels = [name + b"/" for name in key.split(b"/", _LEVELS_MAX)[:-1]]

@@ -32,6 +32,13 @@ _EMPTY_PAST: Final = (
 )
 
 
+def revert_read(prefix: bytes, source: t.RevertSource) -> t.PrefixStateRequest:
+    """Return the request for the keys that differ from a revision or time."""
+    return t.PrefixStateRequest(
+        prefix, source.revision, source.time, changes=True, reveal=True, for_revert=True
+    )
+
+
 async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSource) -> Draft:
     """Restore a folder's keys, or else the one key that has its name.
 
@@ -41,9 +48,7 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
     check_all_keys(request.prefix, all_keys=request.all_keys, spelling="'all_keys'")
     prefix = completed_prefix(request.prefix)
     activity = await PrefixActivity.read(host.send, prefix)
-    read = t.PrefixStateRequest(
-        prefix, source.revision, source.time, changes=True, reveal=True, for_revert=True
-    )
+    read = revert_read(prefix, source)
     state = await read_state(host, read)
     # The keys that differ say nothing about those that do not.
     if (state.keys or prefix != request.prefix) and not any(each.past for each in state.keys):

@@ -77,7 +77,7 @@ class PlannedChange(NamedTuple):
     @property
     def is_marker(self) -> bool:
         """Whether the change adds or deletes a type marker."""
-        return is_marker(self.key, self._content)
+        return self.key.endswith(b"/") and is_marker(self.key, self._content)
 
     @property
     def subject(self) -> bytes:

@@ -54,7 +54,15 @@ def _marked_type(store: Store, key: bytes, revision: int) -> str:
 def _restoring_hint(store: Store, record: KeyValue, revision: int) -> str:
     hint = Hint.decode(store.hints.of(record))
     existed = partial(_existed, store, revision=revision)
-    return restored_hint(record.key, hint, existed, lambda key: store.get(key) is not None).encode()
+    start = marker_prefix(record.key)
+    end = prefix_end(start)
+    is_known = bool(
+        store.known_keys(start, True, end, 1) or store.retained.keys_from(start, end, 1)
+    )
+    restored = restored_hint(
+        record.key, hint, existed, lambda key: store.get(key) is not None, may_have_own=is_known
+    )
+    return restored.encode()
 
 
 def _existed(store: Store, key: bytes, revision: int) -> bool:

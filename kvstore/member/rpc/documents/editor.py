@@ -108,10 +108,10 @@ class DocumentEditor:
         caller: CallContext,
         convert: Callable[[t.ChangeResponse], T],
     ) -> T:
-        prefix = completed_prefix(request.prefix)
+        prefix = request.prefix if request.keys else completed_prefix(request.prefix)
         # Nothing is parsed for a caller that may not read the prefix.
         is_parsed = request.document is not None or request.keys is not None
-        needed = t.PrefixStateRequest(prefix if request.document else request.prefix)
+        needed = t.PrefixStateRequest(prefix)
         identity = await self._access.admit_current(needed if is_parsed else request, caller)
         host = MemberHost(self._parts, rpc, caller, identity, is_revert=bool(request.revert))
 
@@ -122,6 +122,9 @@ class DocumentEditor:
         async with nullcontext() if request.batch else self._exclusive(prefix):
             if not host.has_time():
                 raise contended()
+            past = request.revert
+            if is_parsed or (past and (past.revision or past.time)):
+                await host.prefetch(prefix, past)
             return await drive(self._workers, caller.address, work)
 
     @asynccontextmanager

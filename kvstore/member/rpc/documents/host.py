@@ -8,7 +8,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from kvstore import types as t
+from kvstore.changes.sources.revert import revert_read
 from kvstore.documents.editing.body import too_large as document_too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
 from kvstore.errors import Code, ErrorKind, KvError
@@ -70,8 +73,25 @@ class MemberHost:
         self._is_revert = is_revert
         self._writable = write_coverage(backend.machine.auth, identity)
         self._deadline = backend.deadline(caller)
+        self._prefetched: list[tuple[t.Record, Any]] = []
         self.has_message = bool(caller.message)
         self.is_emergency = caller.emergency
+
+    async def prefetch(self, prefix: bytes, revert: t.RevertSource | None) -> None:
+        """Make a plan's first reads on the loop, which saves a trip to the thread for each.
+
+        The member has just caught up, so they need no quorum. The engine repeats one that fails.
+        """
+        state = t.PrefixStateRequest(prefix, reveal=True)
+        if revert is not None:
+            state = revert_read(prefix, revert)
+        status, policies = t.RolloutStatusRequest(prefix), t.PolicyListRequest(prefix)
+        with suppress(KvError):
+            self._prefetched.append((status, await self._call("rollout_status", status)))
+            page = await self._call("prefix_state", replace(state, serializable=True))
+            self._prefetched.append((state, page))
+            listed = await self._call("policy_list", replace(policies, serializable=True))
+            self._prefetched.append((policies, listed))
 
     async def send(
         self,
@@ -82,7 +102,13 @@ class MemberHost:
         idempotent: bool = False,  # noqa: ARG002 - a member never repeats its own calls
     ) -> ResponseT:
         """Call one of the member's handlers."""
-        response: ResponseT = await on_loop(partial(self._call, row.method, request))
+        response: ResponseT
+        if self._prefetched and self._prefetched[0][0] == request:
+            _, response = self._prefetched.pop(0)
+        else:
+            # Any other call may take a while, or be a write.
+            self._prefetched.clear()
+            response = await on_loop(partial(self._call, row.method, request))
         return response
 
     async def _call(self, method: str, request: t.Record) -> Any:
