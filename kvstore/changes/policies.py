@@ -127,12 +127,12 @@ class Policies:
 
     def check_message(self, keys: Iterable[bytes], message: str) -> None:
         """Raise the error that the server would return for writing keys without a message."""
-        for key in () if message else keys:
+        for key in () if message or not self._by_prefix else keys:
             if self.match(key).require_message:
                 raise ErrorKind.MESSAGE_REQUIRED.detailed(f"{escape_bytes(key)} has a policy")
 
     def check_direct(self, keys: Iterable[bytes], advice: str = "") -> None:
         """Raise the error that the server would return for writing keys without a rollout."""
-        for key in () if is_emergency() else keys:
+        for key in () if is_emergency() or not self._by_prefix else keys:
             if (policy := self.rollout_policy(key)) is not None:
                 raise rollout_required(policy, advice)

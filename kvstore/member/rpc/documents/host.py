@@ -14,6 +14,7 @@ from kvstore import types as t
 from kvstore.changes.sources.revert import revert_read
 from kvstore.documents.editing.body import too_large as document_too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
+from kvstore.documents.planning.changes import OPERATION_BYTES
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
 from kvstore.member.rpc.context import CallContext
@@ -144,6 +145,16 @@ class MemberHost:
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the error for a batch that is too large."""
         config = self._backend.config
+        # An upper bound is several times quicker than the exact size, and nearly always enough.
+        writes = (op.request_put or op.request_delete_range for op in batch.success)
+        bound = sum(len(it.key) + len(getattr(it, "value", b"")) for it in writes if it)
+        bound += sum(len(each.key) + len(each.range_end) for each in batch.compare)
+        count = len(batch.success) + len(batch.compare)
+        if (
+            count <= t.BATCH_CHANGES_MAX
+            and bound + count * OPERATION_BYTES < config.max_request_bytes
+        ):
+            return None
         try:
             operations_max(batch, config.max_txn_ops)
         except KvError as error:

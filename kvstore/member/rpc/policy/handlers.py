@@ -248,7 +248,9 @@ class PolicyHandlers:
             return record is not None and record.value == put.value and put.key not in hints
 
         # The engine asks before it writes, so a stored value has had its warnings.
-        puts = [put for put in request.puts if not (request.lists_broken and changes_nothing(put))]
+        puts = request.puts
+        if request.types_only and request.lists_broken:
+            puts = [put for put in puts if not changes_nothing(put)]
         if request.types_only:
             warnings += await self.types.warnings(puts, caller, hints)
             warnings += await self._puts.warnings(puts, caller.address, may_read, readers, hints)
