@@ -169,7 +169,7 @@ class ReaderCheck:
                 yield
             may_read = self._visibility.may_read([key])
             record = self._access.store.get(key) if may_read else None
-            # The CLI asks after its put, which may have created the key.
+            # The previous release's CLI asks after its put, which may have created the key.
             if record is not None and (record.version > 1 or record.value != value):
                 replaced.append(key)
         for group in groups[:SELECTIONS_MAX]:
@@ -266,7 +266,7 @@ class ReaderCheck:
         return changes | self._puts
 
     def _undone(self, revision: int) -> Changes:
-        """Return the earlier values of the puts that are applied. The CLI asks after its put."""
+        """Return the earlier values of the puts that were applied before the caller asked."""
         store, changes = self._access.store, Changes()
         for key, value in self._puts.items() if self._may_be_applied else ():
             record = store.get(key, revision)
