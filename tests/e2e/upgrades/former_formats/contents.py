@@ -116,7 +116,7 @@ def backend() -> Iterator[None]:
             server.shutdown()
 
 
-def gateway_responses(url: str, api_key: str) -> dict[str, tuple[int, bytes] | int]:
+def gateway_responses(url: str, api_key: str) -> dict[str, object]:
     """Send the requests whose results are in ``GATEWAY_RESPONSES``."""
     served = {name: request(url, "/", {"Host": f"{name}.test"}) for name in ROUTES}
     return served | {
