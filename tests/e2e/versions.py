@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.version import KVSTORE_VERSION
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Member
@@ -57,23 +58,20 @@ def _check_out(commit: str, checkout: Path) -> None:
 
 
 class Versions:
-    """A cluster whose members start on an earlier version, and can switch to the current one."""
+    """A cluster whose members start on the previous release, and can switch to this code."""
 
-    def __init__(self, commit: str, directory: Path, snapshot_count: int = SNAPSHOT_COUNT) -> None:
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._writes: Recorder | None = None
-        self._former = source_of(commit, directory / "former")
+        self._former = source_of(PREVIOUS_RELEASE, directory / "former")
         self.cluster = Cluster(
             directory / "nodes",
-            flags=["--snapshot-count", str(snapshot_count)],
+            flags=["--snapshot-count", str(SNAPSHOT_COUNT)],
             # Once the link is removed, Python finds the current version.
             trace=lambda name: ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={directory / name}"],
         )
         for member in self.cluster.members:
             (directory / member.name).symlink_to(self._former)
-
-    def start(self) -> None:
-        self.cluster.start()
 
     @contextmanager
     def under_load(self, writers: int = 3) -> Iterator[Recorder]:
@@ -86,12 +84,13 @@ class Versions:
         self._stop(member)
         (self._directory / member.name).unlink()
         self._start(member)
-        assert "earlier version" not in run(member, "upgrade", "finalize", "--dry-run")
+        assert _runs_current_version(member)
 
     def roll_back(self, member: Member) -> None:
         self._stop(member)
         (self._directory / member.name).symlink_to(self._former)
         self._start(member)
+        assert not _runs_current_version(member)
 
     def _stop(self, member: Member) -> None:
         if self._writes is not None:
@@ -104,6 +103,10 @@ class Versions:
         # Catching up needs only the leader, but a format survey needs every link.
         self.cluster.wait_settled()
         self.cluster.wait_caught_up(member)
+
+
+def _runs_current_version(member: Member) -> bool:
+    return any(f'kvstore_version="{KVSTORE_VERSION}"' in name for name in member.metrics())
 
 
 def run(member: Member, *arguments: str) -> str:

@@ -30,7 +30,6 @@ from tests.e2e.versions import Versions, run
 pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
 SNAPSHOT_COUNT: Final = 20
-LAST_WITHOUT_COPIES: Final = "eea3f83f"
 
 
 class Setting(NamedTuple):
@@ -169,11 +168,11 @@ def test_verdicts_outlast_the_restart_of_each_process(
         assert lost == [], f"after the restart of {process.name}"
 
 
-def test_upgrade_copies_the_readers_and_backups_of_older_members(site: Site) -> None:
-    versions = Versions(LAST_WITHOUT_COPIES, site.directory)
+def test_upgrade_keeps_the_readers_and_backups(site: Site) -> None:
+    versions = Versions(site.directory)
     site.cluster = versions.cluster
     site.stack.callback(site.cluster.close)
-    versions.start()
+    site.cluster.start()
     read_once(site)
     take_backup(site)
     for member in site.cluster.members:

@@ -18,7 +18,7 @@ from tests.e2e.commands import kvstore
 from tests.e2e.conftest import Record
 from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import check_everywhere
-from tests.e2e.versions import PREVIOUS_FORMAT, PREVIOUS_RELEASE, START_SECONDS, Versions, run
+from tests.e2e.versions import PREVIOUS_FORMAT, START_SECONDS, Versions, run
 from tests.support.length import only_search
 
 pytestmark = pytest.mark.e2e
@@ -50,11 +50,11 @@ def use_ordinary_features(member: Member) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_upgrade_can_be_rolled_back_while_clients_write(tmp_path: Path) -> None:
-    versions = Versions(PREVIOUS_RELEASE, tmp_path)
+    versions = Versions(tmp_path)
     cluster, before = versions.cluster, PREVIOUS_FORMAT
     first, second, last = cluster.members
     try:
-        versions.start()
+        versions.cluster.start()
         with versions.under_load() as writes:
             writes.wait_progress()
             versions.upgrade(first)

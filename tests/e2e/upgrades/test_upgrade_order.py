@@ -18,7 +18,7 @@ from kvstore import connect
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import Member, Program, read_url, wait_for
 from tests.e2e.recorder import check_everywhere
-from tests.e2e.versions import PREVIOUS_RELEASE, START_SECONDS, Versions
+from tests.e2e.versions import START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -161,14 +161,14 @@ def register(agent: Frontend, port: int) -> bool:
     "seed", [1, *(pytest.param(seed, marks=pytest.mark.search) for seed in range(2, 8))]
 )
 def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Path) -> None:
-    versions = Versions(PREVIOUS_RELEASE, tmp_path)
+    versions = Versions(tmp_path)
     cluster, (port,) = versions.cluster, free_ports(1)
     (tmp_path / "up").write_text("up")
     backend = Program("backend", file_server(tmp_path, port), tmp_path / "backend.log")
     with ExitStack() as stack:
         stack.callback(cluster.close)
         stack.callback(backend.discard)
-        versions.start()
+        versions.cluster.start()
         backend.start()
         db = stack.enter_context(connect(cluster.urls))
         db.apply("config/shop/", {"db": DATABASE})

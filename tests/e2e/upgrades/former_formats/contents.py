@@ -1,4 +1,4 @@
-"""What ``make.py`` stores in an archive, and the requests that read it back."""
+"""The data that ``make.py`` stores in an archive, and the requests that read it back."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ ROUTES: Final = {
 
 
 class Record(msgspec.Struct):
-    """What a release served while it wrote an archive. It is stored as ``record.json``.
+    """The results that a release served while it wrote an archive, stored as ``record.json``.
 
     Attributes:
         state_format: The cluster's format.
