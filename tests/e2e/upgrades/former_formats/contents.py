@@ -1,4 +1,4 @@
-"""What ``make.py`` stores in an archive, and the requests that read it back."""
+"""The data that ``make.py`` stores in an archive, and the requests that read it back."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ ROUTES: Final = {
 
 
 class Record(msgspec.Struct):
-    """What a release served while it wrote an archive. It is stored as ``record.json``.
+    """The results that a release served while it wrote an archive, stored as ``record.json``.
 
     Attributes:
         state_format: The cluster's format.
@@ -116,7 +116,7 @@ def backend() -> Iterator[None]:
             server.shutdown()
 
 
-def gateway_responses(url: str, api_key: str) -> dict[str, tuple[int, bytes] | int]:
+def gateway_responses(url: str, api_key: str) -> dict[str, object]:
     """Send the requests whose results are in ``GATEWAY_RESPONSES``."""
     served = {name: request(url, "/", {"Host": f"{name}.test"}) for name in ROUTES}
     return served | {
