@@ -65,7 +65,7 @@ class Site:
     @contextmanager
     def in_production(self, source: Path = ROOT) -> Iterator[None]:
         """Start the cluster and a service, and check both during and after the block."""
-        self.deploy(source, is_previous_release=source != ROOT)
+        self.deploy(source)
         with (
             connect(config=self._client_file) as service,
             service.mirror(PREFIX) as watched,
@@ -121,7 +121,7 @@ class Site:
         sys.stdout.write(f"doctor: {[each.title for each in report.problems]}\n")
         return report
 
-    def deploy(self, source: Path, *, is_previous_release: bool = False) -> None:
+    def deploy(self, source: Path) -> None:
         """Follow the deployment guide, with the version in a source tree."""
         [init, *_], client, *_ = blocks(_DEPLOYMENT, "Create a cluster")
         if self._is_upgraded:
@@ -129,9 +129,6 @@ class Site:
             commands = (init, *_FORMER_CLIENT, *client[1:])
             init, *client = [f"PYTHONPATH=former {line}" for line in commands]
         self.operator.run([init])
-        if is_previous_release:
-            # The previous release's `init` did not write this setting, and its members reject it.
-            self.operator.run(["sed -i '/^auto-compaction-near-quota:/d' prod/*/kvstore.yaml"])
         for machine in self.machines.values():
             machine.install(source)
         for machine in self.founders:
