@@ -82,7 +82,9 @@ class KeyOperations:
         await self._write_if(name, if_revision, t.RequestOp(request_delete_range=request))
         return if_revision > 0
 
-    async def delete_prefix(self, prefix: Data, *, all_keys: bool, force: bool) -> int:
+    async def delete_prefix(
+        self, prefix: Data, *, all_keys: bool = False, force: bool = False
+    ) -> int:
         """Delete all keys under a prefix."""
         deletion = op.delete_prefix(prefix, all_keys=all_keys)
         if not force:

@@ -21,6 +21,7 @@ CORRECTED_STEPS: Final[dict[str, str]] = {}
 """The steps of ``test_lifecycles.py`` that the release got wrong, and their correct results."""
 
 INTENDED: Final[list[Intended]] = [
+    Intended(r"^DELETE /v1/readers/", "The route is new."),
     Intended(
         r"^kvstore export \S+ -( |$)",
         "A comment ends the export, so that applying it cannot undo later changes.",

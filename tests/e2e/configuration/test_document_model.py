@@ -81,7 +81,9 @@ class Site:
     def store(self, prefix: str, document: Any, method: str) -> None:
         """Store a document with a command, or with PUT and some more parameters."""
         if method.startswith("PUT"):
-            target = f"/v1/config?prefix={prefix}&format=json&prune=true{method.removeprefix('PUT')}"
+            target = (
+                f"/v1/config?prefix={prefix}&format=json&prune=true{method.removeprefix('PUT')}"
+            )
             if "rollout" in self.rest("PUT", target, document):
                 wait_for("the commit", lambda: self.is_idle(prefix), 60)
         else:

@@ -252,7 +252,7 @@ class PolicyHandlers:
         if request.types_only and request.lists_broken:
             puts = [put for put in puts if not changes_nothing(put)]
         if request.types_only:
-            warnings += await self.types.warnings(puts, caller, hints)
+            warnings += await self.types.warnings(request.puts, caller, hints)
             warnings += await self._puts.warnings(puts, caller.address, may_read, readers, hints)
         if readers:
             check = self._readers.check

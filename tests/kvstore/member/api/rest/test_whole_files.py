@@ -94,7 +94,7 @@ def test_put_of_an_unreadable_file_succeeds_with_a_warning(value: bytes) -> None
     async def work(cluster: Cluster) -> None:
         client = RestClient(await upgraded(cluster))
         created = await client("PUT", "/v1/kv/shop/", value)
-        replaced = await client("PUT", "/v1/kv/shop/", value + b"\n")
+        replaced = await client("PUT", "/v1/kv/shop/", value)
         exclusive = await client("PUT", "/v1/kv/new/", value, If_None_Match="*")
         responses = [created, replaced, exclusive]
         assert [each.status for each in responses] == [201, 200, 201]
