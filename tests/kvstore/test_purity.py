@@ -9,9 +9,9 @@ ROOT = Path(__file__).parents[2]
 DOES_IO = {
     "changes.folders": "file_warnings",
     "tools.doctor": "auth_service_checks diagnose document_checks marker_checks probe",
-    "tools.gitops": "apply_watch commits directory export git past plan_writer  "
+    "tools.gitops": "apply_watch commits directory export git past "
     "baseline drift edits file_history source_plan sources "
-    "undo validation work_tree",
+    "undo work_tree",
 }
 
 

@@ -170,6 +170,13 @@ def test_long_list_is_read_in_pages(api: ConsulApi, db: Store, monkeypatch):
     assert api.get("kv/paged/?keys").json() == keys
 
 
+def test_recursive_deletion_takes_its_prefix_literally(api: ConsulApi, db: Store):
+    for key in ("shop/port", "shop-admin/port"):
+        db.put(key, "80")
+    assert finish(api.start("DELETE", "kv/shop?recurse")).json() is True
+    assert list(db.items("shop")) == []
+
+
 def test_instances_are_not_keys(api: ConsulApi, db: Store):
     api.register(Name="web", Port=80)
     for key in ("services", "services-old/a", "servicesz"):

@@ -22,9 +22,9 @@ SHOP = "server: {port: 80, host: a}\nregions: [eu, us]\n'ids[0]': 1\n'ids[1]': 2
 
 @pytest.fixture
 def apply(db, run, tmp_path):
-    def apply(text, name="shop.yaml"):
+    def apply(text, name="shop.yaml", options=()):
         (tmp_path / name).write_text(text)
-        return run("apply", "--yes", "--prefix=shop/", str(tmp_path / name))
+        return run("apply", "--yes", "--prefix=shop/", *options, str(tmp_path / name))
 
     assert apply(SHOP)[0] == 0
     return apply
@@ -67,7 +67,7 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
         assert (errors.startswith(warning), "no keys under prod/" in errors) == (True, True)
     add_reader("json", "prod/")
     assert "with this change, prod/ has no keys" in run("del", "--dry-run", "--prefix", "prod/")[2]
-    assert apply("home: /")[2].count(warning) == 1
+    assert apply("home: /", options=["--force"])[2].count(warning) == 1
 
 
 def test_put_warns_about_an_override_in_typed_settings(db, run):
@@ -192,7 +192,7 @@ def test_prefix_is_found_among_other_files(add_reader, db, run, tmp_path, file, 
 def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(add_reader, apply, db, run):
     add_reader("env", "shop/")
     assert run("put", "shop/server/user", "a")[2] == ""
-    assert "protected variable PATH" in apply("path: /a")[2]
+    assert "protected variable PATH" in apply("path: /a", options=["--force"])[2]
     assert run("put", "shop/path", "/b")[2] == ""
     assert list(check_documents(Client.of(db.transport), [])) == []
 
