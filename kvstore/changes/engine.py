@@ -43,7 +43,10 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
             raise
         violations = list(getattr(error, "violations", ()))
         response.rejection = t.Rejection(error.code, error.message, error.hint, violations)
-        response.rejection.is_forceable = any(kind.matches(error) for kind in _FORCEABLE)
+        # A forced revert skips the rules that span keys.
+        is_revert = request.revert is not None and not request.revert.undo
+        is_forceable = any(kind.matches(error) for kind in _FORCEABLE)
+        response.rejection.is_forceable = is_forceable or (is_revert and bool(violations))
     return response
 
 
@@ -64,6 +67,8 @@ def _check_request(request: t.ChangeRequest) -> None:
         problem = "a revert needs exactly one of 'undo', 'revision', 'time' and 'backup'"
     elif (request.if_match or request.if_none_match) and not (request.document or request.keys):
         problem = "only a document or a set of keys has an entity tag"
+    elif request.merge_base and not request.document:
+        problem = "only a document can have a 'merge_base'"
     elif request.batch and (request.rollout or request.planned):
         problem = "a batch is written as it is, without 'rollout' or 'planned'"
     elif (request.for_rollout or (request.keys and request.keys.compare_only)) and (

@@ -94,6 +94,10 @@ def _as_planned(
         raise keys_changed(sorted(changed))
     response.skipped = sorted(changed)
     changes = [each for each in changes if each.subject not in changed]
+    if request.copy is not None and draft.guards is not None:
+        # A copy depends only on the selected keys and their sources.
+        keys = {key for each in changes for key in (each.key, draft.origins.get(each.key))}
+        draft = draft._replace(guards=[each for each in draft.guards if each.key in keys])
     return draft._replace(plan=draft.plan._replace(changes=changes))
 
 
@@ -137,8 +141,8 @@ async def _check(
     plan, is_rollout = draft.plan, request.for_rollout or request.rollout is not None
     writes = KeyChanges.of_plan(plan.value_changes)
     # The dry run has shown them.
-    if plan.changes and not request.planned:
-        response.notices += await notices_for(Reader(host.send), writes, with_readers=False)
+    if plan.changes and (request.dry_run or not request.planned):
+        response.notices += await notices_for(Reader(host.send), writes)
     response.notices += await reader_notices(host, writes)
     is_comparison = request.keys is not None and request.keys.compare_only
     if not is_comparison:

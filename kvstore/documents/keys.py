@@ -1,6 +1,5 @@
 """The keys that belong to a document: those under its prefix, except locks and folders."""
 
-from collections.abc import Iterable
 from itertools import accumulate
 from typing import Final
 
@@ -10,7 +9,6 @@ PREFIX_LEVELS_MAX: Final = 8
 """How many folders deep those checks look for the prefix of a document."""
 LOCK_LEASE_MIN: Final = 0x1000_0000
 """Clients can choose lease IDs, and a short one spells an ordinary name: 0xdb is ``db``."""
-NEIGHBORS_NAMED_MAX: Final = 3
 
 
 def is_lock_key(key: bytes, lease: int) -> bool:
@@ -26,31 +24,6 @@ def is_folder_marker(key: bytes, value: bytes) -> bool:
 def completed_prefix(prefix: bytes) -> bytes:
     """Complete a prefix that ends with a name, so that ``shop`` does not match ``shopping/``."""
     return prefix + b"/" if prefix[-1:].isalnum() or not prefix[-1:].isascii() else prefix
-
-
-def neighbor_warnings(prefix: bytes, keys: Iterable[bytes]) -> list[str]:
-    """Warn if a folder's name is used as a raw prefix, and some of its keys are outside the folder.
-
-    For example, ``shop`` covers ``shopping/``. ``node`` for ``node1`` involves no folder.
-    """
-    folder = completed_prefix(prefix)
-    if folder == prefix:
-        return []
-    names = {key[: key.find(b"/", len(prefix)) + 1] or key for key in keys}
-    neighbors = sorted(names - {prefix, folder})
-    if not neighbors or not any(name.endswith(b"/") for name in names):
-        return []
-    listed = ", ".join(map(_quoted, neighbors[:NEIGHBORS_NAMED_MAX]))
-    if len(neighbors) > NEIGHBORS_NAMED_MAX:
-        listed += " and others"
-    return [
-        f"prefix {_quoted(prefix)} has no trailing slash, so it also covers {listed}: "
-        f"use the prefix {_quoted(folder)} unless that is intended"
-    ]
-
-
-def _quoted(key: bytes) -> str:
-    return repr(key.decode(errors="replace"))
 
 
 def possible_prefixes(key: bytes) -> list[bytes]:

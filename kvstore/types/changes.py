@@ -146,6 +146,8 @@ class ChangeRequest(Record):
         no_rollouts: Any rollout under the prefix is an obstacle, even one of other keys.
         reveal: Do not mask secret values in the response.
         returns_rejection: If a check rejects the plan, return both instead of an error.
+        merge_base: The revision at which a document's text was read. Unless ``if_match`` holds,
+            merge the edit by key with the changes since. A conflict needs ``planned``.
     """
 
     prefix: bytes = b""
@@ -167,6 +169,7 @@ class ChangeRequest(Record):
     no_rollouts: bool = False
     reveal: bool = False
     returns_rejection: bool = False
+    merge_base: Int64 = 0
 
     @property
     def is_read_only(self) -> bool:

@@ -24,6 +24,8 @@ class NoticeKind:
     ROLLOUT_REQUIRED: Final = "rollout_required"
     REJECTING: Final = "rejecting"
     """Instances reject the stored values."""
+    CONFLICT: Final = "conflict"
+    """In a merge, both sides have changed a key."""
     ACCESS: Final = "access"
     CLUSTER: Final = "cluster"
     DELETED_FILE: Final = "deleted_file"
@@ -48,7 +50,7 @@ class Notice(Record):
         level: ``warning``, ``note`` for an effect that may be intended, or ``info``.
         kind: One of ``NoticeKind``.
         text: The message, without the level.
-        key: For ``MISSED_FILE``, the key that holds the file whole.
+        key: For ``MISSED_FILE``, the key that holds the file whole. For ``CONFLICT``, its key.
     """
 
     level: str = ""

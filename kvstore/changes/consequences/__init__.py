@@ -37,15 +37,13 @@ _ROUTES: Final = b"gateway/routes/"
 _GATEWAY_ACCESS: Final = (_ROUTES, b"gateway/issuers/")
 
 
-async def notices_for(
-    reader: Reader, action: Action, *, with_readers: bool = True
-) -> list[t.Notice]:
+async def notices_for(reader: Reader, action: Action) -> list[t.Notice]:
     """Return an action's warnings, then its notes.
 
     Raises:
         KvError: No member is reachable, or the caller is not authenticated.
     """
-    warnings = await warnings_for(reader, action, with_readers=with_readers)
+    warnings = await warnings_for(reader, action)
     return warnings + await notes_for(reader, action)
 
 
@@ -66,17 +64,13 @@ async def notes_for(reader: Reader, action: Action) -> list[t.Notice]:
     return _first([t.Notice.note(t.NoticeKind.GATEWAY, escape_text(line)) for line in lines])
 
 
-async def warnings_for(
-    reader: Reader, action: Action, *, with_readers: bool = True
-) -> list[t.Notice]:
+async def warnings_for(reader: Reader, action: Action) -> list[t.Notice]:
     """Describe what an action breaks or exposes.
-
-    ``with_readers`` includes the check of configuration readers, which is slow in a large fleet.
 
     Raises:
         KvError: No member is reachable, or the caller is not authenticated.
     """
-    return _first(await _warnings(reader, action, with_readers))
+    return _first(await _warnings(reader, action))
 
 
 def _first(notices: list[t.Notice]) -> list[t.Notice]:
@@ -87,10 +81,10 @@ def _first(notices: list[t.Notice]) -> list[t.Notice]:
     return [*notices[:WARNINGS_MAX], t.Notice(level, t.NoticeKind.TRUNCATED, text)]
 
 
-async def _warnings(reader: Reader, action: Action, with_readers: bool) -> list[t.Notice]:
+async def _warnings(reader: Reader, action: Action) -> list[t.Notice]:
     # The other checks are imported on demand, so that `kvstore put` starts quickly.
     if isinstance(action, KeyChanges):
-        return await key_warnings(reader, action, with_readers=with_readers)
+        return await key_warnings(reader, action)
     if isinstance(action, t.PolicyValidateRequest):
         response = await reader.read_extension(action, t.PolicyValidateResponse)
         return [t.Notice.warning(t.NoticeKind.TYPE, escape_text(it)) for it in response.warnings]

@@ -15,29 +15,21 @@ if TYPE_CHECKING:
     from kvstore.documents.planning.changes import PlannedChange
 
 
-class Put(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A write of ``value``, or of the value that the key ``source`` has at ``revision``."""
+class Put(msgspec.Struct, frozen=True):
+    """A write of a value."""
 
     key: bytes
     value: bytes = b""
-    source: bytes = b""
-    revision: int = 0
-
-    async def resolve(self, reader: Reader) -> bytes:
-        """Return the value that is written."""
-        if not self.source:
-            return self.value
-        return (await reader.values(self.source, revision=self.revision)).get(self.source, b"")
 
 
-class Delete(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Delete(msgspec.Struct, frozen=True):
     """A deletion of a key or a range, as in ``DeleteRangeRequest``."""
 
     key: bytes
     range_end: bytes = b""
 
 
-class KeyChanges(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class KeyChanges(msgspec.Struct, frozen=True):
     """Writes and deletions that take effect together. A rename is one of each.
 
     Attributes:
@@ -83,17 +75,15 @@ class KeyChanges(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         is_written = any(put.key.startswith(prefix) for put in self.puts)
         return is_written or any(self.deleted_under(prefix))
 
-    async def written(self, reader: Reader, prefix: bytes) -> dict[bytes, bytes]:
+    def written(self, prefix: bytes) -> dict[bytes, bytes]:
         """Return the values that are written under a prefix."""
-        return {
-            put.key: await put.resolve(reader) for put in self.puts if put.key.startswith(prefix)
-        }
+        return {put.key: put.value for put in self.puts if put.key.startswith(prefix)}
 
     async def under(
         self, reader: Reader, prefix: bytes
     ) -> dict[bytes, tuple[bytes | None, bytes | None]]:
         """Return the old and new value of each key that changes under a prefix; None if absent."""
-        written = await self.written(reader, prefix)
+        written = self.written(prefix)
         ranges = sorted(self.deleted_under(prefix))
         bounds = [*ranges, *((key, key + b"\0") for key in written)]
         if not bounds:

@@ -55,7 +55,7 @@ async def document_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notic
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
     ):
         notices += await checked(_KIND, question, warnings(reader, changes), needs)
-    question, invalid = "whether the documents are valid", _invalid_documents(reader, changes)
+    question, invalid = "whether the documents are valid", _invalid_documents(changes)
     notices += await checked(t.NoticeKind.INVALID_DOCUMENT, question, invalid, "them")
     return [t.Notice(each.level, each.kind, escape_text(each.text)) for each in notices]
 
@@ -86,7 +86,7 @@ async def route_plan(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     if await changes.under(reader, ROUTES.encode()):
         for warning in map(escape_text, (await _reach_report(reader, changes)).plan()):
             yield warning
-    if await _writes_auth_service(reader, changes):
+    if _writes_auth_service(changes):
         for warning in map(escape_text, auth_service_plan(*await _tables(reader, changes))):
             yield warning
 
@@ -169,10 +169,10 @@ async def _documents(
     return before, after
 
 
-async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+async def _invalid_documents(changes: KeyChanges) -> AsyncIterator[str]:
     for put in changes.puts:
         is_document = put.key.decode(errors="replace").startswith(tuple(READERS))
-        if is_document and (problem := validation_error(put.key, await put.resolve(reader))):
+        if is_document and (problem := validation_error(put.key, put.value)):
             yield f"gateways keep the last valid version, if any, of an invalid document: {problem}"
 
 
@@ -204,9 +204,7 @@ async def _own_routes(reader: Reader, changes: KeyChanges) -> tuple[Prober, Prob
     """
     changed = await changes.under(reader, ROUTES.encode())
     puts = (put for put in changes.puts if put.key.startswith(ROUTES.encode()))
-    table = build_table(
-        {put.key: await put.resolve(reader) for put in puts if put.key not in changed}
-    )
+    table = build_table({put.key: put.value for put in puts if put.key not in changed})
     earlier, routes = await _documents(reader, changes, ROUTES, read_route)
     return Prober(table.with_routes(earlier)), Prober(table.with_routes(routes)), list(routes)
 
@@ -248,8 +246,8 @@ async def _tables(reader: Reader, changes: KeyChanges) -> tuple[RoutingTable, Ro
     return table.with_auth_services(before), table.with_routes(routes).with_auth_services(after)
 
 
-async def _writes_auth_service(reader: Reader, changes: KeyChanges) -> bool:
-    return bool(valid_auth_services(await changes.written(reader, ISSUERS.encode())))
+def _writes_auth_service(changes: KeyChanges) -> bool:
+    return bool(valid_auth_services(changes.written(ISSUERS.encode())))
 
 
 async def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
@@ -259,9 +257,9 @@ async def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> AsyncIt
         is_used = any(await _auth_services(reader, changes))
     except KvError as error:
         # A team that may not read issuers gets a warning only if it writes a route with groups.
-        routes = changed_routes(await changes.written(reader, ROUTES.encode()))[0].values()
+        routes = changed_routes(changes.written(ROUTES.encode()))[0].values()
         has_groups = any(it and it.policy.rules and it.policy.rules.groups for it in routes)
-        is_relevant = has_groups or await _writes_auth_service(reader, changes)
+        is_relevant = has_groups or _writes_auth_service(changes)
         if is_relevant or not ErrorKind.PERMISSION_DENIED.matches(error):
             raise
         return
@@ -271,7 +269,7 @@ async def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> AsyncIt
 
 
 async def _unavailable_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    if not await _writes_auth_service(reader, changes):
+    if not _writes_auth_service(changes):
         return
     before, after = await _documents(reader, changes, ISSUERS, read_issuer)
     for name, new in after.items():
@@ -359,7 +357,7 @@ def _needs_total(route: GatewayRoute | None) -> bool:
 
 async def _unverified_claims(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     # Routes that were stored before 0.9.0 reserved the prefix must stay valid.
-    routes = changed_routes(await changes.written(reader, ROUTES.encode()))[0]
+    routes = changed_routes(changes.written(ROUTES.encode()))[0]
     for route in filter(None, routes.values()):
         headers = set(filter(is_claim_header, route.headers_read))
         if headers:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import AsyncIterator, Iterator
 from typing import Final
 
@@ -26,21 +25,16 @@ _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
 """Only a key with such a name can be a lock, so other deletions need no read."""
 
 
-async def key_warnings(
-    reader: Reader, changes: KeyChanges, *, with_readers: bool = True
-) -> list[t.Notice]:
+async def key_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
     """Return the warnings about changing keys. Writing ordinary keys needs no request."""
     notices = await _subsystem_warnings(reader, changes)
     for kind, question, check, needs in (
-        (NoticeKind.LOST_RULE, "which rules the keys lose", _lost_rules, "the policies"),
         (NoticeKind.UNMASKED, "whether a private key is secret", _private_keys, "the policies"),
         (NoticeKind.REQUIRED_KEY, "whether this deletes a required key", _missing, ""),
-        (NoticeKind.READER, "whether this breaks a reader", _broken_readers, ""),
         (NoticeKind.LOCK, "whether this releases a lock", _deleted_locks, "the key"),
         (NoticeKind.RESERVED, "whether this deletes rollouts", _reserved, t.SYSTEM_PREFIX.decode()),
     ):
-        if with_readers or kind != NoticeKind.READER:
-            notices += await checked(kind, question, check(reader, changes), needs)
+        notices += await checked(kind, question, check(reader, changes), needs)
     return notices
 
 
@@ -80,16 +74,6 @@ async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Not
     return notices
 
 
-async def _lost_rules(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    copies = [put for put in changes.puts if put.source not in (b"", put.key)]
-    if not copies:
-        return
-    keys = [t.real_key(key) for put in copies for key in (put.source, put.key)]
-    policies = await Policies.for_keys(reader.send, keys)
-    for warning in policies.rename_warnings((put.source, put.key) for put in copies):
-        yield warning
-
-
 async def _private_keys(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     keys = [put.key for put in changes.puts if contains_private_key(put.value)]
     if not keys:
@@ -112,7 +96,7 @@ async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     if not any(policy.schema for policy in listed.policies):
         return
     request = t.PolicyValidateRequest(
-        [t.PutRequest(put.key, put.value, ignore_value=bool(put.source)) for put in changes.puts],
+        [t.PutRequest(put.key, put.value) for put in changes.puts],
         [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in changes.deletes],
         whole=True,
     )
@@ -122,47 +106,6 @@ async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
             yield (
                 f"after this change, instances that read {place} reject their values and cannot "
                 f"start, unless another layer supplies it: {escape_text(each.message)}"
-            )
-
-
-async def _broken_readers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
-    if not (changes.deletes or (changes.is_planned and changes.puts)):
-        return
-    request = t.PolicyValidateRequest(
-        [t.PutRequest(put.key, put.value) for put in changes.puts],
-        [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in changes.deletes],
-        hints=changes.hints,
-        readers_only=True,
-    )
-    # Most prefixes have no readers, and then the values need not be sent.
-    listing = t.ConfigReadersRequest(request.common_prefix, with_instances=True)
-    readers = (await reader.read_extension(listing, t.ConfigReadersResponse)).readers
-    if not readers:
-        return
-    request.puts = [t.PutRequest(put.key, await put.resolve(reader)) for put in changes.puts]
-    for warning in map(
-        escape_text, (await reader.read(request, t.PolicyValidateResponse)).warnings
-    ):
-        yield warning
-    async for text in _deleted_files(reader, changes, readers):
-        yield t.Notice.warning(NoticeKind.DELETED_FILE, text)
-
-
-async def _deleted_files(
-    reader: Reader, changes: KeyChanges, readers: list[t.ConfigReader]
-) -> AsyncIterator[str]:
-    """Explain a deletion beforehand, since a direct write does not wait for instances' reports."""
-    layers = {layer for each in readers if each.format == t.FILES_FORMAT for layer in each.prefixes}
-    deletions = KeyChanges(deletes=changes.deletes)
-    for layer in sorted(layers):
-        if names := [
-            escape_bytes(key[len(layer) :]) for key in await deletions.under(reader, layer)
-        ]:
-            yield (
-                f"'kvstore run --dir' delivers {some_of(names)}: a file leaves with its last key, "
-                "even if it was there before the import, but links and files that differed or "
-                "were edited stay; to list those afterward, run: "
-                f"kvstore rollout status {shlex.quote(escape_bytes(layer))}"
             )
 
 

@@ -34,7 +34,7 @@ async def instance_warnings(reader: Reader, changes: KeyChanges) -> list[Notice]
 
 
 async def _warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | Notice]:
-    written = await changes.written(reader, SERVICES)
+    written = changes.written(SERVICES)
     is_registration = all(is_available(read_instance(*each)) for each in written.items())
     if is_registration and not any(changes.deleted_under(SERVICES)):
         # A program may have permission to register without permission to read.

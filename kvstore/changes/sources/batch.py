@@ -36,7 +36,7 @@ async def run_batch(
         [Delete(each.key, each.range_end) for each in deletes],
         hints=batch.hints,
     )
-    response.notices = await notices_for(Reader(host.send), writes, with_readers=False)
+    response.notices = await notices_for(Reader(host.send), writes)
     response.notices += await reader_notices(host, writes)
     if not request.for_rollout:
         rollouts = write_warnings(host.send, writes)

@@ -16,7 +16,8 @@ from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing
 from kvstore.changes.rollouts import PrefixActivity
-from kvstore.changes.tags import check_tags, none_created
+from kvstore.changes.sources.merge import merged, read_base
+from kvstore.changes.tags import check_tags, none_created, state_tag
 from kvstore.documents.editing.body import Body, parse_body, source_of
 from kvstore.documents.editing.request import requested_document
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys
@@ -66,13 +67,17 @@ async def plan_document(host: Host, request: t.ChangeRequest, source: t.Document
     # Read first, so that a rollout that commits in the meantime is in one of the two results.
     activity = await PrefixActivity.read(host.send, prefix)
     listing, _ = await read_listing(host, prefix)
-    await check_tags(host, request, prefix, listing)
+    base = None
+    if not request.merge_base:
+        await check_tags(host, request, prefix, listing)
+    elif state_tag(listing) not in request.if_match:
+        base = await read_base(host, prefix, request.merge_base)
     policies = await Policies.read(host.send, prefix)
-    draft = plan_write(request, body, listing, policies, activity, lambda _: False)
+    draft = plan_write(request, body, listing, policies, activity, lambda _: False, base)
     # The types, the positions and the folder's marker are skipped without permission.
     optional = [c.key for c in draft.plan.changes if not c.changes_value or c.key == prefix]
     if optional and (forbidden := await host.forbidden(optional)):
-        draft = plan_write(request, body, listing, policies, activity, forbidden.__contains__)
+        draft = plan_write(request, body, listing, policies, activity, forbidden.__contains__, base)
     is_known = any(prefix + leaf.name in listing.items for leaf in body.leaves)
     is_new = not (source.patch or source.stored or is_known)
     if is_new and prefix.startswith(await host.file_layers(prefix)):
@@ -110,8 +115,11 @@ def plan_write(
     policies: Policies,
     activity: PrefixActivity,
     is_forbidden: Callable[[bytes], bool],
+    base: Listing | None = None,
 ) -> Draft:
     """Plan a request, given its parsed document and the state of its prefix.
+
+    If the document is an edit of the earlier state ``base``, it is merged with the current one.
 
     Raises:
         FormatError: The document cannot be stored.
@@ -122,7 +130,7 @@ def plan_write(
     prefix = completed_prefix(request.prefix)
     write = t.ConfigApplyRequest(prefix, **asdict(request.document))
     is_edit = write.patch or write.stored or write.whole
-    managed = document_keys(prefix, listing) if is_edit else listing
+    managed = document_keys(prefix, base or listing) if is_edit else base or listing
     leaves, notes = requested_document(write, body, managed, policies)
     # An empty upload is usually an accident, but a patch or an editor's {} is deliberate.
     if not (leaves or write.patch or (write.stored and b"{}" in write.document)):
@@ -138,6 +146,8 @@ def plan_write(
     quoted = {leaf.name for leaf in body.leaves if leaf.hint.kind == "string"}
     source = source_of(prefix, leaves, notes)._replace(quoted=quoted)
     result = plan_changes(source, managed, policies, options)
+    if base is not None:
+        result = merged(prefix, result, base, listing)
     if result.is_emptying:
         result = result._replace(changes=_with_folder(prefix, listing, result.changes))
     elif (
@@ -157,7 +167,14 @@ def plan_write(
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
     has_read = any(tag != "*" for tag in request.if_match) or bool(request.planned)
     objection = None
-    if prune and not (request.prune or has_read):
+    conflicts = [each.key for each in plan.notices if each.kind == t.NoticeKind.CONFLICT]
+    if conflicts and not request.planned:
+        objection = conflict(
+            ErrorKind.KEYS_CHANGED,
+            f"another client has also changed {some_keys(conflicts)}; list the changes to keep "
+            "in 'planned'",
+        )
+    elif prune and not (request.prune or has_read):
         objection = _mass_deletion(prefix, body, managed, plan.value_changes)
     is_loose = write.patch and not (request.if_match or request.if_none_match)
     guards = _guards(prefix, listing, result, only_named=is_loose)

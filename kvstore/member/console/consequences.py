@@ -1,19 +1,16 @@
 """``POST /ui/consequences/…``: what an action would do, for the console's confirmation dialogs.
 
-The path and body are those of the ``/v3`` call that the page is about to make, or ``keys`` and a
-``KeyChanges`` object. The checks are those of the CLI, and read with the caller's permissions.
+The path and body are those of the ``/v3`` call that the page is about to make. The checks are
+those of the CLI, and read with the caller's permissions.
 """
 
 from typing import Final
-
-import msgspec
 
 from kvstore.changes.grants import check_grant
 from kvstore.changes.send import Send
 from kvstore.errors import Code, KvError
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.response import HttpStatusError
-from kvstore.member.api.rest.request import bad_request
 from kvstore.types import AuthRoleGrantPermissionRequest
 from kvstore.types.calls import CALLS
 
@@ -40,25 +37,12 @@ async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
         KvError: The action is malformed or would fail.
     """
     # Imported on first use, off the event loop.
-    from kvstore.changes.consequences import (
-        Action,
-        KeyChanges,
-        Reader,
-        summary_of,
-        warnings_for,
-    )
+    from kvstore.changes.consequences import Reader, summary_of, warnings_for
 
-    action: Action
-    if path == "keys":
-        try:
-            action = msgspec.json.decode(body, type=KeyChanges)
-        except (ValueError, RecursionError) as error:
-            raise bad_request(f"invalid list of changes: {error}") from None
-    elif path in _REQUESTS:
-        action = decode(_REQUESTS[path], body)
-    else:
-        message = f"unknown action; expected keys, {', '.join(_REQUESTS)}"
+    if path not in _REQUESTS:
+        message = f"unknown action; expected one of {', '.join(_REQUESTS)}"
         raise HttpStatusError(404, Code.NOT_FOUND, message)
+    action = decode(_REQUESTS[path], body)
     if rejection := await _rejection(action, send):
         return {"summary": [], "warnings": [], "rejection": rejection}
     reader = Reader(send)

@@ -12,7 +12,6 @@ import msgspec
 from kvstore.changes.folders import tree
 from kvstore.changes.folders.layout import paths_of
 from kvstore.documents.hints import Hint
-from kvstore.documents.keys import neighbor_warnings
 from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.documents.planning import safeguards
 from kvstore.documents.planning.safeguards import SkippedFile
@@ -55,7 +54,6 @@ RULES: Final[dict[str, tuple[Any, Callable[[Any], object]]]] = {
     "suffixes": (list[bytes], lambda values: list(map(tree.suffix_for, values))),
     "skipped": (list[str], _skipped),
     "keys": (_Folder, _keys),
-    "neighbors": (tuple[bytes, list[bytes]], lambda request: neighbor_warnings(*request)),
     "markers": (list[tuple[bytes, str]], _markers),
 }
 """The request type and function of each ``/ui/convert/NAME``."""

@@ -21,7 +21,7 @@ from kvstore.types.rows import Row
 PENDING_MAX: Final = 16
 """Maximum number of queries that are running or queued."""
 
-_HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
+JSON_HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
 
 
 class Queries:
@@ -69,4 +69,4 @@ class Queries:
             )
         finally:
             self._pending -= 1
-        return HttpResponse(body, None, 200, _HEAD)
+        return HttpResponse(body, None, 200, JSON_HEAD)

@@ -4,19 +4,22 @@ import asyncio
 from functools import partial
 from typing import Final
 
+import msgspec
 from aiohttp import web
 
 from kvstore.changes.send import Send
-from kvstore.errors import Code
+from kvstore.errors import Code, KvError
 from kvstore.member.api.response import HttpResponse, HttpStatusError
+from kvstore.member.api.rest.errors import error_fields, status_of
 from kvstore.member.console.consequences import CHECK_SECONDS_MAX, describe
 from kvstore.member.console.convert import Converter
 from kvstore.member.console.csrf import CsrfPolicy
-from kvstore.member.console.queries import Queries
+from kvstore.member.console.queries import JSON_HEAD, Queries
 from kvstore.member.console.session import Browser, ConsoleSession, ConsoleSettings
 from kvstore.member.console.sign_in import PATH as SIGN_IN_PATH
 from kvstore.member.console.sign_in import ConsoleSignIn
 from kvstore.member.console.static_files import GUARDS, Files
+from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.member.server.aiohttp_protocol import Whole
 from kvstore.member.server.authentication import RequestCallers
@@ -24,8 +27,9 @@ from kvstore.shared.http.peer import peer_of
 
 UI: Final = "/ui"
 CONVERT_PATH: Final = UI + "/convert/"
-READ_SECONDS_MAX: Final = 60.0
-"""A listing makes no read after this long, including its time in the queue."""
+CHANGE_PATH: Final = UI + "/change"
+QUERY_SECONDS_MAX: Final = 120.0
+"""A change or a listing makes no call after this long, including its time in the queue."""
 _DISABLED: Final = "the web console is disabled on this node (--enable-ui=false)"
 
 
@@ -63,6 +67,7 @@ class Console:
             web.get(SIGN_IN_PATH + "{issuer:.+}", self._return_from_provider),
             web.post(SIGN_IN_PATH + "{issuer:.+}", self._handle_sign_in),
             web.post(CONVERT_PATH + "{action}", self._convert),
+            web.post(CHANGE_PATH, self._change),
             web.post(UI + "/consequences/{action:.*}", self._describe),
             web.get(UI + "/{path:.*}", self._file),
         ]
@@ -114,12 +119,28 @@ class Console:
             )
         elif action == "render":
             response = await self._converter.render(body)
-        elif action in ("import", "hints", "rejections"):
-            query = partial(_read_store, action, body)
-            response = await self._queries.run(query, self._callers.of(request), READ_SECONDS_MAX)
+        elif action in ("hints", "rejections"):
+            response = await self._run(action, body, self._callers.of(request))
         else:
             response = await self._converter.apply_rule(action, body)
         return Whole(response)
+
+    async def _change(self, request: web.Request) -> web.StreamResponse:
+        caller = self._callers.of(request)
+        self._session.require_user(self._browser(request), caller)
+        try:
+            return Whole(await self._run("change", await _body(request), caller))
+        except KvError as error:
+            # REST's errors have the lines of a document.
+            return Whole(
+                HttpResponse(
+                    msgspec.json.encode(error_fields(error)), None, status_of(error), JSON_HEAD
+                )
+            )
+
+    async def _run(self, name: str, body: bytes, caller: CallContext) -> HttpResponse:
+        query = partial(_query, name, body, caller)
+        return await self._queries.run(query, caller, QUERY_SECONDS_MAX)
 
     async def _describe(self, request: web.Request) -> web.StreamResponse:
         caller = self._callers.of(request)
@@ -134,11 +155,13 @@ class Console:
         return Browser(request.headers, is_tls, claim)
 
 
-async def _read_store(name: str, body: bytes, send: Send) -> object:
+async def _query(name: str, body: bytes, caller: CallContext, send: Send) -> object:
     # Imported on first use, off the event loop.
-    from kvstore.member.console.planning import answer
+    from kvstore.member.console import changes, listings
 
-    return await answer(name, body, send)
+    if name == "change":
+        return await changes.make_change(body, caller, send)
+    return await (listings.hints(body, send) if name == "hints" else listings.rejections(send))
 
 
 async def _body(request: web.Request) -> bytes:

@@ -18,7 +18,7 @@ from kvstore.member.api.rest.router import ROOT as REST_ROOT
 from kvstore.member.api.rest.router import RestRouter
 from kvstore.member.console.convert import FILE_BYTES_MAX
 from kvstore.member.server.aiohttp_relay import RelayedRequest
-from kvstore.member.server.console import CONVERT_PATH, UI
+from kvstore.member.server.console import CHANGE_PATH, CONVERT_PATH, UI
 from kvstore.member.server.errors import ClosingError
 from kvstore.member.server.inflight_request import InflightRequest, Plan, Sender, Shared, Start
 from kvstore.member.server.json_requests import BlockingRequest, JsonRequest
@@ -162,7 +162,7 @@ class Routes:
     def _plan(self, start: Start, request: Request, path: str, target: str, sender: Sender) -> Plan:
         # JSON expands values.
         bytes_max = self._json_bytes_max if sender.method == "POST" else self._raw_bytes_max
-        if path.startswith(CONVERT_PATH):
+        if path.startswith((CONVERT_PATH, CHANGE_PATH)):
             bytes_max = FILE_BYTES_MAX
         starts_early = isinstance(start, partial) and start.func in (RelayedRequest, StreamRequest)
         return Plan(

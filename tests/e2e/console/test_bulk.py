@@ -75,7 +75,7 @@ def test_delete_previews_keys_and_requires_typing_the_prefix(page: Page, db: Sto
     expect(dialog).to_be_visible()
     dialog.get_by_label("To confirm").fill("bulk/")
     dialog.get_by_role("button", name="Delete 20 keys").click()
-    expect(page.get_by_text("Deleted 20 keys")).to_be_visible()
+    expect(page.get_by_text("Done: 20 keys (20 deleted)")).to_be_visible()
     assert values(db, "bulk/") == {}
     assert db.delete("bulk")
 
@@ -112,7 +112,7 @@ def test_actions_are_unavailable_while_the_field_shows_another_prefix(
     field.fill("bulk/old/")
     field.press("Enter")
     confirm_action(page, "Delete 1 key")
-    expect(page.get_by_text("Deleted 1 key")).to_be_visible()
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "bulk/") == {b"shop/a": b"1"}
 
 
@@ -148,22 +148,57 @@ def test_rename_is_atomic_and_keeps_leases(page: Page, db: Store, shared_cluster
         client.lease_revoke(lease)
 
 
-def test_large_copy_stops_at_a_conflict_and_reports_progress(page: Page, db: Store) -> None:
+def test_prefix_deletion_takes_neither_a_neighbor_nor_the_whole_store(
+    page: Page, db: Store
+) -> None:
+    put_all(db, "bulk/", {b"shop/a": b"1", b"shop-admin/a": b"1"})
+    open_action(page, "delete", prefix="bulk/shop")
+    page.get_by_role("button", name="Delete 2 keys…").click()
+    expect(page.get_by_role("alert")).to_contain_text("bulk/shop/")
+    expect(page.get_by_role("dialog").get_by_role("button").first).to_be_disabled()
+    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("checkbox", name="Select bulk/shop-admin/a").uncheck()
+    confirm_action(page, "Delete 1 key")
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db, "bulk/") == {b"shop-admin/a": b"1"}
+
+    open_action(page, "delete", prefix="")
+    expect(page.get_by_role("alert")).to_contain_text("The prefix is empty")
+    page.get_by_role("link", name="select all keys").click()
+    page.get_by_role("button", name="Delete").click()
+    expect(page.get_by_role("dialog")).to_contain_text("To confirm, type all keys")
+
+
+def test_copy_beyond_one_revision_needs_a_selection(page: Page, db: Store) -> None:
     for start in range(0, 400, 100):
         put_all(db, "bulk/", {b"%03d" % number: LARGE for number in range(start, start + 100)})
     open_action(page, "copy", more="&to=copy%2F")
-    expect(page.get_by_text("Too large for one transaction")).to_be_visible()
     page.get_by_role("button", name="Copy 400 keys…").click()
-    db.put("copy/300", "written concurrently")
-    page.get_by_role("dialog").get_by_role("button").first.click()
-    expect(page.get_by_text("Stopped because of a conflict")).to_be_visible(timeout=LONG_MS)
-    done = len(values(db, "copy/")) - 1
-    assert 0 < done < 400
-    expect(page.get_by_text(f"{done} keys done, {400 - done} remaining.")).to_be_visible()
-    page.get_by_role("button", name="Preview the remaining keys").click()
-    confirm_action(page, f"Copy {399 - done} keys")
-    expect(page.get_by_text(f"Done: {399 - done} keys")).to_be_visible(timeout=LONG_MS)
-    assert len(values(db, "copy/")) == 400
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("do not fit in one revision")
+    expect(dialog.get_by_role("button", name="Copy 400 keys")).to_be_disabled()
+    dialog.get_by_role("button", name="Cancel").click()
+    page.get_by_label("Filter keys").fill("copy/3")
+    page.get_by_role("button", name="Deselect all").click()
+    confirm_action(page, "Copy 300 keys")
+    expect(page.get_by_text("Done: 300 keys")).to_be_visible(timeout=LONG_MS)
+    assert len(values(db, "copy/")) == 300
+
+
+def test_change_that_breaks_a_reader_needs_force(page: Page, db: Store) -> None:
+    url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix=bulk/read/&format=json"
+    db.put("bulk/read/db/port", "1")
+    assert page.request.get(url).ok
+    open_action(page, "import", prefix="bulk/read/")
+    choose_file(page, "keys.yaml", b"prefix: bulk/read/\nkeys:\n  db: scalar\n")
+    page.get_by_role("button", name="Import 1 key…").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("This change is rejected")
+    expect(dialog.get_by_role("button", name="Import 1 key")).to_be_disabled()
+    dialog.get_by_label("Force this change").check()
+    dialog.get_by_role("button", name="Import 1 key").click()
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db, "bulk/read/") == {b"db": b"scalar", b"db/port": b"1"}
 
 
 def test_exports_match_the_cli(page: Page, db: Store) -> None:
@@ -292,13 +327,13 @@ def test_yaml_larger_than_one_write_is_exported_and_imported_up_to_a_limit(
     expect(page.get_by_role("button", name="Import 1 key")).to_be_visible()
 
 
-def test_import_compares_the_values_that_exceed_a_plan_request(page: Page, db: Store) -> None:
+def test_import_may_exceed_one_request(page: Page, db: Store) -> None:
     files = {f"v{number:02}": b"x" * 900_000 for number in range(11)}
     for name, value in files.items():
         db.put(f"bulk/{name}", b"old" if name == "v10" else value)
     open_action(page, "import")
     choose_file(page, "keys.zip", zip_of(files, zipfile.ZIP_DEFLATED))
-    expect(page.get_by_text("2 values were not checked")).to_be_visible(timeout=LONG_MS)
+    expect(page.get_by_text("10 keys are unchanged")).to_be_visible(timeout=LONG_MS)
     confirm_action(page, "Import 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "bulk/v10") == {b"": files["v10"]}
@@ -365,15 +400,6 @@ def test_import_rejects_malformed_archives(page: Page, db: Store) -> None:
         expect(page.get_by_role("alert")).to_contain_text("Cannot import these files")
 
 
-DELAY_WRITES = """() => {
-  const real = window.fetch;
-  window.fetch = async (path, options) => {
-    if (String(path) === "/v1/txn") await new Promise((done) => setTimeout(done, 1000));
-    return real(path, options);
-  };
-}"""
-"""Delays each write by a second, leaving time to interact."""
-
 DROP = """(text) => {
   const transfer = new DataTransfer();
   transfer.items.add(new File([text], "keys.yaml"));
@@ -396,31 +422,19 @@ def test_import_accepts_dropped_files_and_prunes(page: Page, db: Store) -> None:
     assert values(db, "bulk/") == {b"a": b"2"}
 
 
-def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> None:
-    for start in range(0, 1000, 100):
-        put_all(db, "bulk/", {b"%03d" % number: LARGE for number in range(start, start + 100)})
+def test_leaving_during_a_write_requires_confirmation(page: Page, db: Store) -> None:
+    db.put("bulk/a", "1")
     open_action(page, "copy", more="&to=copy%2F")
-    page.evaluate(DELAY_WRITES)
-    confirm_action(page, "Copy 1,000 keys")
-    page.get_by_role("link", name="Cluster").click()
+    page.get_by_role("button", name="Copy 1 key…").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("Completed changes are kept, and the rest are canceled.")
+    expect(dialog).to_be_visible()
+    page.route("**/ui/change", lambda _: None)
+    dialog.get_by_role("button").first.click()
+    expect(page.get_by_role("progressbar")).to_be_visible()
+    page.get_by_role("link", name="Cluster").click()
+    expect(dialog).to_contain_text("The change is still being written")
     dialog.get_by_role("button", name="Leave").click()
     expect(page.get_by_role("heading", name="Members")).to_be_visible()
-    assert len(values(db, "copy/")) < 1000
-
-
-def test_canceled_copy_reports_progress(page: Page, db: Store) -> None:
-    for start in range(0, 600, 100):
-        put_all(db, "bulk/", {b"%03d" % number: LARGE for number in range(start, start + 100)})
-    open_action(page, "copy", more="&to=copy%2F")
-    page.evaluate(DELAY_WRITES)
-    confirm_action(page, "Copy 600 keys")
-    expect(page.get_by_text("128 of 600 keys")).to_be_visible()
-    page.get_by_role("button", name="Cancel").click()
-    expect(page.get_by_text("Canceled", exact=True)).to_be_visible()
-    done = len(values(db, "copy/"))
-    expect(page.get_by_text(f"{done} keys done, {600 - done} remaining.")).to_be_visible()
 
 
 def choose_folder(page: Page, folder: Path, files: dict[str, str]) -> None:
@@ -438,11 +452,13 @@ def test_prune_is_labeled_and_keeps_the_keys_of_skipped_files(
     open_action(page, "import")
     files = {"a": "1", ".env": "2", ".d/x": "2", "b.bak": "2", ".gitignore": "*.log"}
     choose_folder(page, tmp_path, files)
-    skipped = page.get_by_role("list", name="Skipped 3 files or folders").get_by_role("listitem")
-    expect(skipped).to_have_text([".d/ (hidden)", ".env (hidden)", "b.bak (backup or system file)"])
+    skipped = page.get_by_role("list", name="Left out").get_by_role("listitem")
+    expect(skipped).to_contain_text(
+        [".env (hidden)", "b.bak (backup or system file)", ".d/ (hidden)"]
+    )
     expect(page.get_by_text("Git's ignore rules are not applied")).to_be_visible()
     page.get_by_label(PRUNE).check()
-    expect(page.get_by_text("3 keys not deleted because the file was skipped")).to_be_visible()
+    expect(skipped.filter(has_text="not pruning")).to_have_count(3)
     button = page.get_by_role("button", name="Delete 11 keys…")
     expect(button).to_have_class("danger")
     page.get_by_label(PRUNE).uncheck()

@@ -142,18 +142,36 @@ def test_change_of_type_is_not_the_same_value(page: Page, db: Store) -> None:
     expect(changes(page).first).to_contain_text("same value")
 
 
-def test_undo_restores_types_and_keeps_later_changes(page: Page, db: Store) -> None:
+def test_undo_restores_types_and_never_overwrites_a_later_change(page: Page, db: Store) -> None:
     url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix=feed/&format=json"
     page.request.put(url, data={"port": 80, "debug": False, "host": "a"})
     follow(page)
     page.request.put(url, data={"port": "http", "host": "b", "added": 1})
     db.put("feed/host", "c")
     expect(changes(page)).to_have_count(2)
-    changes(page).last.get_by_role("button", name="Undo…").click()
-    expect(page.get_by_text("feed/host has changed again since")).to_be_visible()
-    confirm_action(page, "Restore 2 keys and delete 1 key")
-    expect(page.get_by_text("Done: 3 keys")).to_be_visible()
-    assert document(page, "feed/") == '{"port": 80, "debug": false, "host": "c"}'
+    undo = changes(page).last.get_by_role("button", name="Undo…")
+    undo.click()
+    expect(page.get_by_role("alert")).to_contain_text("feed/host changed since then")
+    db.put("feed/host", "b")
+    follow(page, f"?revision={db.revisions().current.revision - 3}")
+    expect(changes(page)).to_have_count(3)
+    undo.click()
+    confirm_action(page, "Restore 3 keys and delete 1 key")
+    expect(page.get_by_text("Done: 4 keys")).to_be_visible()
+    assert document(page, "feed/") == '{"port": 80, "debug": false, "host": "a"}'
+
+
+def test_undo_in_a_folder_reverses_the_whole_revision(page: Page, db: Store) -> None:
+    db.put("feed/old/port", "80")
+    follow(page, prefix="feed/new/")
+    db.txn(then=[op.put("feed/new/port", "80"), op.delete("feed/old/port")])
+    changes(page).get_by_role("button", name="Undo…").click()
+    expect(page.get_by_text("also changed 1 key outside feed/new/")).to_be_visible()
+    planned = page.get_by_role("list", name="Planned changes").get_by_role("link")
+    expect(planned).to_have_text(["feed/new/port", "feed/old/port"])
+    confirm_action(page, "Restore 1 key and delete 1 key")
+    expect(page.get_by_text("Done: 2 keys")).to_be_visible()
+    assert {item.key: item.text for item in db.items("feed/")} == {"feed/old/port": "80"}
 
 
 def test_feed_resumes_after_leader_and_node_failures(open_page: OpenPage, cluster: Cluster) -> None:

@@ -102,8 +102,8 @@ def test_confirming_before_a_warning_arrives_does_not_count(page: Page, db: Stor
     go(page, f"key/{ROUTE}")
     button = page.get_by_role("button", name="Delete").first
     button.wait_for()
-    page.route("**/ui/consequences/*", lambda route: held.append(route))
-    with page.expect_request("**/ui/consequences/*"):
+    page.route("**/ui/change", lambda route: held.append(route), times=1)
+    with page.expect_request("**/ui/change"):
         button.click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("button", name="Delete").click(force=True)
@@ -161,10 +161,10 @@ def test_least_privilege_user_sees_which_check_was_skipped(
 
 
 def test_checks_require_a_same_origin_login(secured: str) -> None:
-    browser, path = Browser(), "/ui/consequences/keys"
-    assert browser.send(secured, path, "POST", "{}").status == 401
+    browser, path, body = Browser(), "/ui/change", '{"batch": {}, "dry_run": true}'
+    assert browser.send(secured, path, "POST", body).status == 401
     browser.log_in(secured, "ann", "ann")
-    assert browser.send(secured, path, "POST", "{}").json == {"summary": [], "warnings": []}
-    assert browser.send(secured, path, "POST", "{}", page="").status == 403
+    assert browser.send(secured, path, "POST", body).status == 200
+    assert browser.send(secured, path, "POST", body, page="").status == 403
     path = "/ui/consequences/auth/role/delete"
     assert browser.send(secured, path, "POST", '{"role": "ann"}').status == 403

@@ -81,19 +81,49 @@ def test_errors_are_shown_at_their_line(shop: Shop) -> None:
         assert editor(page).evaluate(selection) == text.splitlines()[line - 1]
 
 
-def test_concurrent_change_is_merged(shop: Shop) -> None:
+def test_concurrent_changes_of_adjacent_keys_are_merged(shop: Shop) -> None:
     shop.root.put(f"{shop.prefix}port", "80")
     page = shop.open("ann", "document")
     replace(page, "100", "200")
+    shop.root.put(f"{shop.prefix}port", "81")
     dialog = review(page)
-    expect(dialog).to_be_visible()
+    expect(dialog).to_contain_text("1 changed, in one revision")
     shop.root.put(f"{shop.prefix}old", "theirs")
     button(dialog, "Save").click()
+    expect(page.get_by_text("Saved as revision")).to_be_visible()
+    assert shop.values() == {"old": "theirs", "port": "81", "rps": "200"}
+    expect(editor(page)).to_contain_text("81")
+
+
+@pytest.mark.parametrize(("side", "token"), [("Theirs", "theirs"), ("Yours", "mine")])
+def test_concurrent_changes_of_one_secret_conflict(shop: Shop, side: str, token: str) -> None:
+    shop.root.policy_set(t.Policy(f"{shop.prefix}token".encode(), secret=True))
+    shop.root.put(f"{shop.prefix}token", "hunter2")
+    page = shop.open("ann", "document")
+    replace(page, "********", "mine")
+    replace(page, "100", "200")
+    shop.root.put(f"{shop.prefix}token", "theirs")
+    dialog = review(page)
+    expect(dialog.get_by_role("group", name=f"{shop.prefix}token")).to_be_visible()
+    assert "theirs" not in page.content()
+    dialog.get_by_label(side).check()
+    button(dialog, "Continue").click()
+    button(dialog, "Save").click()
+    expect(page.get_by_text("Saved as revision")).to_be_visible()
+    assert (shop.values()["token"], shop.values()["rps"]) == (token, "200")
+
+
+def test_concurrent_changes_of_a_whole_file_are_merged_by_line(shop: Shop) -> None:
+    shop.root.put(shop.prefix, "a: 1\n# Between.\nb: 1\n")
+    page = shop.open("ann", "document")
+    expect(editor(page)).to_be_visible()
+    shop.root.put(shop.prefix, "a: 1\n# Between.\nb: 2\n")
+    replace(page, "a: 1", "a: 2")
     button(page, "Merge…").click()
     button(page, "Continue editing").click()
     button(review(page), "Save").click()
     expect(page.get_by_text("Saved as revision")).to_be_visible()
-    assert shop.values() == {"old": "theirs", "port": "80", "rps": "200"}
+    assert shop.values()[""] == "a: 2\n# Between.\nb: 2\n"
 
 
 def test_document_is_rolled_out(shop: Shop) -> None:

@@ -6,7 +6,7 @@ import re
 from urllib.parse import quote
 
 import pytest
-from playwright.sync_api import Locator, Page, Route, expect
+from playwright.sync_api import Locator, Page, expect
 
 from kvstore.client import Store, connect, op
 from kvstore.types import Policy
@@ -80,44 +80,28 @@ def test_restore_does_not_overwrite_concurrent_writes(page: Page, db: Store) -> 
     db.put("past/b", "2")
     open_history(page, then)
     page.get_by_role("button", name="Restore 2 keys…").click()
+    expect(page.get_by_role("dialog")).to_be_visible()
     db.put("past/b", "written concurrently")
     page.get_by_role("dialog").get_by_role("button", name="Restore 2 keys").click()
-    expect(page.get_by_text("Stopped because of a conflict")).to_be_visible()
-    expect(page.get_by_text("Nothing was written.")).to_be_visible()
-    expect(page.get_by_role("alert").get_by_role("link", name="past/b")).to_be_visible()
+    expect(page.get_by_role("alert")).to_contain_text("past/b changed since the plan was made")
     assert values(db) == {"a": "2", "b": "written concurrently"}
-    page.get_by_role("button", name="Preview the remaining keys").click()
+    page.get_by_role("button", name="Preview again").click()
     expect(plan(page)).to_have_count(2)
 
 
-def test_restore_of_all_keys_skips_and_names_busy_ones(page: Page, db: Store) -> None:
-    names = ["a", "counter", "lock", "z"]
-    then = max(db.put(f"past/{name}", "saved") for name in names)
+def test_restore_of_all_keys_must_be_typed_and_ignores_deselected_keys(
+    page: Page, db: Store
+) -> None:
+    then = max(db.put(f"past/{name}", "saved") for name in ("a", "counter"))
     db.delete_prefix("past/")
-    db.put("past/added", "x")
     open_history(page, then, prefix="")
-    page.get_by_role("button", name="Restore 4 keys and delete 1 key…").click()
-    expect(page.get_by_role("dialog")).to_contain_text("are skipped and listed")
+    page.get_by_role("checkbox", name="Select past/counter").uncheck()
     db.put("past/counter", "busy")
-    db.delete("past/added")
-
-    def hold_lock_during_writes(route: Route) -> None:
-        if not (route.request.post_data_json or {}).get("if"):
-            route.fallback()
-            return
-        db.put("past/lock", "held")
-        response = route.fetch()
-        db.delete("past/lock")
-        route.fulfill(response=response)
-
-    page.route("**/v1/txn", hold_lock_during_writes)
-    page.get_by_role("dialog").get_by_role("button", name="Restore 4 keys").click()
-    expect(page.get_by_text("Skipped 2 keys that changed since the preview")).to_be_visible()
-    skipped = page.get_by_role("list", name="Skipped keys").get_by_role("link")
-    expect(skipped).to_have_text(["past/counter", "past/lock"])
-    expect(page.get_by_text("3 keys done, 2 remaining.")).to_be_visible()
-    expect(page.get_by_text("To undo all of it")).to_be_visible()
-    assert values(db) == {"a": "saved", "counter": "busy", "z": "saved"}
+    page.get_by_role("button", name="Restore 1 key…").click()
+    page.get_by_role("dialog").get_by_label("To confirm").fill("all keys")
+    page.get_by_role("dialog").get_by_role("button", name="Restore 1 key").click()
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db) == {"a": "saved", "counter": "busy"}
 
 
 def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -> None:
@@ -128,9 +112,8 @@ def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -
         db.txn(then=[op.put(f"past/{number}", "x") for number in range(start, start + 100)])
     before = db.revisions().current.revision
     open_history(page, then)
-    expect(page.get_by_text("Too large for one transaction: at least 3")).to_be_visible()
-    expect(page.get_by_text("--max-request-bytes=1572864")).to_be_visible()
     page.get_by_role("button", name="Restore 2 keys and delete 200 keys…").click()
+    expect(page.get_by_text("Too large for one transaction: 3 are needed")).to_be_visible()
     page.get_by_role("dialog").get_by_label("To confirm").fill("past/")
     page.get_by_role("dialog").get_by_role("button", name="Delete 200 keys").click()
     expect(page.get_by_text("Done: 202 keys")).to_be_visible()
@@ -157,7 +140,7 @@ def test_steps_and_times_select_revisions(page: Page, db: Store) -> None:
     expect(number).not_to_have_value(str(revisions[1]))
 
 
-def test_restore_warns_about_expired_leases(
+def test_restore_skips_a_key_that_went_with_its_lease(
     open_page: OpenPage, shared_cluster: Cluster, db: Store
 ) -> None:
     with shared_cluster.client() as client:
@@ -166,11 +149,8 @@ def test_restore_warns_about_expired_leases(
         then = db.put("past/other", "x")
         client.lease_revoke(lease)
     page = open_page(shared_cluster.urls[0], f"#/past/past/?revision={then}")
-    expect(page.get_by_text("1 key had a lease that has expired")).to_be_visible()
-    page.get_by_role("button", name="Restore 1 key…").click()
-    page.get_by_role("dialog").get_by_role("button", name="Restore 1 key").click()
-    expect(page.get_by_text("Done: 1 key")).to_be_visible()
-    assert values(db) == {"leased": "x", "other": "x"}
+    expect(page.get_by_text("came or went with a lease: past/leased")).to_be_visible()
+    expect(page.get_by_role("button", name="Restore")).to_have_count(0)
 
 
 def test_compacted_revision_links_to_the_oldest_available(
@@ -225,7 +205,7 @@ def test_retained_history_is_listed_and_restored_after_compaction(
 
         page.goto(f"{page.url.partition('?')[0]}?time={quote(time.isoformat())}")
         page.reload()
-        expect(page.get_by_text("Deleted keys may be missing").first).to_be_visible()
+        expect(page.get_by_text("before it was set are missing").first).to_be_visible()
         secret = plan(page).filter(has_text="past/secret/token")
         secret.get_by_role("button", name="Diff").click()
         expect(secret.get_by_role("img", name="Secret value")).to_be_visible()
@@ -246,6 +226,7 @@ def test_restore_survives_leader_failure(open_page: OpenPage, cluster: Cluster) 
         leader, served = cluster.leader(), cluster.followers()[0]
         page = open_page(served.client_url, f"#/past/past/?revision={then}")
         page.get_by_role("button", name="Restore 1 key…").click()
+        expect(page.get_by_role("dialog")).to_be_visible()
         leader.kill()
         page.get_by_role("dialog").get_by_role("button", name="Restore 1 key").click()
         expect(page.get_by_text("Done: 1 key")).to_be_visible(timeout=30_000)

@@ -120,7 +120,7 @@ def test_create_delete_and_restore_ask_for_a_message(
     go(page, "key/a/limits")
     expect(page.locator(".value")).to_contain_text("rps")
     button(page, "Delete").click()
-    expect(page.get_by_role("dialog")).to_contain_text("as a whole does not match its schema")
+    expect(page.get_by_role("dialog")).to_contain_text("reject their values and cannot start")
     confirm_with_message(page, "Delete", "remove")
     expect(page.locator(".versions li").first).to_contain_text("Deleted ann: remove")
     page.locator(".versions summary").nth(1).click()
@@ -137,6 +137,7 @@ def test_bulk_actions_validate_and_ask_for_a_message(
     choose_file(page, "app.yaml", "name: shop\nport: high\n")
     button(page, "Import 2 keys…").click()
     expect(page.get_by_role("list", name="Violations")).to_contain_text("a/port")
+    button(page, "Cancel").click()
     page.get_by_label("Select a/port").uncheck()
     button(page, "Import 1 key…").click()
     confirm_with_message(page, "Import 1 key", "import")
@@ -146,7 +147,7 @@ def test_bulk_actions_validate_and_ask_for_a_message(
     go(page, "bulk/a/?do=delete")
     button(page, "Delete 2 keys…").click()
     confirm_with_message(page, "Delete 2 keys", "clean up")
-    expect(page.get_by_text("Deleted 2 keys")).to_be_visible()
+    expect(page.get_by_text("Done: 2 keys")).to_be_visible()
     assert last_message(db, "a/name") == ("ann", "clean up")
 
 

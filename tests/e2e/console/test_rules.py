@@ -152,20 +152,25 @@ def with_neighbor(db: Store) -> int:
 
 @pytest.mark.parametrize("screen", callers.COVER_NEIGHBORS.screens)
 def test_screen_names_a_neighbor(page, db, screen):
-    revision = with_neighbor(db)
+    with_neighbor(db)
     if screen == "users":
         go(page, "users/")
         page.get_by_role("button", name="Add a role…").click()
         page.get_by_role("dialog").get_by_label("Name").fill("shop")
         page.get_by_role("dialog").get_by_label("Key or prefix").fill("config/shop")
         page.keyboard.press("Enter")
-    elif screen == "bulk":
+    else:
         go(page, "bulk/config/shop?do=delete")
         page.get_by_role("button", name="Delete 2 keys").click()
-        page.get_by_role("dialog").get_by_role("button", name="Delete 2 keys").click()
-    else:
-        go(page, f"{screen}/config/shop?revision={revision}")
     expect(page.get_by_text(NEIGHBOR)).to_be_visible()
+
+
+def test_past_state_of_a_prefix_is_that_of_its_folder(page, db):
+    revision = with_neighbor(db)
+    db.put("config/shop/a", "2")
+    go(page, f"past/config/shop?revision={revision}")
+    planned = page.get_by_role("list", name="Planned changes").get_by_role("link")
+    expect(planned).to_have_text(["config/shop/a"])
 
 
 @pytest.mark.parametrize("screen", callers.RENAME_KEYS.screens)

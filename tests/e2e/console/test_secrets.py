@@ -132,7 +132,9 @@ def test_previews_are_masked(page: Page, db: Store) -> None:
     page.locator(".all-keys summary", has_text="password").click()
     expect(page.get_by_role("button", name="Reveal")).to_have_count(2)
     expect_masked(page)
-    go(page, "bulk/app/secret/pass?do=copy&to=plain/")
+    go(page, "bulk/app/secret/?do=copy&to=plain/")
+    expect(page.get_by_role("alert")).to_contain_text("would not be secret under the new name")
+    page.get_by_label("Unmask secrets").check()
     expect(page.get_by_text("loses the secret masking of the policy on")).to_be_visible()
     page.get_by_role("button", name="Value").click()
     expect_masked(page)
@@ -157,7 +159,7 @@ def test_masked_export_keeps_secrets_on_import(
     db.put("app/extra", "x")
     go(page, "bulk/app/?do=import")
     page.get_by_label("Choose files").set_input_files(path)
-    expect(page.get_by_text("app/secret/password (keeps its stored value)")).to_be_visible()
+    expect(page.get_by_text("values of masked keys: app/secret/password")).to_be_visible()
     page.get_by_label("Delete other keys").check()
     confirm_action(page, "Delete 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
@@ -165,7 +167,7 @@ def test_masked_export_keeps_secrets_on_import(
     # The file declares its masks, so they are also skipped where no policy applies.
     page.get_by_label("Target prefix").fill("other/")
     page.keyboard.press("Enter")
-    expect(page.get_by_text("other/secret/password (not created")).to_be_visible()
+    expect(page.get_by_text("not creating masked keys: other/secret/password")).to_be_visible()
 
 
 def test_export_reveals_on_request(page: Page, tmp_path: Path) -> None:

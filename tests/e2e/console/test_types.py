@@ -61,18 +61,17 @@ def test_key_shows_its_type_warns_and_is_restored_with_it(page: Page, db: Store)
     assert document(page, "bulk/") == SHOP
 
 
-def test_rename_and_restore_turn_markers_into_hints(page: Page, db: Store) -> None:
+def test_rename_and_restore_keep_the_types_of_markers(page: Page, db: Store) -> None:
     db.txn(then=[op.put("bulk/port", "80"), op.put("bulk/.types/port=number/", "")])
     db.put("copy/port", "1")
     revision = db.put("copy/.types/port=string/", "")
     go(page, "bulk/bulk/?do=rename&to=copy%2F&overwrite=yes")
-    expect(page.get_by_text("type: string → number")).to_be_visible()
     run(page, "Rename 1 key")
     assert values(db, "bulk/") == {}
     go(page, f"past/bulk/?revision={revision}")
     run(page, "Restore 1 key")
-    for prefix in ("bulk/", "copy/"):
-        assert (values(db, prefix), document(page, prefix)) == ({b"port": b"80"}, '{"port": 80}')
+    assert document(page, "bulk/") == document(page, "copy/") == '{"port": 80}'
+    assert values(db, "bulk/") == {b"port": b"80"}
 
 
 def test_new_key_that_makes_a_document_unreadable_warns(page: Page, db: Store) -> None:

@@ -11,8 +11,10 @@ from typing import Any
 from unittest import mock
 
 import kvstore
+from kvstore import types as t
 from kvstore.client import Client, Store
 from kvstore.errors import KvstoreError
+from kvstore.member.api.json.encode import encode
 from kvstore.member.api.limits import ApiLimits
 from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.member.server.server import ClientServer
@@ -66,6 +68,10 @@ class Site:
     def console(self, method: str, target: str, body: object = b"", **headers: str) -> Any:
         """Send a request as the console's page does."""
         return self.rest(method, target, body, Origin=self.url, X_Kvstore_Console="1", **headers)
+
+    def change(self, request: t.ChangeRequest) -> Any:
+        """Make a change as the console's page does."""
+        return self.console("POST", "/ui/change", json.loads(encode(request)))
 
     def cli(self, line: str, stdin: bytes = b"") -> str:
         """Run a command, and return its standard output followed by its standard error."""

@@ -43,6 +43,13 @@ def python_txn(site: Site, prefix: str, flag: str) -> object:
     )
 
 
+def console_delete(site: Site, prefix: str, flag: str) -> object:
+    key = prefix.encode()
+    deletion = t.RequestOp(request_delete_range=t.DeleteRangeRequest(key or b"\0", prefix_end(key)))
+    batch = t.BatchRequest(success=[deletion])
+    return site.change(t.ChangeRequest(batch=batch, all_keys=flag == "all", force=flag == "force"))
+
+
 WAYS = {
     "rest": lambda site, it: site.rest("DELETE", f"/v1/kv/{it[0]}?prefix&{it[1]}"),
     "rest: txn": lambda site, it: rest_txn(site, *it),
@@ -50,7 +57,7 @@ WAYS = {
     "cli: txn": lambda site, it: cli_txn(site, *it),
     "python": lambda site, it: site.python(lambda db: db.delete_prefix(it[0], **keywords(it[1]))),
     "python: txn": lambda site, it: python_txn(site, *it),
-    "console": lambda site, it: site.console("DELETE", f"/v1/kv/{it[0]}?prefix&{it[1]}"),
+    "console": lambda site, it: console_delete(site, *it),
 }
 """Each takes a prefix, and the flag ``all`` or ``force``, if any."""
 

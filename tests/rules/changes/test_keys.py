@@ -1,6 +1,5 @@
 """The rules for writing one key."""
 
-import base64
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -41,12 +40,8 @@ def edit(site: Site, key: str, options: str) -> object:
 
 
 def console_put(site: Site, key: str, options: str) -> object:
-    put = {
-        "key": base64.b64encode(key.encode()).decode(),
-        "value": base64.b64encode(b"hey").decode(),
-    }
-    change = {"batch": {"success": [{"request_put": put}]}, "force": bool(options)}
-    return site.console("POST", "/v3/config/change", change)
+    batch = t.BatchRequest(success=[op.put(key, "hey")])
+    return site.change(t.ChangeRequest(batch=batch, force=bool(options)))
 
 
 BROKEN_READER = Rule(

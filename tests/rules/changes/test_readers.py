@@ -1,6 +1,5 @@
 """No change takes a known reader's document away, or shows it half of an update."""
 
-import base64
 import json
 import shlex
 
@@ -8,6 +7,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.changes.client import run_change
+from kvstore.client import op
 from kvstore.errors import ErrorKind, KvError
 from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
@@ -30,12 +30,8 @@ def flag(force, text):
 
 
 def put_from_console(site, value, force):
-    put = {"request_put": {"key": b64("shop/port"), "value": b64(value)}}
-    return site.console("POST", "/v3/config/change", {"batch": {"success": [put]}, "force": force})
-
-
-def b64(text):
-    return base64.b64encode(text.encode()).decode()
+    batch = t.BatchRequest(success=[op.put("shop/port", value)])
+    return site.change(t.ChangeRequest(batch=batch, force=force))
 
 
 BREAKING = Rule(
@@ -85,7 +81,9 @@ REVERTING = Rule(
     prepare=break_and_repair,
     ways={
         "rest": lambda site, to: site.rest("POST", f"/v1/revert/shop/?revision={to}"),
-        "console": lambda site, to: site.console("POST", f"/v1/revert/shop/?revision={to}"),
+        "console": lambda site, to: site.change(
+            t.ChangeRequest(b"shop/", revert=t.RevertSource(revision=to))
+        ),
         "cli": lambda site, to: site.cli(f"revert --prefix shop/ --to {to}"),
         "cli: history": lambda site, to: site.cli(f"history shop/port --restore {to}"),
         "python": lambda site, to: site.python(lambda db: db.revert("shop/", to)),

@@ -13,12 +13,18 @@ def ways():
     def over_http(send, prefix, option):
         return send("POST", f"/v1/revert/{quote(prefix)}?revision=3&{option}")
 
+    def in_console(site, prefix, option):
+        flags = {"all_keys": option == "all", "force": option == "force"}
+        return site.change(
+            t.ChangeRequest(prefix.encode(), revert=t.RevertSource(revision=3), **flags)
+        )
+
     def in_python(db, prefix, option):
         return db.revert(prefix, 3, all_keys=option == "all", force=option == "force")
 
     return {
         "rest": lambda site, it: over_http(site.rest, *it),
-        "console": lambda site, it: over_http(site.console, *it),
+        "console": lambda site, it: in_console(site, *it),
         "cli": lambda site, it: site.cli(
             f"revert --prefix '{it[0]}' --to 3 {'--' + it[1] if it[1] else ''}"
         ),

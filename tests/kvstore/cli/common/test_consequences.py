@@ -62,7 +62,7 @@ def responding(response):
 
 
 def rename(db, old, new):
-    changes = KeyChanges([Put(new.encode(), source=old.encode())], [Delete(old.encode())])
+    changes = KeyChanges([Put(new.encode(), db.get(old).value)], [Delete(old.encode())])
     return warnings_for(Reader.of(db.transport), changes)
 
 
@@ -304,14 +304,6 @@ def test_many_keys_named_like_locks_are_read_in_batches(db, monkeypatch):
     assert warnings_for(Reader.of(db.transport), changes) == []
 
 
-def test_renaming_a_secret_warns_unless_the_target_is_secret(warned, db):
-    warned("policy set vault/ --secret")
-    db.put("vault/a", "x")
-    assert rename(db, "vault/a", "vault/b") == []
-    (warning,) = rename(db, "vault/a", "plain/a")
-    assert " loses the secret masking of the policy on " in warning
-
-
 def test_deleting_reserved_keys_warns(warned, db):
     db.put("__kvstore/x", "")
     (warning,) = warned("del --all")
@@ -494,7 +486,7 @@ def test_clearing_corrupt_warns(warned, db):
     assert warning.startswith(f"clearing CORRUPT does not repair member {member:x}")
 
 
-def test_ordinary_keys_need_at_most_the_lists_of_policies_and_readers():
+def test_ordinary_keys_need_at_most_the_list_of_policies():
     assert warnings_for(failing(AssertionError()), KeyChanges([Put(b"app/a", b"x")])) == []
     sent = []
 
@@ -504,8 +496,7 @@ def test_ordinary_keys_need_at_most_the_lists_of_policies_and_readers():
 
     reader = Reader(send)
     assert warnings_for(reader, KeyChanges([], [Delete(b"app/b"), Delete(b"c/", b"c0")])) == []
-    readers = t.ConfigReadersRequest(with_instances=True)
-    assert sent == [t.PolicyListRequest(serializable=True), readers]
+    assert sent == [t.PolicyListRequest(serializable=True)]
 
 
 def test_disabling_authentication_warns_about_rollout_rules(log_in):

@@ -37,8 +37,7 @@ def with_handler(handler: Any) -> Queries:
     ("path", "body", "code"),
     [
         ("kv/put", b"{}", Code.NOT_FOUND),
-        ("keys", b"\xff", Code.INVALID_ARGUMENT),
-        ("keys", b'{"deletes": [{"key": "%"}]}', Code.INVALID_ARGUMENT),
+        ("lease/revoke", b"\xff", Code.INVALID_ARGUMENT),
         ("lease/revoke", b'{"ID": []}', Code.INVALID_ARGUMENT),
     ],
 )

@@ -1,63 +1,27 @@
-// Compare-and-swap writes that are applied at most once.
+// Compare-and-swap writes of one key, which are applied at most once.
 
 import { equal } from "./bytes.js";
-import { sleep } from "./http.js";
-import { change, get, getMany } from "./store.js";
-
-const RETRY_TIMEOUT_MS = 30000;
-const PAUSE_MS = 300;
-
-// No response or no leader: the outcome of the write is unknown.
-const UNKNOWN = [0, 502, 503, 504];
+import { batchOf, commitChange } from "./change.js";
+import { get } from "./store.js";
 
 /**
- * Apply the operations atomically if no key has changed. An unknown outcome is retried, which the conditions make safe.
- * @param {Array<{key, revision}>} conditions one per operation; see `change`
- * @param {object} options `signal`; `message`; `emergency`; `onWait` is called before each retry
- * @returns {Promise<{revision: number, conflicts: Array<Uint8Array>, states}>} `conflicts` lists keys that were modified
- *     concurrently; if there are any, nothing was written, and `states` has "pending", "done" or "changed" for each operation
- */
-export async function write(conditions, operations, { signal, message, emergency, onWait } = {}) {
-  const until = Date.now() + RETRY_TIMEOUT_MS;
-  // Equal values do not show that a hint was written.
-  let mayBeDone = operations.every(({ hint }) => hint === undefined);
-  for (;;) {
-    try {
-      const { succeeded, revision } = await change(conditions, operations, { signal, message, emergency });
-      if (succeeded) return { revision, conflicts: [] };
-      const now = await getMany(conditions.map(({ key }) => ({ key, revision: 0 })), { signal });
-      // A retry fails its conditions if the first attempt succeeded.
-      if (mayBeDone && operations.every((operation, index) => isDone(operation, now[index]))) return { revision, conflicts: [] };
-      const isChanged = (condition, index) => (now[index]?.modRevision ?? 0) !== condition.revision;
-      const changed = conditions.filter(isChanged);
-      const states = operations.map((operation, index) => {
-        if (!isChanged(conditions[index], index)) return "pending";
-        return (mayBeDone || operation.hint === undefined) && isDone(operation, now[index]) ? "done" : "changed";
-      });
-      return { revision, conflicts: (changed.length ? changed : conditions).map(({ key }) => key), states };
-    } catch (error) {
-      if (signal?.aborted || !UNKNOWN.includes(error.status) || Date.now() > until) throw error;
-      mayBeDone = true;
-      onWait?.();
-      await sleep(PAUSE_MS, signal);
-    }
-  }
-}
-
-const isDone = ({ value }, now) => (value && now ? equal(value, now.value) : !value && !now);
-
-/** Return an item's lease; undefined if it has none. */
-export const leaseOf = (item) => (item && item.lease !== "0" ? item.lease : undefined);
-
-/**
- * Write or delete a key if it is unchanged since it was read. The key keeps its lease.
+ * Return the entry that writes or deletes a key if it is unchanged since it was read. The key keeps its lease.
  * @param {Uint8Array|null} value null deletes the key
- * @param {object|null} former the item that was read; null if the key did not exist
- * @param {object} options see `write`; `hint` replaces the key's hint
+ * @param {object|null} previous the item that was read; null if the key did not exist
+ * @param {string} [hint] replaces the key's hint
+ */
+export const replacing = (key, value, previous, hint) => ({ key, before: previous && { revision: previous.modRevision }, after: value && { value, hint, lease: previous?.lease } });
+
+/**
+ * Commit the result of `replacing`.
+ * @param {object} options see `commitChange`
  * @returns {Promise<{isDone: boolean, item: object|null}>} `item` is the current state
  */
-export async function replace(key, value, previous, options) {
-  const operation = value ? { put: key, value, lease: leaseOf(previous), hint: options.hint } : { delete: key };
-  const { conflicts } = await write([{ key, revision: previous?.modRevision ?? 0 }], [operation], options);
-  return { isDone: !conflicts.length, item: await get(key, { signal: options.signal }) };
+export async function replace(entry, options) {
+  const { result, isRepeated } = await commitChange(batchOf([entry]), options);
+  const item = await get(entry.key, { signal: options.signal });
+  const { after } = entry;
+  // A retry fails its condition if the first attempt succeeded. Otherwise, an equal value does not show that a hint was written.
+  const isEqual = after && item ? equal(after.value, item.value) && (isRepeated || after.hint === undefined) : !after && !item;
+  return { isDone: Boolean(result?.succeeded) || isEqual, item };
 }

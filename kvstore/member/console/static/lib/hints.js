@@ -5,7 +5,6 @@ import { convert } from "./files/document.js";
 import { fetchJson } from "./http.js";
 import { nameOf } from "./listing.js";
 import { kvPath } from "./store.js";
-import { withoutMarkers } from "./type_markers.js";
 
 const TYPE = /^[a-z]*/;
 
@@ -37,23 +36,10 @@ export const readType = async (item) => (await readVersion(item)).type ?? "";
 export const readHint = async (item) => hintOf(await readVersion(item));
 
 /**
- * Read the hints under a prefix at a revision or time, with its type markers folded in.
- * @param {object} options `changes`: only the keys whose value or hint differs now
- * @returns {Promise<Map<string, {bytes, hint, currentHint}>>} by `nameOf`; `bytes` is the size of the value
+ * Read the hints under a prefix at a revision, with its type markers folded in.
+ * @returns {Promise<Map<string, string>>} by `nameOf`
  */
-export async function readHints(prefix, { revision, time, changes = false, signal }) {
-  const keys = await convert("hints", { prefix: toBase64(prefix), changes, ...(time ? { time: time.getTime() } : { revision }) }, signal);
-  return new Map(keys.map(([key, bytes, hint, currentHint]) => [nameOf(fromBase64(key)), { bytes, hint, currentHint }]));
-}
-
-/** Give the entries of a restore the hints that their keys had, and note the types that change. */
-export async function withPastHints(entries, prefix, options) {
-  if (!entries.length) return entries;
-  const hints = await readHints(prefix, { ...options, changes: true });
-  const hinted = entries.map((entry) => {
-    const { bytes, hint, currentHint } = hints.get(nameOf(entry.key)) ?? {};
-    if (!entry.after || hint === undefined) return entry;
-    return { ...entry, after: { ...entry.after, bytes, hint }, note: entry.before ? hintChange(currentHint, hint, false) : "" };
-  });
-  return withoutMarkers(hinted);
+export async function readHints(prefix, { revision, signal }) {
+  const keys = await convert("hints", { prefix: toBase64(prefix), revision }, signal);
+  return new Map(keys.map(([key, hint]) => [nameOf(fromBase64(key)), hint]));
 }

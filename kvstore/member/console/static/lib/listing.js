@@ -4,11 +4,9 @@ import { bytesField, printable } from "./bytes.js";
 import { count } from "./format.js";
 import { ApiError, fetchJson, streamLines } from "./http.js";
 import { isReserved } from "./policies.js";
-import { session } from "./session.js";
-import { getMany, kvPath } from "./store.js";
+import { kvPath } from "./store.js";
 
 export const KEYS_MAX = 100000;
-const BATCH_SIZE = 128;
 
 // Latin-1 maps each byte to a distinct character.
 const letters = new TextDecoder("latin1");
@@ -49,12 +47,4 @@ export async function listUserKeys(prefix, options) {
   const listing = await listPrefix(prefix, options);
   for (const [name, { key }] of listing.keys) if (isReserved(key)) listing.keys.delete(name);
   return listing;
-}
-
-/** Yield the results of `getMany` for any number of keys. */
-export async function* itemsOf(requested, options) {
-  const batchSize = Math.min(session.current.limits.txn_ops, BATCH_SIZE);
-  for (let start = 0; start < requested.length; start += batchSize) {
-    yield* await getMany(requested.slice(start, start + batchSize), options);
-  }
 }

@@ -159,15 +159,13 @@ async function changePolicy(request, signal) {
 
 /**
  * Check writes without applying them.
- * @param {Array<{key, value, hint}>} writes `value` is null for a deletion
- * @param {object} options `signal`; `whole` also checks the rules that span keys
+ * @param {Array<{key, value, hint}>} writes
  * @returns {Promise<{violations: Array<{key, location, rule, message}>, more: boolean}>}
  */
-export async function validate(writes, { whole = false, signal }) {
-  const puts = writes.filter(({ value }) => value).map(({ key, value }) => ({ key: toBase64(key), value: toBase64(value) }));
-  const deletes = writes.filter(({ value }) => !value).map(({ key }) => ({ key: toBase64(key) }));
+export async function validate(writes, { signal }) {
+  const puts = writes.map(({ key, value }) => ({ key: toBase64(key), value: toBase64(value) }));
   const hints = writes.filter(({ hint }) => hint !== undefined).map(({ key, hint }) => ({ key: toBase64(key), hint }));
-  return reportOf(await policyCall("validate", { puts, deletes, hints, whole }, { signal, reads: true }));
+  return reportOf(await policyCall("validate", { puts, hints }, { signal, reads: true }));
 }
 
 function reportOf({ violations = [], more = false }) {

@@ -14,27 +14,23 @@ export async function revisionAt(prefix, date, signal) {
 }
 
 /**
- * Read all keys at a revision or time, or with `changes` those that differ now. Secrets are not masked.
- * @returns {Promise<{warnings, keys: Array<{key, past, current}>}>} each version is null or {value, revision, lease}
+ * Read all keys at a revision or time. Secrets are not masked.
+ * @returns {Promise<Array<{key, value}>>}
  */
-export async function retainedState(prefix, { revision, time, changes = false, signal }) {
-  const json = { prefix: toBase64(prefix), changes, reveal: true, ...(time ? { time: String(time.getTime()) } : { revision: String(revision) }) };
-  const state = { warnings: [], keys: [] };
+export async function retainedState(prefix, { revision, time, signal }) {
+  const json = { prefix: toBase64(prefix), reveal: true, ...(time ? { time: String(time.getTime()) } : { revision: String(revision) }) };
+  const keys = [];
   let bytes = 0;
   for (;;) {
     const page = await fetchJson("POST", "/v3/kv/prefix-state", { json, signal, reads: true });
-    state.warnings.push(...(page.warnings ?? []));
-    for (const entry of page.keys ?? []) {
-      const [past, current] = [entry.past, entry.current].map(versionOf);
-      state.keys.push({ key: fromBase64(entry.key), past, current });
-      bytes += (past?.value.length ?? 0) + (current?.value.length ?? 0);
+    for (const { key, past } of page.keys ?? []) {
+      keys.push({ key: fromBase64(key), value: fromBase64(past.value ?? "") });
+      bytes += keys.at(-1).value.length;
     }
-    if (!page.next_key) return state;
-    if (state.keys.length > KEYS_MAX || bytes > BYTES_MAX) {
+    if (!page.next_key) return keys;
+    if (keys.length > KEYS_MAX || bytes > BYTES_MAX) {
       throw new ApiError(400, { title: "Too many keys", detail: `This screen supports up to ${count(KEYS_MAX)} keys and 256 MiB. Choose a longer prefix.` });
     }
     Object.assign(json, { from_key: page.next_key, revision: page.revision, time: "0" });
   }
 }
-
-const versionOf = (version) => (version ? { value: fromBase64(version.value ?? ""), revision: Number(version.revision), lease: version.lease ?? "0" } : null);

@@ -1,10 +1,10 @@
 // Rollouts: reading them, starting one that the leader drives, and acting on one.
 
-import { bytesField, bytesOf, equal, hex, pathOf, printable } from "./bytes.js";
+import { bytesField, bytesOf, equal, hex, pathOf } from "./bytes.js";
+import { withLinked } from "./change.js";
 import { ago, duration } from "./format.js";
 import { ApiError, attemptOnce, fetchJson } from "./http.js";
 import { pathTo } from "./level.js";
-import { withMarkers, withValues } from "./plan.js";
 import { separator } from "./session.js";
 import { encoded } from "./store.js";
 
@@ -79,7 +79,7 @@ export async function revealChange(rollout, change, signal) {
 }
 
 /** Return the keys that a plan writes or deletes. */
-export const keysOf = (entries) => entries.flatMap(({ key, removes }) => (removes ? [key, removes.key] : [key]));
+export const keysOf = (entries) => withLinked(entries).map(({ key }) => key);
 
 /** Return the longest prefix that all keys share. */
 export function commonPrefix(keys) {
@@ -99,18 +99,16 @@ export function prefixesFor(keys) {
 export const newRolloutId = () => Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => hex(byte, 2)).join("");
 
 /**
- * Start a rollout of a plan, unless one of its keys has changed since the plan was made.
- * @param {Array<object>} entries see lib/plan.js
+ * Start a rollout of some named keys, unless one has changed since it was read.
+ * @param {Array<object>} entries see lib/change.js
  * @param {object} settings `id`, which makes the call safe to repeat; `steps`; `bake_ms`; `timeout_ms`
  */
-export async function startRollout(prefix, entries, settings, { message, signal }) {
-  const ready = await withValues(entries, signal);
-  const leased = ready.find(({ before, after }) => !before && after?.lease);
-  if (leased) throw new ApiError(400, { title: `${printable(leased.key)} needs a lease, which a rollout cannot attach`, detail: "Deselect the key, or write it directly." });
-  const changes = withMarkers(ready).flatMap(({ key, before, after, removes }) => [
-    { key: encoded(key), revision: before?.revision ?? 0, ...(after ? { value: encoded(after.value), hint: after.hint } : { deleted: true }) },
-    ...(removes ? [{ key: encoded(removes.key), revision: removes.revision, deleted: true }] : []),
-  ]);
+export function startRollout(prefix, entries, settings, { message, signal }) {
+  const changes = entries.map(({ key, before, after }) => ({
+    key: encoded(key),
+    revision: before?.revision ?? 0,
+    ...(after ? { value: encoded(after.value), hint: after.hint } : { deleted: true }),
+  }));
   return fetchJson("POST", rolloutsPath(prefix), { json: { ...settings, changes }, message, signal });
 }
 

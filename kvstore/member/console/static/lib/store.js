@@ -2,7 +2,6 @@
 
 import { fromBase64, pathOf, toBase64, toJsonBytes } from "./bytes.js";
 import { ApiError, fetchJson } from "./http.js";
-import { session } from "./session.js";
 
 const PLAIN_BYTES_MAX = 64 * 1024;
 
@@ -45,46 +44,6 @@ function itemOf(key, { kvs }) {
     version: Number(item.version),
     lease: item.lease ?? "0",
   };
-}
-
-/**
- * Get several keys, each at its own revision (0 for current). Missing keys yield null.
- * @param {Array<{key, revision}>} requested
- * @param {object} options `keysOnly` omits values and leases
- */
-export async function getMany(requested, { signal, keysOnly = false } = {}) {
-  const items = [];
-  const { txn_ops: operationsMax } = session.current.limits;
-  for (let start = 0; start < requested.length; start += operationsMax) {
-    items.push(...(await getTogether(requested.slice(start, start + operationsMax), signal, keysOnly)));
-  }
-  return items;
-}
-
-async function getTogether(requested, signal, keysOnly) {
-  const ranges = requested.map(({ key, revision }) => ({
-    request_range: { key: toBase64(key), revision: String(revision), keys_only: keysOnly },
-  }));
-  const result = await fetchJson("POST", "/v3/kv/txn", { json: { success: ranges }, signal, reads: true });
-  return requested.map(({ key }, index) => itemOf(key, result.responses[index].response_range));
-}
-
-/**
- * Apply the operations atomically if all conditions hold.
- * @param {Array<{key, revision}>} conditions expected mod revisions; 0 means that the key does not exist
- * @param {Array<object>} operations `{put, value, lease, hint}` or `{delete, prefix}`, with byte values
- * @returns {Promise<{succeeded: boolean, revision: number, results: Array}>}
- */
-export function change(conditions, operations, { signal, message, emergency } = {}) {
-  const json = {
-    if: conditions.map(({ key, revision }) => ({ key: toJsonBytes(key), revision })),
-    then: operations.map((operation) => {
-      const created = { ...operation };
-      for (const name of ["put", "delete", "value"]) if (created[name]) created[name] = encoded(created[name]);
-      return created;
-    }),
-  };
-  return fetchJson("POST", operations.length > session.current.limits.txn_ops ? "/v1/txn?batch" : "/v1/txn", { json, signal, message, emergency });
 }
 
 /** JSON escapes can make a string six times longer, whereas base64 has a fixed overhead. */

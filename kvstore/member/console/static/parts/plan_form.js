@@ -1,25 +1,24 @@
 // The form to review, confirm and apply a plan.
 
-import { printable } from "../lib/bytes.js";
+import { fromBase64, printable } from "../lib/bytes.js";
+import { commitChange, kindOf, planChange, selecting } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
-import { plural } from "../lib/format.js";
-import { kindOf, validatePlan } from "../lib/plan.js";
+import { count, plural } from "../lib/format.js";
+import { keysOf } from "../lib/rollouts.js";
+import { link } from "../lib/router.js";
+import { skippedList } from "./bulk/preview.js";
 import { messageField } from "./message_field.js";
-import { attempt } from "./notice.js";
-import { fitsOneTransaction, runPlan, splitWarning } from "./plan_run.js";
-import { planView } from "./plan_view.js";
-import { spanningWarning, violationList } from "./violations.js";
+import { attempt, errorBox } from "./notice.js";
+import { planView, tally } from "./plan_view.js";
 import { confirmWrite } from "./write_dialog.js";
 
 const UNCONFIRMED_DELETIONS_MAX = 10;
 const ATOMIC = "The changes are applied atomically. If any of these keys has changed since the preview, nothing is written.";
-const IN_PARTS = "This takes several transactions, and stops at the first key that has changed since the preview.";
-const SKIPPING = "Keys that have changed since the preview are skipped and listed. This can take several transactions.";
 
-/** A field in which the prefix must be typed before many keys are deleted; null for a few. */
-export function typedConfirmation(prefix, deletions) {
-  if (deletions <= UNCONFIRMED_DELETIONS_MAX) return null;
-  const requested = printable(prefix) || "all keys";
+/** A field in which the prefix must be typed before many keys are deleted, or "all keys" are changed; null otherwise. */
+export function typedConfirmation(prefix, deletions, { all_keys: isAllKeys } = {}) {
+  if (deletions <= UNCONFIRMED_DELETIONS_MAX && !isAllKeys) return null;
+  const requested = isAllKeys ? "all keys" : printable(prefix) || "delete";
   const check = (event) => event.target.setCustomValidity(event.target.value === requested ? "" : `Type ${requested} to confirm`);
   const input = h("input.mono", { name: "again", required: true, autocomplete: "off", spellcheck: "false", autocapitalize: "none", on: { input: check } });
   return h("label", {}, "To confirm, type ", h("span.mono", {}, requested), input);
@@ -36,55 +35,83 @@ function labelOf(verb, entries) {
 }
 
 /**
- * @param {Array<object>} entries at least one; see lib/plan.js
- * @param {object} options `verb` labels the button; `prefix` must be typed to confirm many deletions; `about`
- *     summarizes the selected entries; `refresh` rebuilds the plan; `runAll`, if given, deletes the whole prefix in one
- *     request and receives the element to report into and the result of `confirmWrite`; `policies` covers all keys of the plan; for
- *     `detail`, see `planView`; for `skipsChanged`, see `executePlan`
+ * @param {Array<object>} entries at least one; see lib/change.js
+ * @param {object} options `request` is the one that was planned, or a function that returns it for the selected entries;
+ *     `verb` labels the button; `prefix` must be typed to confirm many deletions; `about` summarizes the selected
+ *     entries; `refresh` rebuilds the plan; `policies` covers all keys of the plan; for `detail` and `chooses`, see `planView`
  * @returns {Array<Element>}
  */
-export function planForm(entries, { signal, verb, prefix, about, refresh, runAll, policies, detail, skipsChanged }) {
+export function planForm(entries, { request: planned, signal, verb, prefix, about, refresh, policies, detail, chooses }) {
   const outcome = h("div", { "aria-live": "polite" });
-  const warning = h("div");
   const button = h("button", { type: "button", on: { click: () => attempt(outcome, write) } });
-  const view = planView(entries, { signal, policies, detail, onChoice: () => showChoice() });
-  const isAll = (chosen) => Boolean(runAll) && chosen.length === entries.length;
-  const isWhole = (chosen) => isAll(chosen) || fitsOneTransaction(chosen);
+  const view = planView(entries, { signal, policies, detail, chooses, onChoice: () => showChoice() });
+  const retry = h("button", { type: "button", on: { click: refresh } }, "Preview again");
 
   function showChoice() {
     const chosen = view.chosen();
     button.disabled = !chosen.length;
     button.className = deletionsIn(chosen) ? "danger" : "primary";
     fill(button, `${labelOf(verb, chosen)}…`);
-    fill(warning, chosen.length && !isWhole(chosen) ? splitWarning(chosen) : null);
+  }
+
+  function showFailure(error) {
+    if (signal.aborted) throw error;
+    fill(outcome, errorBox(error), retry);
+    return null;
   }
 
   async function write() {
     const chosen = view.chosen();
-    const whole = isWhole(chosen);
+    const request = typeof planned === "function" ? planned(chosen) : selecting(planned, chosen);
     button.disabled = true;
-    const report = await policies.refresh().then(() => validatePlan(chosen, policies, signal)).finally(showChoice);
+    // The checks apply to the selection, as it is now.
+    const [plan] = await Promise.all([planChange(request, signal).catch(showFailure), policies.refresh()]).finally(showChoice);
     // Editing the form above discards the plan.
-    if (!button.isConnected) return;
+    if (!plan || !button.isConnected) return;
     button.focus();
-    if (report.violations.length) {
-      fill(outcome, violationList("Nothing was written: fix or deselect the values that violate a policy", report));
-      return;
-    }
-    const needsMessage = ({ key, removes }) => policies.requiresMessage(key) || (removes && policies.requiresMessage(removes.key));
-    const message = messageField(isAll(chosen) ? policies.requiresMessageUnder(prefix) : chosen.some(needsMessage));
-    const spanning = report.writes ? spanningWarning(report.writes, policies, signal) : h("p.quiet", {}, "The change is too large to check the rules that span keys.");
+    const range = request.batch?.success[0].request_delete_range.range_end ? prefix : undefined;
+    const message = messageField(range ? policies.requiresMessageUnder(range) : keysOf(chosen).some((key) => policies.requiresMessage(key)));
     const [label, deletions] = [labelOf(verb, chosen), deletionsIn(chosen)];
-    const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), h("p", {}, skipsChanged ? SKIPPING : whole ? ATOMIC : IN_PARTS)];
-    const range = isAll(chosen) ? prefix : undefined;
-    const direct = await confirmWrite(chosen, { title: `${label}?`, content, label, danger: deletions > 0, message, policies, signal, range });
+    const content = [about(chosen), typedConfirmation(prefix, deletions, request), plan.transactions > 1 ? splitWarning(plan) : h("p", {}, ATOMIC)];
+    const direct = await confirmWrite(chosen, { request, plan, title: `${label}?`, content, label, danger: deletions > 0, message, policies, signal, range });
     if (!direct) return;
-    button.disabled = true;
-    fill(warning);
     // The button stays disabled: the plan is outdated whether or not it completes.
-    await (isAll(chosen) ? runAll(outcome, direct) : runPlan(outcome, chosen, { signal, whole, skipsChanged, ...direct, refresh }));
+    button.disabled = true;
+    fill(outcome, h("div.buttons", { role: "status" }, h("progress", { "aria-label": "Writing" }), "Writing"));
+    const response = await commitChange(request, { ...direct, signal }).catch(showFailure);
+    if (response) fill(outcome, result(response, chosen, retry));
+    outcome.scrollIntoView({ block: "nearest" });
   }
 
   showChoice();
-  return [h("div.buttons", {}, button), warning, outcome, view.element];
+  return [h("div.buttons", {}, button), outcome, view.element];
+}
+
+function splitWarning({ transactions }) {
+  return h(
+    "div.problem.warning",
+    {},
+    h("strong", {}, `Too large for one transaction: ${count(Number(transactions))} are needed`),
+    h("p", {}, "Other clients may see partial results. To apply it atomically, select fewer keys."),
+  );
+}
+
+/** Render the response to a batch whose conditions failed; null for any other. */
+export function conflictBox({ result: batch }) {
+  return batch && !batch.succeeded ? errorBox({ message: "Nothing was deleted: a key changed after the preview" }) : null;
+}
+
+function result(response, entries, retry) {
+  const conflict = conflictBox(response);
+  if (conflict) return [conflict, retry];
+  const { prefix = "", revision, base_revision: before, transactions, skipped = [] } = response;
+  const folder = fromBase64(prefix);
+  const restore = h("a", { href: link("past", folder, { revision: before }) }, `return ${printable(folder) || "all keys"} to revision ${before}`);
+  const undo = transactions > 1 ? h("p", {}, "To undo all of it, ", restore, ". That also undoes later changes there.") : null;
+  // A restore of all keys skips those that others keep writing.
+  if (skipped.length) {
+    const list = skippedList(`${plural(skipped.length, "key")} skipped because of a change since the preview`, skipped.map((key) => printable(fromBase64(key))));
+    return h("div.problem.warning", { role: "alert" }, h("strong", {}, `Partly done at revision ${revision}`), list, undo, retry);
+  }
+  return h("div.problem.done", { role: "status" }, h("strong", {}, `Done: ${plural(entries.length, "key")} (${tally(entries)}) at revision ${revision}`), undo);
 }

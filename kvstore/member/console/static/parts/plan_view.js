@@ -1,9 +1,10 @@
 // A key-by-key preview of a plan, with checkboxes to select keys.
 
-import { printable } from "../lib/bytes.js";
+import { equal, printable } from "../lib/bytes.js";
+import { kindOf } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { kindOf } from "../lib/plan.js";
+import { hintChange } from "../lib/hints.js";
 import { link } from "../lib/router.js";
 import { get } from "../lib/store.js";
 import { pagedList } from "./paged_list.js";
@@ -27,7 +28,7 @@ export function tally(entries, labels = WORDS) {
 
 /**
  * Render a plan as a list.
- * @param {Array<object>} entries see lib/plan.js
+ * @param {Array<object>} entries see lib/change.js
  * @param {object} options `policies`; `chooses`: show checkboxes; `onChoice` is called when the selection changes;
  *     `detail` builds an extra line for an entry
  * @returns {{element: Element, chosen: function(): Array<object>}}
@@ -83,22 +84,26 @@ export function planView(entries, { signal, policies, detail, chooses = true, on
 
 function planRow(entry, { signal, policies, detail, box }) {
   const kind = kindOf(entry);
-  const source = entry.after?.source;
-  const from = source && printable(source.key) !== printable(entry.key) ? [h("span.quiet", {}, " from "), h("span.mono.name", {}, printable(source.key))] : null;
+  const from = entry.source ? [h("span.quiet", {}, " from "), h("span.mono.name", {}, printable(entry.source))] : null;
   const { button, body } = expandButton(kind === "changed" ? "Diff" : "Value", () => difference(entry, policies, signal));
   const name = h("a.mono.name", { href: link("key", entry.key) }, printable(entry.key));
   return h(
     "li",
     {},
     h("span", {}, box, box ? " " : null, badge(kind, WORDS[kind]), " ", name, from),
-    h("span.quiet.aside", {}, entry.note, entry.note ? " " : null, button),
+    h("span.quiet.aside", {}, hintNote(entry), " ", button),
     detail ? h("div.whole", {}, detail(entry)) : null,
     body,
   );
 }
 
-async function difference({ key, before, after }, policies, signal) {
-  const now = before && (await get(key, { signal }));
-  const then = after?.source ? await get(after.source.key, { ...after.source, signal }) : after;
-  return maskIfSecret(policies, [key, after?.source?.key ?? key], valueDiff(now?.value ?? null, then?.value ?? null));
+/** Describe how an entry changes its key's type or position; an empty string if it does not. */
+export function hintNote({ before, after }) {
+  return before && after?.hint !== undefined ? hintChange(before.hint ?? "", after.hint, equal(before.value, after.value)) : "";
+}
+
+async function difference({ key, before, after, source = key }, policies, signal) {
+  // A deletion lists its keys without their values.
+  const old = before && (before.value ?? (await get(key, { signal }))?.value);
+  return maskIfSecret(policies, [key, source], valueDiff(old ?? null, after?.value ?? null));
 }

@@ -3,7 +3,6 @@
 import { bytesField, equal, startsWith } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { parseDuration } from "../lib/format.js";
-import { transactions } from "../lib/plan.js";
 import { isReserved } from "../lib/policies.js";
 import { commonPrefix, keysOf, peekRollouts, prefixesFor } from "../lib/rollouts.js";
 import { can, isRoot } from "../lib/session.js";
@@ -51,14 +50,16 @@ export class WriteMethod {
   );
 
   /**
-   * @param {Array<object>} entries see lib/plan.js; empty if the keys are too many to list
-   * @param {object} options `policies`; `range`: the prefix, if a direct write deletes all of it; `onChange`
+   * @param {Array<object>} entries see lib/change.js; empty if the keys are too many to list
+   * @param {object} options `policies`; `range`: the prefix, if a direct write deletes all of it; `isSplit`: the change
+   *     needs several transactions; `onChange`
    */
-  constructor(entries, { policies, range, onChange }) {
+  constructor(entries, { policies, range, isSplit, onChange }) {
     this.entries = entries;
     this.keys = keysOf(entries);
     this.policies = policies;
     this.range = range;
+    this.isSplit = isSplit;
     this.onChange = onChange;
     /** The prefix of the rollout; undefined if the user may not start one. */
     this.prefix = entries.length && this.keys.every((key) => can("write", key)) ? (prefixesFor(this.keys).find((prefix) => canAccessPrefix("write", prefix)) ?? commonPrefix(this.keys)) : undefined;
@@ -130,7 +131,7 @@ export class WriteMethod {
   /** Return why no rollout can be started; an empty string if one can. */
   #obstacle() {
     const { entries, prefix } = this;
-    if (!entries.length || transactions(entries).next().value.length < entries.length) return "A rollout must fit in one transaction. Select fewer keys.";
+    if (!entries.length || this.isSplit) return "A rollout must fit in one transaction. Select fewer keys.";
     if (!prefix) return "A rollout needs write permission for every key that it changes.";
     const conflicts = (rollout) => equal(bytesField(rollout, "prefix"), prefix) || rollout.changes.some((change) => this.keys.some((key) => equal(key, bytesField(change, "key"))));
     return this.#rollouts.some(conflicts) ? "Another rollout is in progress. Wait for it, or abort it on the Rollouts screen." : "";

@@ -1,9 +1,9 @@
 // Bulk actions on a prefix. Each one shows a preview before it writes.
 
 import { printable } from "../lib/bytes.js";
+import { isRunning } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { link, navigate } from "../lib/router.js";
-import { isRunning } from "../lib/plan.js";
 import { permitted } from "../lib/session.js";
 import { canAccessPrefix, prefixForm, requireReadAccess } from "../parts/prefix.js";
 import { deleteKeys } from "../parts/bulk/delete.js";

@@ -1,10 +1,10 @@
 // The History screen: a live list of the revisions under a prefix, with author, diff and undo.
 
 import { bytesField, printable } from "../lib/bytes.js";
+import { isRunning } from "../lib/change.js";
 import { fill, h, setText } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { LATE, lateCalls } from "../lib/http.js";
-import { isRunning } from "../lib/plan.js";
 import { Policies, isReserved } from "../lib/policies.js";
 import { ALL_TIME, RevisionFeed, emptyText, historyPath } from "../lib/revision_feed.js";
 import { revisions } from "../lib/revisions.js";

@@ -1,18 +1,15 @@
-// Undoing one revision. Later changes are kept, as with `git revert`.
+// Undoing one revision as a whole, including its keys outside the prefix on the screen.
 
-import { bytesField, equal, printable } from "../lib/bytes.js";
+import { bytesField, fromBase64, printable, startsWith } from "../lib/bytes.js";
+import { planChange } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
-import { leaseOf } from "../lib/guarded_write.js";
-import { hintChange, hintOf } from "../lib/hints.js";
-import { versionsAround } from "../lib/history.js";
+import { readPolicies } from "../lib/policies.js";
 import { wasWritten } from "../lib/revision_feed.js";
-import { link } from "../lib/router.js";
 import { can } from "../lib/session.js";
-import { get } from "../lib/store.js";
-import { withoutMarkers } from "../lib/type_markers.js";
+import { planNotices } from "../parts/consequences.js";
 import { expandButton } from "../parts/disclosure.js";
-import { attempt, warningBox } from "../parts/notice.js";
+import { attempt } from "../parts/notice.js";
 import { planForm } from "../parts/plan_form.js";
 import { tally } from "../parts/plan_view.js";
 
@@ -26,28 +23,16 @@ export function undoAction(entry, context) {
   return action;
 }
 
-async function preview({ revision, keys, omitted_keys: omitted }, context) {
-  if (omitted) {
-    const restore = h("a", { href: link("past", context.prefix, { revision: revision - 1 }) }, `Restore revision ${revision - 1}`);
-    return h("p", {}, `This revision changed ${plural(keys.length + omitted, "key")}, which is too many to undo here. `, restore, " instead, and deselect the later changes that you want to keep.");
-  }
-  const planned = await Promise.all(keys.map((change) => reversal(change, revision, context.signal)));
-  const warnings = planned.filter(({ isSuperseded }) => isSuperseded).map(({ key }) => `${printable(key)} has changed again since, and keeps its current state.`);
-  const entries = withoutMarkers(planned.filter(({ isSuperseded }) => !isSuperseded));
+async function preview({ revision }, { prefix, signal, refresh }) {
+  const request = { revert: { undo: revision } };
+  const plan = await planChange(request, signal);
+  const folder = fromBase64(plan.prefix ?? "");
+  const policies = await readPolicies(folder, signal);
+  const outside = plan.entries.filter(({ key }) => !startsWith(key, prefix)).length;
   const about = (chosen) => h("p", {}, `Undo revision ${revision}: ${tally(chosen)}.`);
-  return [warningBox(warnings), entries.length ? planForm(entries, { ...context, verb: "Restore", about }) : h("p", {}, "Nothing is left to undo.")];
-}
-
-/** Return the plan entry that reverses the change to one key. */
-async function reversal(change, revision, signal) {
-  const key = bytesField(change, "key");
-  const [[previous, written], current] = await Promise.all([versionsAround(change, revision, signal), get(key, { signal })]);
-  return {
-    key,
-    before: current && { revision: current.modRevision },
-    after: previous && { value: previous.value, hint: hintOf(previous), lease: leaseOf(current) },
-    note: previous && written ? hintChange(hintOf(written), hintOf(previous), false) : "",
-    // Comparing values rather than revisions lets the user undo several changes in turn.
-    isSuperseded: written && current ? !equal(written.value, current.value) : written !== current,
-  };
+  return [
+    outside ? h("p", {}, `This revision also changed ${plural(outside, "key")} outside ${printable(prefix)}. All its changes are undone together.`) : null,
+    planNotices(plan),
+    planForm(plan.entries, { request, signal, verb: "Restore", prefix: folder, about, refresh, policies, chooses: false }),
+  ];
 }

@@ -1,16 +1,17 @@
 // Edits the text of a document: checks it while the user types, and saves it after a diff.
 
-import { bytesField, bytesOf, printable, textOf } from "../lib/bytes.js";
+import { bytesField, bytesOf, printable, toBase64, textOf } from "../lib/bytes.js";
+import { commitChange, kindOf, planChange, selecting } from "../lib/change.js";
 import { hasComments } from "../lib/comments.js";
-import { asWholeFile, documentPath, planStored, readEditable, rollOutStored, writeStored } from "../lib/documents.js";
+import { documentPath, editRequest, readEditable } from "../lib/documents.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { typeChange } from "../lib/hints.js";
 import { ApiError, sleep } from "../lib/http.js";
 import { MASK, readPolicies } from "../lib/policies.js";
 import { link } from "../lib/router.js";
 import { curl } from "../lib/snippets.js";
 import { CodeField } from "../parts/code_field.js";
+import { planNotices, rejectionBox } from "../parts/consequences.js";
 import { copyAs } from "../parts/copy_as.js";
 import { showDialog } from "../parts/dialog.js";
 import { restoreLineEndings, toLf } from "../parts/line_endings.js";
@@ -18,7 +19,7 @@ import { messageField } from "../parts/message_field.js";
 import { errorBox, notify, warningBox } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
 import { typedConfirmation } from "../parts/plan_form.js";
-import { badge } from "../parts/plan_view.js";
+import { badge, hintNote } from "../parts/plan_view.js";
 import { canAccessSome } from "../parts/prefix.js";
 import { mask } from "../parts/secret.js";
 import { typeCheck } from "../parts/type_check.js";
@@ -26,7 +27,6 @@ import { valueDiff } from "../parts/value_diff.js";
 import { confirmWrite } from "../parts/write_dialog.js";
 import { conflictView } from "./key_conflict.js";
 
-const BADGES = { added: "new", deleted: "deleted" };
 const DEBOUNCE_MS = 500;
 const KEYS_HELP = "Tab indents; Esc and then Tab leaves the editor. Ctrl+F searches, Ctrl+Shift+[ folds, and Ctrl+Enter saves.";
 const MAC_KEYS_HELP = "Tab indents; Esc and then Tab leaves the editor. ⌘F searches, ⌘⌥[ folds, and ⌘Enter saves.";
@@ -95,17 +95,24 @@ export class DocumentEditor {
     const signal = AbortSignal.any([this.signal, this.#check.signal]);
     try {
       await sleep(DEBOUNCE_MS, signal);
-      const { changes, warnings } = await this.#plan(this.stored, signal);
+      const plan = await this.#plan(editRequest(this.prefix, this.stored, this.#text()), signal);
       signal.throwIfAborted();
       const comments = this.#dropsComments() ? ["Separate keys cannot hold comments. Before saving, you can choose to store the file whole instead."] : [];
-      this.#show([h("p", {}, changes.length ? `Not saved yet: ${summary(changes)}.` : "No changes."), warningBox([...comments, ...warnings])]);
+      const conflicts = conflictsIn(plan).map(({ key }) => `Another client also changed ${printable(key)}. Before saving, you choose which change to keep.`);
+      const state = h("p", {}, plan.entries.length ? `Not saved yet: ${summary(plan.entries)}.` : "No changes.");
+      this.#show([state, warningBox([...comments, ...conflicts]), planNotices(plan), conflicts.length ? null : rejectionBox(plan.rejection)]);
     } catch (error) {
       if (!signal.aborted) this.#showError(error);
     }
   }
 
-  async #plan(target, signal) {
-    return this.hasChanges() ? planStored(target, this.#text(), signal) : { changes: [], warnings: [] };
+  async #plan(request, signal) {
+    if (!this.hasChanges()) return { entries: [], notices: [] };
+    // Only an error has the lines of the text, and only a rejection comes with its plan.
+    return planChange({ ...request, returns_rejection: false }, signal).catch((error) => {
+      if (error.status !== 409) throw error;
+      return planChange(request, signal);
+    });
   }
 
   #showError(error) {
@@ -130,10 +137,11 @@ export class DocumentEditor {
     try {
       const target = this.#dropsComments() ? await this.#askAboutComments() : this.stored;
       if (!target) return;
-      const plan = await this.#plan(target, this.signal);
+      const request = editRequest(this.prefix, this.stored, this.#text(), target.isWhole);
+      const plan = await this.#plan(request, this.signal);
       this.#show(null);
-      if (plan.changes.length) await this.#confirmAndWrite(target, plan);
-      else this.#show([h("p", {}, "No changes to save."), warningBox(plan.warnings)]);
+      if (plan.entries.length) await this.#confirmAndWrite(request, plan);
+      else this.#show([h("p", {}, "No changes to save."), planNotices(plan)]);
     } catch (error) {
       if (this.signal.aborted) return;
       this.#showError(error);
@@ -145,7 +153,7 @@ export class DocumentEditor {
 
   /** Return how to store the text; undefined if the user cancels. */
   async #askAboutComments() {
-    const { prefix, stored } = this;
+    const { stored } = this;
     const drop = { text: "Drop the comments", value: stored, plain: true };
     const problem = h("p", {}, "Each value is stored in its own key, so saving drops the comments.");
     const title = "Keep the comments?";
@@ -158,31 +166,35 @@ export class DocumentEditor {
       "While the file has comments, PATCH requests are rejected, because they would lose them. ",
       'Secret keys stay and override the file, so replace each mask with "".',
     );
-    return showDialog(title, [problem, whole], [{ text: "Store the file whole", value: asWholeFile(prefix, stored, { prune: true }) }, drop]);
+    return showDialog(title, [problem, whole], [{ text: "Store the file whole", value: { isWhole: true } }, drop]);
   }
 
-  async #confirmAndWrite(target, { changes, warnings }) {
+  async #confirmAndWrite(unselected, plan) {
     const { prefix, stored, signal } = this;
-    const text = this.#text();
     const policies = await readPolicies(prefix, signal);
-    const entries = changes.map((change) => ({ key: bytesField(change, "key") }));
-    const deletions = changes.filter(({ change }) => change === "deleted").length;
-    const list = pagedList(changeRow, "Planned changes");
-    list.show(changes);
-    const direct = await confirmWrite(entries, {
-      title: `Save ${printable(prefix)}?`,
-      content: [warningBox(warnings), h("p", {}, `${summary(changes)}, in one revision.`), h("div.document-diff", { tabindex: "0" }, list.element), typedConfirmation(prefix, deletions)],
-      label: "Save",
-      danger: deletions > 0,
-      message: messageField(entries.some(({ key }) => policies.requiresMessage(key))),
-      policies,
-      signal,
-      planned: { prefix, start: (settings, options) => rollOutStored(target, text, settings, options) },
-      onRollout: () => (this.field.value = stored.text),
-    });
-    if (!direct) return;
-    const { revision } = await writeStored(target, text, { ...direct, signal });
-    notify(`Saved as revision ${count(revision)}`);
+    const entries = await resolved(plan, policies);
+    if (!entries) return;
+    if (entries.length) {
+      const request = selecting(unselected, entries);
+      const deletions = entries.filter(({ after }) => !after).length;
+      const list = pagedList((entry) => changeRow(entry, policies), "Planned changes");
+      list.show(entries);
+      const direct = await confirmWrite(entries, {
+        request,
+        plan: conflictsIn(plan).length ? undefined : plan,
+        title: `Save ${printable(prefix)}?`,
+        content: [h("p", {}, `${summary(entries)}, in one revision.`), h("div.document-diff", { tabindex: "0" }, list.element), typedConfirmation(prefix, deletions)],
+        label: "Save",
+        danger: deletions > 0,
+        message: messageField(entries.some(({ key }) => policies.requiresMessage(key))),
+        policies,
+        signal,
+        onRollout: () => (this.field.value = stored.text),
+      });
+      if (!direct) return;
+      const { revision } = await commitChange(request, { ...direct, signal });
+      notify(`Saved as revision ${count(Number(revision))}`);
+    }
     const saved = await readEditable(prefix, stored.format, signal);
     if (saved.isWhole !== stored.isWhole) {
       this.reopen(saved);
@@ -192,13 +204,10 @@ export class DocumentEditor {
     }
   }
 
-  /** Continue editing on top of another client's change. */
+  /** Continue editing a whole file on top of another client's change. It has no keys, so it is merged by line. */
   async #merge() {
     const theirs = await readEditable(this.prefix, this.stored.format, this.signal);
-    if (theirs.isWhole !== this.stored.isWhole) {
-      const change = theirs.isWhole ? "stored this document as a whole file" : "split this file into separate keys";
-      throw new ApiError(409, { title: `Another client ${change}`, detail: "Copy your edits, and reload the page." });
-    }
+    if (!theirs.isWhole) throw new ApiError(409, { title: "Another client split this file into separate keys", detail: "Copy your edits, and reload the page." });
     const current = { value: bytesOf(theirs.text), modRevision: theirs.revision };
     const both = conflictView({ base: bytesOf(this.stored.text), mine: bytesOf(this.#text()), theirs: current, heading: `Compared with revision ${count(theirs.revision)}`, decided: () => {} });
     const run = () => {
@@ -217,19 +226,39 @@ function storageNote({ isWhole, overrides }) {
   return `This file is stored whole, with its comments.${overrides.length ? ` Other keys override it: ${names}.` : ""}`;
 }
 
-/** Count changes by kind, as in "1 added, 2 changed". */
-function summary(changes) {
-  return Array.from(Map.groupBy(changes, ({ change }) => change), ([kind, group]) => `${count(group.length)} ${kind}`).join(", ");
+function conflictsIn({ entries, notices }) {
+  const keys = new Set(notices.filter(({ kind }) => kind === "conflict").map(({ key }) => key));
+  return entries.filter(({ key }) => keys.has(toBase64(key)));
 }
 
-function changeRow(planned) {
-  const { change, masked } = planned;
-  const diff = () => (masked ? mask() : valueDiff(bytesField(planned, "old_value"), bytesField(planned, "value")));
+/** Ask whose change to keep for each key that both sides changed. Return the entries to write; undefined if the user cancels. */
+function resolved(plan, policies) {
+  const conflicts = conflictsIn(plan);
+  if (!conflicts.length) return plan.entries;
+  const dropped = new Set();
+  const question = (entry, index) => {
+    const option = (label, change) => h("label.inline", {}, h("input", { type: "radio", name: `conflict-${index}`, required: true, on: { change } }), label);
+    const options = [option("Yours", () => dropped.delete(entry)), option("Theirs", () => dropped.add(entry))];
+    return h("fieldset", {}, h("legend.mono", {}, printable(entry.key)), h("p.quiet", {}, entry.before ? "From their value to yours:" : "They deleted it. Your value:"), diffOf(entry, policies), options);
+  };
+  const content = [h("p", {}, "Another client changed these keys too. All other changes of both sides are kept."), conflicts.map(question)];
+  return showDialog("Choose which changes to keep", content, [{ text: "Continue", run: () => plan.entries.filter((entry) => !dropped.has(entry)) }]);
+}
+
+/** Count changes by kind, as in "1 added, 2 changed". */
+function summary(entries) {
+  return Array.from(Map.groupBy(entries, ({ change }) => change), ([kind, group]) => `${count(group.length)} ${kind}`).join(", ");
+}
+
+const diffOf = ({ key, before, after }, policies) => (policies.isSecret(key) ? mask() : valueDiff(before?.value ?? null, after?.value ?? null));
+
+function changeRow(entry, policies) {
+  const { change, key } = entry;
   return h(
     "li",
     {},
-    h("span", {}, badge(BADGES[change] ?? "changed", change), " ", h("span.mono.name", {}, printable(bytesField(planned, "key")))),
-    h("span.warning.aside", {}, change in BADGES ? null : typeChange(planned.old_type, planned.type)),
-    change === "retyped" || change === "moved" ? null : h("div.whole", {}, diff()),
+    h("span", {}, badge(kindOf(entry), change), " ", h("span.mono.name", {}, printable(key))),
+    h("span.warning.aside", {}, hintNote(entry)),
+    change === "retyped" || change === "moved" ? null : h("div.whole", {}, diffOf(entry, policies)),
   );
 }

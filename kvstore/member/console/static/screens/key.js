@@ -9,7 +9,7 @@ import { pathTo } from "../lib/level.js";
 import { Policies } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { revisions } from "../lib/revisions.js";
-import { replace } from "../lib/guarded_write.js";
+import { replace, replacing } from "../lib/guarded_write.js";
 import { can, separator, session } from "../lib/session.js";
 import { get } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
@@ -22,10 +22,8 @@ import { updateCountdowns } from "../parts/countdown.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { revisionError } from "../parts/revision_error.js";
 import { mask, revealable } from "../parts/secret.js";
-import { typeCheck } from "../parts/type_check.js";
 import { download, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
-import { spanningWarning } from "../parts/violations.js";
 import { confirmWrite } from "../parts/write_dialog.js";
 import { Editor } from "./key_editor.js";
 import { keyMetadata, snippets } from "./key_metadata.js";
@@ -238,8 +236,7 @@ class KeyScreen {
     const { keepVersions, keepSeconds } = this.policies.match(this.key) ?? {};
     const until = keepVersions || keepSeconds ? "for as long as the policy retains it" : "until the next compaction";
     const text = h("p", {}, `You can restore the value from its history ${until}.`);
-    const direct = await this.#confirm(`Delete ${printable(this.key)}?`, text, "Delete", null);
-    if (direct) await this.#write(null, item, direct, "Deleted");
+    await this.#write(replacing(this.key, null, item), { title: `Delete ${printable(this.key)}?`, content: text, label: "Delete" }, "Deleted");
   }
 
   /** Restore a version with its hint. `latest` is the current version, if the key exists. */
@@ -248,26 +245,18 @@ class KeyScreen {
     const [{ value }, hint] = [version, hintOf(version)];
     // A type marker takes precedence over the restored hint.
     const keepsType = latest && (hint === undefined || (latest.type ?? "") !== typeIn(latest.hint));
-    const check = keepsType ? typeCheck(this.key, value) : null;
     const warning = latest && !keepsType && typeChange(latest.type, version.type);
     const content = [warning ? warningBox([warning]) : null, this.#diff(item?.value ?? null, value)];
-    const direct = await this.#confirm("Restore this value?", content, "Restore", value, { hint, check });
-    if (direct) await this.#write(value, item, { ...direct, hint }, "Restored");
+    await this.#write(replacing(this.key, value, item, hint), { title: "Restore this value?", content, label: "Restore" }, "Restored");
   }
 
-  /** Confirm writing a value, or deleting the key if it is null. See `confirmWrite` for the result. */
-  #confirm(title, text, label, value, { hint, check } = {}) {
-    const { key, item, policies, signal } = this;
-    const message = messageField(policies.requiresMessage(key));
-    const content = [text, spanningWarning([{ key, value, hint }], policies, signal)];
-    const entry = { key, before: item && { revision: item.modRevision }, after: value && { value, hint } };
-    return confirmWrite([entry], { title, content, label, danger: !value, message, policies, signal, check });
-  }
-
-  /** Write only if the key still matches what the user saw. */
-  async #write(value, previous, direct, done) {
+  /** Ask for confirmation, and write only if the key still matches what the user saw. */
+  async #write(entry, question, done) {
+    const { key, policies, signal } = this;
+    const direct = await confirmWrite([entry], { ...question, danger: !entry.after, message: messageField(policies.requiresMessage(key)), policies, signal });
+    if (!direct) return;
     try {
-      const { isDone, item } = await replace(this.key, value, previous, { signal: this.signal, ...direct });
+      const { isDone, item } = await replace(entry, { signal, ...direct });
       await this.policies.refresh();
       if (isDone) {
         fill(this.banner);

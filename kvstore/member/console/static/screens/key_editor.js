@@ -4,17 +4,15 @@ import { bytesOf, equal, printable, textOf } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
-import { replace } from "../lib/guarded_write.js";
+import { replace, replacing } from "../lib/guarded_write.js";
 import { confirm } from "../parts/dialog.js";
 import { restoreLineEndings, toLf } from "../parts/line_endings.js";
 import { messageField } from "../parts/message_field.js";
 import { errorBox, notify } from "../parts/notice.js";
 import { revealable } from "../parts/secret.js";
 import { TextField } from "../parts/text_field.js";
-import { typeCheck } from "../parts/type_check.js";
 import { describeValue, formatOf, fromHex, hexText, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
-import { spanningWarning } from "../parts/violations.js";
 import { confirmWrite } from "../parts/write_dialog.js";
 import { conflictView } from "./key_conflict.js";
 import { TypeField } from "./key_type.js";
@@ -225,12 +223,11 @@ export class Editor {
   /** Show the diff, and ask for a message and confirmation. See `confirmWrite` for the result. */
   #confirmSave(value) {
     const { key, item, message, policies, signal } = this;
-    const hint = this.type.hint();
-    const entries = [{ key, before: item && { revision: item.modRevision }, after: { value, hint } }];
+    const entries = [replacing(key, value, item, this.type.hint())];
     const options = { title: `Save ${printable(key)}?`, label: "Save", message, policies, signal, onRollout: () => this.done(this.newest) };
-    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, check: typeCheck(key, value, hint), content: valueDiff(null, value), onlyIfNeeded: true });
+    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, content: valueDiff(null, value), onlyIfNeeded: true });
     const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
-    return confirmWrite(entries, { ...options, check: typeCheck(key, value, hint), content: [valueDiff(item.value, value), this.type.note(), lease, spanningWarning([{ key, value }], policies, signal)] });
+    return confirmWrite(entries, { ...options, content: [valueDiff(item.value, value), this.type.note(), lease] });
   }
 
   async #store(value, direct) {
@@ -239,7 +236,7 @@ export class Editor {
     this.#updateStatus();
     const onWait = () => fill(this.banner, h("p.warning", {}, "No response yet; the cluster may be electing a leader. Your edits are kept, and the save is being retried."));
     try {
-      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, ...direct, hint: this.type.hint(), onWait });
+      const { isDone, item } = await replace(replacing(this.key, value, this.item, this.type.hint()), { signal: this.signal, ...direct, onWait });
       // A concurrent write may have followed a new policy.
       await this.policies.refresh();
       fill(this.banner);

@@ -1,6 +1,6 @@
 // A service's instances, their status, and graceful draining.
 
-import { bytesOf, printable } from "../lib/bytes.js";
+import { bytesOf, printable, toBase64 } from "../lib/bytes.js";
 import { fill, h, loading } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { ratesOf, readGateways } from "../lib/gateways.js";
@@ -12,7 +12,7 @@ import { can } from "../lib/session.js";
 import { kvPath } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
 import { copyAs } from "../parts/copy_as.js";
-import { confirmIfWarned, keyChanges } from "../parts/consequences.js";
+import { confirmIfWarned } from "../parts/consequences.js";
 import { attempt, notify } from "../parts/notice.js";
 import { emptyState, noWrap, pagination, table } from "../parts/table.js";
 import { countdown, updateCountdowns } from "../parts/countdown.js";
@@ -54,7 +54,7 @@ export async function showInstances(view, prefix, { route, signal }) {
   };
   const drain = async (instance, draining) => {
     // For traffic, draining an instance is the same as deleting it.
-    const removal = keyChanges([{ key: instance.bytes, after: null }]);
+    const removal = { request: { batch: { success: [{ request_delete_range: { key: toBase64(instance.bytes) } }] }, force: true } };
     if (draining && !(await confirmIfWarned(removal, `Drain ${printable(instance.name)}?`, "Drain"))) return;
     await attempt(failure, async () => {
       const path = `/v1/services/${encodeURIComponent(instance.service)}/${encodeURIComponent(instance.name)}`;

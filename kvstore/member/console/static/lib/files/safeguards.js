@@ -39,6 +39,3 @@ const isInWord = (byte) => byte >= 0x80 || /[a-z0-9]/i.test(String.fromCharCode(
 
 /** Add a slash to a prefix that ends in a letter or digit. */
 export const withSlash = (prefix) => (isInWord(prefix.at(-1)) ? Uint8Array.of(...prefix, SLASH) : prefix);
-
-/** Check whether no separator stands between a prefix and the rest of a key: "appport". */
-export const joinsWords = (prefix, name) => isInWord(prefix.at(-1)) && isInWord(name[0]);

@@ -102,7 +102,7 @@ async function save(container, { prefix, revision, number, form, isSecret, polic
       fill(status, `${count(done)} of ${plural(number, "key")}`);
     });
     const stored = await readHints(prefix, { revision, signal: both });
-    const hints = items.map(({ name }) => ({ name, hint: stored.get(nameOf(concat(prefix, name)))?.hint })).filter(({ hint }) => hint);
+    const hints = items.map(({ name }) => ({ name, hint: stored.get(nameOf(concat(prefix, name))) })).filter(({ hint }) => hint);
     const masked = items.filter((item) => isSecret(concat(prefix, item.name)));
     for (const item of masked) item.value = bytesOf(MASK);
     const name = `${printable(prefix).replace(/[^A-Za-z0-9._-]+/g, "-").replace(/^[-.]+|-+$/g, "") || "keys"}.${form}`;

@@ -1,21 +1,23 @@
 // Import of keys from exported or hand-written files.
 
-import { bytesOf, concat, equal, printable, startsWith } from "../../lib/bytes.js";
+import { concat, equal, printable, startsWith } from "../../lib/bytes.js";
+import { planChange } from "../../lib/change.js";
 import { fill, h } from "../../lib/dom.js";
 import { droppedFiles, readKeys, selectedFiles } from "../../lib/files/collect.js";
-import { planImport } from "../../lib/files/import_plan.js";
+import { importRequest } from "../../lib/files/import_plan.js";
 import { withSlash } from "../../lib/files/safeguards.js";
 import { plural } from "../../lib/format.js";
 import { ApiError } from "../../lib/http.js";
-import { isReserved, readPolicies } from "../../lib/policies.js";
+import { isMask, isReserved, readPolicies } from "../../lib/policies.js";
 import { command } from "../../lib/snippets.js";
 import { subjectOf } from "../../lib/type_markers.js";
 import { canAccessPrefix, prefixField } from "../prefix.js";
+import { planNotices } from "../consequences.js";
 import { copyAs } from "../copy_as.js";
 import { attempt, warningBox } from "../notice.js";
 import { planForm } from "../plan_form.js";
 import { tally } from "../plan_view.js";
-import { previewForm, skippedList } from "./preview.js";
+import { previewForm } from "./preview.js";
 
 const FORMATS = { "": "Detect", yaml: "Nested YAML", json: "Nested JSON", toml: "TOML", ini: "INI", env: ".env", properties: "Java properties", value: "One value" };
 
@@ -89,7 +91,7 @@ function firstTarget(read, prefix) {
 
 /** Show the parsed files and a form for the target prefix. */
 function showRead(container, read, start, signal) {
-  const number = read.items.filter(({ name, value }) => value.length || subjectOf(name) === null).length;
+  const items = read.items.filter(({ name, value }) => value.length || subjectOf(name) === null);
   const below = prefixField(start, "Target prefix");
   const prune = h("input", { type: "checkbox", name: "prune" });
   // An export of another store does not say which prefix it covers.
@@ -99,24 +101,25 @@ function showRead(container, read, start, signal) {
     if (!canAccessPrefix("write", target)) throw new ApiError(403, { title: `No write permission for all keys under ${printable(target)}`, detail: "Enter a different prefix." });
     const policies = await readPolicies(target, signal);
     progress.report("Comparing with the stored keys");
-    const { entries, omitted, kept, warnings } = await planImport(read, target, { prunes, signal: progress.signal });
-    const { reserved = [], masked = [] } = Object.groupBy(omitted, ({ key }) => (isReserved(key) ? "reserved" : "masked"));
+    const request = importRequest(read, target, { prunes });
+    const plan = await planChange(request, progress.signal);
+    const { entries } = plan;
+    if (plan.is_emptying) {
+      const title = `There are no keys to import, and ${plural(entries.length, "key")} would be deleted`;
+      throw new ApiError(400, { title, detail: "Check that you chose the right files. To delete the keys, use the Delete tab." });
+    }
+    const compared = items.filter(({ name, value }) => !isReserved(concat(target, name)) && !(read.hasMasks && isMask(value)));
     const about = (chosen) => h("p", {}, "Under ", h("strong.mono", {}, printable(target) || "all prefixes"), `: ${tally(chosen)}.`);
     return [
-      warningBox(warnings),
-      skippedList(`${plural(kept.length, "key")} not deleted because the file was skipped`, kept.map((key) => printable(key))),
-      skippedList(`${plural(reserved.length, "reserved key")} skipped`, reserved.map(({ key }) => printable(key))),
-      skippedList(`${plural(masked.length, "masked secret")} skipped`, masked.map((file) => `${printable(file.key)} (${file.exists ? "keeps its stored value" : "not created: enter its real value"})`)),
-      summary(entries, number - omitted.length - entries.filter(({ after }) => after).length),
-      entries.length ? planForm(entries, { signal, verb: "Import", prefix: target, about, refresh, policies }) : null,
+      planNotices(plan),
+      summary(entries, compared.length - entries.filter(({ after }) => after).length),
+      entries.length ? planForm(entries, { request, signal, verb: "Import", prefix: target, about, refresh, policies }) : null,
     ];
   });
-  const skipped = read.skipped.filter(({ isMetadata }) => !isMetadata).map(({ path, reason }) => `${printable(bytesOf(path))} (${reason})`);
   fill(
     container,
-    h("p", {}, `${plural(number, "key")} in these files.`),
+    h("p", {}, `${plural(items.length, "key")} in these files.`),
     warningBox(read.warnings ?? []),
-    skippedList(`Skipped ${plural(skipped.length, "file or folder", "files or folders")}`, skipped.sort()),
     read.skipped.some(({ path }) => /(^|\/)\.git(ignore|\/)$/.test(path)) ? gitWarning() : null,
     form,
     !read.prefix || equal(start, read.prefix) ? null : exportedFrom(read.prefix, () => showRead(container, read, read.prefix, signal)),

@@ -1,9 +1,7 @@
 // The preview of a bulk action, which always matches the form above it.
 
-import { concat, printable } from "../../lib/bytes.js";
+import { isRunning } from "../../lib/change.js";
 import { fill, h } from "../../lib/dom.js";
-import { joinsWords } from "../../lib/files/safeguards.js";
-import { isRunning } from "../../lib/plan.js";
 import { attempt } from "../notice.js";
 import { pagedList } from "../paged_list.js";
 
@@ -53,16 +51,4 @@ export function skippedList(summary, names) {
   const list = pagedList(({ name }) => h("li.mono", {}, name), summary);
   list.show(names.map((name) => ({ name })));
   return h("details", { open: names.length <= OPEN_MAX }, h("summary", {}, summary), list.element);
-}
-
-/** Warn if new keys would be joined to a prefix without a separator. */
-export function slashWarning(prefix, newNames) {
-  const name = newNames.find((each) => joinsWords(prefix, each));
-  if (!name) return null;
-  return h(
-    "div.problem.warning",
-    {},
-    h("strong", {}, `The prefix ${printable(prefix)} has no trailing slash`),
-    h("p", {}, `This creates keys such as ${printable(concat(prefix, name))}. Did you mean ${printable(prefix)}/?`),
-  );
 }

@@ -1,0 +1,64 @@
+"""``POST /ui/change``: the console's adapter to the engine.
+
+The body and the response are a ``ChangeRequest`` and a ``ChangeResponse``. Like a command, and
+unlike the RPC, this accepts a change that exceeds one request or one transaction.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.changes.client import ClientHost, change
+from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, summary_of
+from kvstore.changes.send import Send
+from kvstore.errors import ConfigError, KvError
+from kvstore.member.api.json.decode import decode
+from kvstore.member.api.json.encode import encode
+from kvstore.member.console.listings import KEYS_MAX
+from kvstore.member.rpc.context import CallContext
+from kvstore.types.prefixes import check_all_keys
+
+VALUES_MAX: Final = 8 * KEYS_MAX
+"""The most JSON values in a request. A key of an import has up to seven."""
+
+
+class _Host(ClientHost):
+    def check_read(self, keys: Sequence[t.PastKey], /) -> None:
+        if len(keys) > KEYS_MAX:
+            raise ConfigError(f"more than {KEYS_MAX:,} keys are stored: choose a longer prefix")
+
+
+async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.Raw:
+    """Plan, check and commit a change. A dry run also says who gains or loses a route.
+
+    Raises:
+        KvError: The change is malformed or rejected.
+    """
+    request = decode(t.ChangeRequest, body, VALUES_MAX)
+    for operation in request.batch.success if request.batch and request.all_keys else ():
+        if deletion := operation.request_delete_range:
+            check_all_keys(deletion.key.removeprefix(b"\0"), all_keys=True, spelling="'all_keys'")
+    host = _Host(send, None, has_message=bool(caller.message), is_emergency=caller.emergency)
+    response = await change(host, request)
+    if request.dry_run:
+        # The warnings say why the routes cannot be read.
+        with suppress(KvError):
+            summary = await summary_of(Reader(send), _writes(request, response))
+            response.notices[:0] = [t.Notice.note(t.NoticeKind.ACCESS, line) for line in summary]
+    return msgspec.Raw(encode(response))
+
+
+def _writes(request: t.ChangeRequest, response: t.ChangeResponse) -> KeyChanges:
+    if request.batch is not None:
+        puts = (each.request_put for each in request.batch.success)
+        deletes = (each.request_delete_range for each in request.batch.success)
+        return KeyChanges(
+            [Put(each.key, each.value) for each in puts if each],
+            [Delete(each.key, each.range_end) for each in deletes if each],
+        )
+    return KeyChanges.of(
+        (each.key, None if each.change == "deleted" else each.value) for each in response.changes
+    )
