@@ -361,8 +361,7 @@ def test_copied_folder_runs_a_service_in_any_image(project: Project) -> None:
         run = f"{kvstore} run --no-report --prefix=config/web/ --file=/dev/shm/config.json --"
         variables = project.run(f"{inside} {run} /busybox env 2>/dev/null | sort")
         assert variables == project.run(f"{inside} /busybox env | sort")
-        # This needs a temporary directory.
-        project.run(f"{inside} {kvstore} run --prefix=config/web/ --signal=HUP -- /busybox true")
+        project.run(f"{inside} {kvstore} run --prefix=config/web/ -- /busybox true")
         _, output = project.attempt(
             f"{inside} /busybox env -u KVSTORE_CONFIG KVSTORE_TOKEN_FILE=/etc/kvstore/token "
             f"{kvstore} --endpoints=https://secure1:2379 get config/web/greeting"

@@ -7,7 +7,6 @@ import dataclasses
 import os
 import shlex
 import signal
-import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -101,8 +100,7 @@ class _SignalType(click.ParamType[int]):
     "--signal",
     "reload_signal",
     type=_SignalType(),
-    help="Send this signal on a change instead of restarting. COMMAND reads the new values from "
-    "--file or --dir, or else from the file $KVSTORE_ENV_FILE.",
+    help="Send this signal on a change instead of restarting. Requires --file or --dir.",
 )
 @click.option(
     "--no-restart",
@@ -255,7 +253,7 @@ def run(
         ) as child,
         contextlib.ExitStack() as stack,
     ):
-        env_file = start_file = access = None
+        start_file = access = None
         if files is not None:
             stack.enter_context(files.folder.claim())
             feed.track_files = files.folder.note_applied
@@ -265,9 +263,6 @@ def run(
                 feed.source.describe_access,
                 child.worker_credentials,
             )
-        elif options.reloads:
-            temporary = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvstore-"))
-            env_file = Path(temporary, "env")
         if cache:
             start_file = stack.enter_context(contextlib.closing(StartFile(cache, options.command)))
         view = _first_view(feed, prefixes)
@@ -280,7 +275,6 @@ def run(
             child,
             folder=None if files is None else files.folder,
             access=access,
-            env_file=env_file,
             readiness=readiness,
             registrar=registrar,
             probes=probes,
@@ -298,6 +292,12 @@ def _first_view(feed: Feed, prefixes: list[bytes]) -> ConfigView:
 
 
 def _check_reloading(options: RunOptions, *, has_files: bool) -> None:
+    if not has_files and options.reload_signal is not None:
+        raise click.UsageError(
+            "--signal requires --file or --dir, because a running program's variables cannot "
+            "change; omit --signal to restart it, or add a file that it rereads, such as "
+            "--file config.env --format env"
+        )
     if not has_files and (options.watches_file or options.check):
         option = "--check" if options.check else "--no-restart"
         raise click.UsageError(f"{option} requires --file or --dir, such as --file config.json")
@@ -308,10 +308,10 @@ def _check_reloading(options: RunOptions, *, has_files: bool) -> None:
         )
     if options.reloads and not options.check:
         option = "--no-restart" if options.watches_file else "--signal"
-        check = "add --check with the program's own checker, or " if has_files else ""
         log(
             f"warning: a reload that {options.command[0]} rejects can go unnoticed and be "
-            f"committed; {check}omit {option} to restart it instead"
+            f"committed; add --check with the program's own checker, or omit {option} to restart "
+            "it instead"
         )
 
 

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import random
-import shlex
 import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.errors import ToolError
@@ -22,7 +19,6 @@ from kvstore.tools.programs.check_command import CheckCommand, RunningCheck
 from kvstore.tools.programs.delivery.checking import checked_path
 from kvstore.tools.programs.delivery.folder import Files, Folder
 from kvstore.tools.programs.feed import DiskFull, Feed, Rejected, describe, log
-from kvstore.tools.programs.files import replace_file
 from kvstore.tools.programs.machine.effects import (
     Accept,
     Action,
@@ -46,8 +42,6 @@ from kvstore.tools.programs.start_file import StartFile, digest_of_view
 
 if TYPE_CHECKING:
     from kvstore.tools.programs.probes import Probes
-
-ENV_FILE_VARIABLE: Final = "KVSTORE_ENV_FILE"
 
 Values: TypeAlias = Mapping[str, str] | Files
 """A view in the form that the command reads: environment variables or files."""
@@ -86,7 +80,6 @@ class Supervisor:
         child: Starts and stops the command.
         folder: Receives the values, if they are files.
         access: Follows whether the command can read those files.
-        env_file: The file that receives the variables, for a command that is not restarted.
         readiness: Decides when the command has started. Without it, that is immediate.
         registrar: Registers the command while it is ready.
         probes: Receives the results for the service manager's probes.
@@ -103,7 +96,6 @@ class Supervisor:
         *,
         folder: Folder | None = None,
         access: AccessMonitor | None = None,
-        env_file: Path | None = None,
         readiness: Readiness | None = None,
         registrar: Registrar | None = None,
         probes: Probes | None = None,
@@ -114,7 +106,6 @@ class Supervisor:
         self._feed = feed
         self._convert = convert
         self._child = child
-        self._env_file = env_file
         self._readiness = readiness
         self._registrar = registrar
         self._clock = clock
@@ -393,9 +384,8 @@ class Supervisor:
             self._act(Action.DEREGISTER)
         self._child.stop()
         self._write(version)
-        extra = {} if self._env_file is None else {ENV_FILE_VARIABLE: str(self._env_file)}
         try:
-            self._child.start(self._options.command, {**self._variables(version), **extra})
+            self._child.start(self._options.command, self._variables(version))
         except ToolError as error:
             raise Rejected(error.message) from error
 
@@ -405,9 +395,6 @@ class Supervisor:
             self._folder.install(version.values)
             if self._access is not None:
                 self._access.observe_files()
-        elif self._env_file is not None:
-            lines = [f"{name}={shlex.quote(value)}\n" for name, value in version.values.items()]
-            replace_file(self._env_file, os.fsencode("".join(lines)), is_private=True)
 
     def _variables(self, version: Version) -> Mapping[str, str]:
         return version.values if self._folder is None else {}

@@ -122,12 +122,13 @@ def test_run_restarts_and_recovers_across_a_leader_change(
 
 def test_run_signals_a_command_that_rereads_its_variables(db: Store, start: Start) -> None:
     script = """
-        trap '. "$KVSTORE_ENV_FILE"; echo "now $MODE"' HUP
+        trap '. ./app.env; echo "now $MODE"' HUP
         trap 'exit 7' TERM
-        echo "first $MODE"; while :; do sleep 0.05; done
+        . ./app.env; echo "first $MODE"; while :; do sleep 0.05; done
     """
     db.put("app/mode", "one")
-    run = start("run", "--prefix=app/", "--splay=0", "--signal=HUP", "sh", "-c", script)
+    options = ("--splay=0", "--signal=HUP", "--file=app.env", "--format=env")
+    run = start("run", "--prefix=app/", *options, "sh", "-c", script)
     run.wait_output("first one")
     db.put("app/mode", "it's $(two)")
     run.wait_output("now it's $(two)")

@@ -126,6 +126,7 @@ def test_file_is_emptied_only_on_purpose(run):
     [
         (["--format=json"], 2, "--format requires --file"),
         (["--no-restart"], 2, "--no-restart requires --file"),
+        (["--signal=HUP"], 2, "--signal requires --file or --dir"),
         (["--file=c.toml"], 2, "add --format"),
         (["--file=-", "--format=json"], 2, "must name the file"),
         (["--file=c.json", "--env-prefix=A_"], 2, "sets no variables"),

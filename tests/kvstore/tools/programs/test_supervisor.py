@@ -39,7 +39,7 @@ class Process:
         if self.returncode is not None:
             return
         self.scene.log.append(number)
-        if number == HUP and self.scene.env_file.read_text() == "V=crash\n":
+        if number == HUP and self.scene.machine.state.newest.values == {"V": "crash"}:
             self.returncode = 3
         if number == KILL or (number == TERM and self.value != "stubborn"):
             self.returncode = -number
@@ -57,8 +57,7 @@ class Scene:
     rejection, name, has_candidates = "", "shop/1", False
     is_http = is_passing = False
 
-    def __init__(self, env_file):
-        self.env_file = env_file
+    def __init__(self):
         self.source = self.turns = self
         self.log: list[object] = []
         self.steps: list[Any] = []
@@ -152,7 +151,6 @@ class Scene:
             scene,
             lambda view: variables_of(merged_keys(view)),
             self.child,
-            env_file=self.env_file if reload_signal else None,
             readiness=scene if is_service else None,
             registrar=scene if is_service else None,
             start_file=Mock(load=lambda: self.starts),
@@ -166,8 +164,8 @@ def view_of(value):
 
 
 @pytest.fixture
-def scene(monkeypatch, tmp_path):
-    scene = Scene(tmp_path / "env")
+def scene(monkeypatch):
+    scene = Scene()
     monkeypatch.setattr(signals, "POLL_SECONDS", 0)
     monkeypatch.setattr(child_process, "start", scene.start)
     monkeypatch.setattr(supervisor, "Machine", scene.new_machine)
@@ -304,12 +302,10 @@ def test_changes_are_followed_after_signals_that_the_command_survives(scene, mon
     assert scene.events[2:6] == [signal.SIGUSR1, signal.SIGQUIT, TERM, "start b"]
 
 
-def test_signal_mode_rewrites_the_file_and_restarts_only_after_a_crash(scene):
+def test_signal_mode_restarts_only_after_a_crash(scene):
     scene.run("a", "b c", "crash", reload_signal=HUP)
     assert scene.events[2:5] == [HUP, "applied b c", HUP]
     assert scene.events[-2] == "start b c"
-    assert scene.env_file.read_text() == "V='b c'\n"
-    assert scene.env_file.stat().st_mode & 0o777 == 0o600
 
 
 def test_job_that_succeeds_has_accepted_its_values(scene):
