@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeAlias
 
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.shared.runtime import sd_notify
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
@@ -326,8 +327,10 @@ class Supervisor:
                 self._running_check = None
             case Action.REGISTER:
                 self._is_in_service = True
-                if self._registrar is not None:
-                    self._registrar.register()
+                if self._registrar is None:
+                    sd_notify.notify(sd_notify.READY)
+                else:
+                    self._registrar.register()  # It notifies systemd once that has succeeded.
             case Action.DRAIN:
                 self._drain()
             case Action.DEREGISTER:

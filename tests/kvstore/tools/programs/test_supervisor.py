@@ -143,7 +143,15 @@ class Scene:
     def fail(self, reason: str) -> None:
         self.deregister()
 
-    def run(self, first, *steps, reload_signal=None, is_service=False, ready_seconds=0):
+    def run(
+        self,
+        first,
+        *steps,
+        reload_signal=None,
+        is_service=False,
+        has_readiness=False,
+        ready_seconds=0,
+    ):
         self.steps = list(steps)
         scene: Any = self
         runner = supervisor.Supervisor(
@@ -151,7 +159,7 @@ class Scene:
             scene,
             lambda view: variables_of(merged_keys(view)),
             self.child,
-            readiness=scene if is_service else None,
+            readiness=scene if is_service or has_readiness else None,
             registrar=scene if is_service else None,
             start_file=Mock(load=lambda: self.starts),
         )
@@ -335,3 +343,13 @@ def test_job_that_has_never_been_ready_does_not_run_again_from_the_cache(scene: 
 
 def test_job_that_succeeds_after_a_change_does_not_run_again(scene):
     assert (scene.run("a", "done"), scene.process.value) == (0, "done")
+
+
+@pytest.mark.parametrize(("value", "notifications"), [("a", ["READY=1"]), ("hang", [])])
+def test_systemd_is_notified_of_readiness_without_a_service(
+    scene, monkeypatch, value, notifications
+):
+    sent: list[str] = []
+    monkeypatch.setattr("kvstore.shared.runtime.sd_notify.notify", sent.append)
+    scene.run(value, has_readiness=True)
+    assert sent == notifications
