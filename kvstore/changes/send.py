@@ -13,7 +13,7 @@ class Send(Protocol):
     """Makes one call as the caller.
 
     A client passes its transport's ``invoke``, and a member passes its own handlers
-    (``member/rpc/documents/worker.py``). Code that awaits nothing else runs in both.
+    (``member/rpc/documents/host.py``). Code that awaits nothing else runs in both.
     """
 
     async def __call__(

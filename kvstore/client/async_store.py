@@ -127,12 +127,12 @@ class AsyncStore(AsyncScope):
         self, key: Data, change: Callable[[Item | None], Data], *, message: str = ""
     ) -> Item:
         """Atomically update a value with a function, and return the new item."""
-        with attributed(message):
+        with checked(message, force=False):
             return await self._keys.update(key, change)
 
     async def add(self, key: Data, amount: int = 1, *, message: str = "") -> int:
         """Atomically add to an integer value and return the result. A missing key counts as 0."""
-        with attributed(message):
+        with checked(message, force=False):
             return await self._keys.add(key, amount)
 
     async def txn(

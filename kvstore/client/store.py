@@ -176,12 +176,12 @@ class Store(BlockingScope):
                 value. It is called again after a concurrent write, so avoid side effects.
             message: The reason for the change.
         """
-        with attributed(message):
+        with checked(message, force=False):
             return run(self._keys.update(key, change))
 
     def add(self, key: Data, amount: int = 1, *, message: str = "") -> int:
         """Atomically add to an integer value and return the result. A missing key counts as 0."""
-        with attributed(message):
+        with checked(message, force=False):
             return run(self._keys.add(key, amount))
 
     def txn(

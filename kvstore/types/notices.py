@@ -39,7 +39,6 @@ class NoticeKind:
     REQUIRED_KEY: Final = "required_key"
     RESERVED: Final = "reserved"
     ROLLOUT: Final = "rollout"
-    TYPE: Final = "type"
     UNMASKED: Final = "unmasked"
 
 

@@ -14,7 +14,7 @@ HELPERS = {
     "kvstore": {"KVSTORE_VERSION"},
     "kvstore.client": {"load_export"},
     "kvstore.client.lowlevel": {"load_export"},
-    "kvstore.client.op": {"BaseLease", "Data", "as_bytes", "range_of"},
+    "kvstore.client.op": {"BaseLease", "Data", "KvError", "as_bytes", "check_all_keys", "range_of"},
     "kvstore.client.pydantic_settings": {
         *("BaseConfigFeed", "ConfigView", "Data", "Model", "SettingsError", "Store"),
         *("connect", "layer_prefix", "run"),

@@ -85,9 +85,6 @@ async def _warnings(reader: Reader, action: Action) -> list[t.Notice]:
     # The other checks are imported on demand, so that `kvstore put` starts quickly.
     if isinstance(action, KeyChanges):
         return await key_warnings(reader, action)
-    if isinstance(action, t.PolicyValidateRequest):
-        response = await reader.read_extension(action, t.PolicyValidateResponse)
-        return [t.Notice.warning(t.NoticeKind.TYPE, escape_text(it)) for it in response.warnings]
     if isinstance(action, t.LeaseRevokeRequest):
         return await lease_warnings(reader, action.ID)
     if isinstance(action, t.CompactionRequest):

@@ -107,7 +107,7 @@ class ApplyLoop:
             location = self._states.location
             planned = plan_source(self._store, source, location, self._settings, self._retry)
             plan = planned.plan
-            self._log_notices(state, list(map(str, plan.notices)))
+            self._log_notices(state, [each.text for each in plan.notices])
             planned.check()
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
@@ -133,7 +133,7 @@ class ApplyLoop:
         if (state.token, notices) != self._notices:
             self._notices = state.token, notices
             for notice in notices:
-                log.warning("%s: %s", state.name, notice.removeprefix("warning: "))
+                log.warning("%s: %s", state.name, notice)
 
     def _check_cluster(self) -> None:
         """Make a linearizable read, and forget the applied state if the cluster was replaced."""

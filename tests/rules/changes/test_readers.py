@@ -50,6 +50,11 @@ BREAKING = Rule(
         "rest: put with a TTL": lambda site, it: site.rest(
             "PUT", f"/v1/kv/shop/port?ttl=60{flag(it[1], '&force')}", str(it[0])
         ),
+        "rest: txn": lambda site, it: site.rest(
+            "POST",
+            f"/v1/txn{flag(it[1], '?force')}",
+            {"then": [{"put": "shop/port", "value": str(it[0])}]},
+        ),
         "python: patch": lambda site, it: site.python(
             lambda db: db.apply("shop/", {"port": it[0]}, patch=True, force=it[1])
         ),
@@ -103,6 +108,20 @@ def test_broken_document_can_be_changed_and_repaired(site):
     for patch in ({"host": "db3"}, {"port": "more"}, {"port": 82}):
         site.rest("PATCH", "/v1/config?prefix=shop/", patch)
     assert site.rest("GET", READ) == {"port": 82, "host": "db3"}
+
+
+def test_rollout_that_would_break_a_reader_is_not_started(site):
+    serve(site)
+
+    def start(value, query=""):
+        body = {"changes": [{"key": "shop/port", "value": value}], "steps": ["none"]}
+        return site.rest("POST", f"/v1/rollouts/shop/?dry_run{query}", body)
+
+    with pytest.raises(RejectedError, match=NAMED):
+        start("many")
+    with pytest.raises(RejectedError, match=NAMED):
+        site.rest("PATCH", "/v1/config?prefix=shop/&steps=none", {"port": "many"})
+    assert start("82")["state"] == start("many", "&force")["state"]
 
 
 def test_whole_layer_can_be_deleted(site):

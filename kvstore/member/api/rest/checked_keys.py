@@ -1,4 +1,4 @@
-"""Writes of one key that go through the engine, because it has a type or is under ``gateway/``."""
+"""Writes that go through the engine, because their key has a type or is under ``gateway/``."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,6 +6,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall, Reply
 from kvstore.member.api.rest.type_warnings import with_warnings
 from kvstore.member.rpc.context import CallContext
@@ -51,6 +52,14 @@ def _as_replaced(reply: Reply, outcome: Outcome) -> None:
     if not isinstance(outcome, KvError):
         outcome.result.responses[0].response_put.prev_kv = t.KeyValue()
     reply(outcome)
+
+
+async def check_readers(
+    service: Service, batch: t.BatchRequest, caller: CallContext, *, all_keys: bool = False
+) -> None:
+    """Raise the engine's rejection of some writes, which the route then makes in its own way."""
+    request = t.ChangeRequest(batch=batch, all_keys=all_keys, dry_run=True, for_rollout=True)
+    await response_to(service.change, request, caller)
 
 
 def warned(response: HttpResponse, change: t.ChangeResponse) -> HttpResponse:

@@ -50,7 +50,7 @@ class DeletionQuery(Query, frozen=True):
     """The parameters that widen the deletion of a prefix."""
 
     all_: Annotated[Flag, "let an empty prefix delete all keys"] = False
-    force: Annotated[Flag, "let a prefix without a slash delete its folder's neighbors"] = False
+    force: Annotated[Flag, "allow deleting a folder's neighbors, or breaking a reader"] = False
 
 
 async def check_deletions(

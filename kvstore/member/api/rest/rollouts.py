@@ -12,6 +12,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Reply
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
+from kvstore.member.api.rest.checked_keys import check_readers
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Query, Wait, duration
@@ -75,6 +76,7 @@ class _RolloutsQuery(Query, frozen=True):
 
 class _StartQuery(Query, frozen=True):
     dry_run: Annotated[Flag, "only check the rollout"] = False
+    force: Annotated[Flag, "start it even if its commit would break a reader"] = False
 
 
 class Report(Body):
@@ -299,6 +301,8 @@ class RestRollouts(Handlers):
     ) -> Response:
         """Start a rollout that the leader drives."""
         rollout = parse_rollout(decode_key(request.path), request.body)
+        if not query.force:
+            await check_readers(self._service, _commit_of(rollout), caller)
         start = t.RolloutStartRequest(rollout, query.dry_run)
         response = await response_to(self._service.rollout_start, start, caller)
         assert response.rollout is not None
@@ -331,6 +335,17 @@ def _status(status: t.RolloutStatusResponse, read: t.RolloutStatusRequest) -> It
         for each in status.rollouts
     )
     yield b'],"skipped":%b}\n' % _json(status.skipped) if status.skipped else b"]}\n"
+
+
+def _commit_of(rollout: t.Rollout) -> t.BatchRequest:
+    batch = t.BatchRequest()
+    for each in rollout.changes:
+        if each.deleted:
+            batch.success.append(t.RequestOp(request_delete_range=t.DeleteRangeRequest(each.key)))
+        else:
+            batch.success.append(t.RequestOp(request_put=t.PutRequest(each.key, each.value)))
+            batch.hints += [t.KeyHint(each.key, each.hint)] if each.sets_hint else []
+    return batch
 
 
 def _staged(rollout: t.Rollout, *, has_values: bool) -> StagedRollout:

@@ -10,6 +10,7 @@ from msgspec import UNSET
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, problems_of
+from kvstore.member.api.rest.checked_keys import check_readers
 from kvstore.member.api.rest.fields import Bytes, Count, Maybe, bytes_of
 from kvstore.member.api.rest.prefixes import DeletionQuery, check_deletions
 from kvstore.member.api.rest.query import Flag
@@ -135,8 +136,12 @@ class RestTxn(Handlers):
         deletes = [op.request_delete_range for op in (*txn.success, *txn.failure)]
         ranges = [each for each in deletes if each is not None and each.range_end]
         await check_deletions(service, ranges, query, caller)
+        batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
+        writes = (op.request_put or op.request_delete_range for op in (*txn.success, *txn.failure))
+        is_checked = hints or any(service.types.is_checked(each.key) for each in writes if each)
+        if is_checked and not query.force:
+            await check_readers(service, batch, caller, all_keys=query.all_)
         if query.batch or hints:
-            batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
             response = await response_to(service.batch, batch, caller)
         else:
             response = await response_to(service.txn, txn, caller)

@@ -11,16 +11,12 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable
 from functools import partial
 from typing import Any, Generic, TypeVar
 
-from kvstore.changes.send import Send
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.errors import ConfigError, KvError
-from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError, InvalidBodyError
-from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
-from kvstore.types.rows import RequestT, ResponseT, Rpc
 from kvstore.util.cycles import copy_of
 
 T = TypeVar("T")
@@ -61,7 +57,7 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
 async def drive(
     workers: Workers, client: Hashable, work: Callable[[], Coroutine[Any, Any, T]]
 ) -> T:
-    """Run a coroutine in a client's queue. It may await only ``on_loop`` and a ``sender``.
+    """Run a coroutine in a client's queue. It may await only ``on_loop``.
 
     Raises:
         KvError: The coroutine failed, as in ``compute``.
@@ -103,19 +99,3 @@ def on_loop(call: Callable[[], Awaitable[T]]) -> Generator[Any, T | KvError, T]:
     if isinstance(outcome, KvError):
         raise copy_of(outcome)
     return outcome
-
-
-def sender(rpc: object, caller: CallContext) -> Send:
-    """Return the means for a driven coroutine to call a member's handlers as the caller."""
-
-    async def send(
-        row: Rpc[RequestT, ResponseT],
-        request: RequestT,
-        *,
-        idempotent: bool = False,  # noqa: ARG001 - a member never repeats its own calls
-    ) -> ResponseT:
-        call = partial(call_async, getattr(rpc, row.method), request, caller)
-        response: ResponseT = await on_loop(call)
-        return response
-
-    return send
