@@ -16,6 +16,7 @@ from kvstore.changes.host import Host
 from kvstore.changes.sources.batch import run_batch
 from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.util.cycles import drop_frames
 
 _REJECTING_CODES: Final = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
 _FORCEABLE: Final = (ErrorKind.BREAKS_READER, ErrorKind.PARTIAL_UPDATE)
@@ -41,6 +42,7 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
     except KvError as error:
         if not (request.returns_rejection and _is_rejection(error)):
             raise
+        drop_frames(error)
         violations = list(getattr(error, "violations", ()))
         response.rejection = t.Rejection(error.code, error.message, error.hint, violations)
         # A forced revert skips the rules that span keys.

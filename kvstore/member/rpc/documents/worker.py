@@ -17,7 +17,7 @@ from kvstore.errors import ConfigError, KvError
 from kvstore.member.rpc.document_errors import DocumentConflictError, InvalidBodyError
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
-from kvstore.util.cycles import copy_of
+from kvstore.util.cycles import copy_of, drop_frames
 
 T = TypeVar("T")
 
@@ -44,6 +44,7 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
         except ShapeError as error:
             return DocumentConflictError(f"cannot edit these keys as one document: {error}")
         except KvError as error:
+            drop_frames(error)
             return copy_of(error)
         finally:
             sys.setswitchinterval(interval)
