@@ -19,6 +19,9 @@
   when: kvstore_status.rc != 0
   run_once: true
 
+- name: Check that the releases can run together
+  ansible.builtin.import_tasks: check_releases.yml
+
 - name: Check the running cluster
   when: kvstore_status.rc == 0
   run_once: true

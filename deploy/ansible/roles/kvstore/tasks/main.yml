@@ -19,9 +19,6 @@
   ansible.builtin.include_tasks: check_cluster.yml
   when: not kvstore_is_creating
 
-- name: Check that the releases can run together
-  ansible.builtin.import_tasks: check_releases.yml
-
 - name: Show the plan
   ansible.builtin.debug:
     msg: "{{ lookup('template', 'settings.j2').splitlines() | select | list + (kvstore_plan or ['Nothing needs to change.']) }}"
