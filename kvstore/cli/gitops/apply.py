@@ -198,7 +198,7 @@ def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) ->
     revision = None
     if yes:
         retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
-        revision = planned.write_at_once(Store(client.transport), retry)
+        revision = planned.write_checked(Store(client.transport), retry)
     else:
         # Other keys may change during the prompt, so the engine checks the plan again.
         committer.confirm(planned.preview, planned.plan.counts())

@@ -96,7 +96,7 @@ def change_settings(
 def show_notices(plan: Plan, location: Path) -> None:
     """Print a plan's warnings, and the keys that it keeps, to standard error."""
     for notice in plan.notices:
-        print_status(notice)
+        print_status(str(notice))
     if plan.kept_keys:
         names = some_of([escape_bytes(change.key) for change in plan.kept_keys])
         print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")

@@ -36,7 +36,7 @@ from kvstore.tools.common.hints import describe_error, print_error
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.gitops.source_plan import SourcePlan, plan_source, with_ignored
-from kvstore.types import KeysSource, KeyVersion
+from kvstore.types import KeysSource, KeyVersion, Notice, NoticeKind
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -87,7 +87,7 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
     else:
         show_plan(plan, keys_only=keys_only, reveal=options["reveal"])
     for notice in plan.notices:
-        print_status(notice)
+        print_status(str(notice))
     if plan.is_emptying:
         print_status("warning: there are no keys to apply; 'apply --yes --prune' rejects this plan")
     return DIFFERENT if plan.changes or plan.rollouts or fixes else 0
@@ -125,7 +125,8 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
         key: KeyVersion(revision=item.revision, value=item.value)
         for key, item in then.items.items()
     }
-    notices = [f"warning: {each}" for each in (*then.warnings, *activity.warnings())]
+    notices = [Notice.warning(NoticeKind.PLAN, each) for each in then.warnings]
+    notices += [Notice.warning(NoticeKind.ROLLOUT, each) for each in activity.warnings()]
     changes, policies = (
         changes_of(values, before),
         run(Policies.read(store.transport.invoke, prefix)),

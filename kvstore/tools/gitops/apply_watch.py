@@ -111,7 +111,7 @@ class ApplyLoop:
             planned.check()
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
-            self._revision = planned.write_at_once(self._store, self._retry) or self._commit(
+            self._revision = planned.write_checked(self._store, self._retry) or self._commit(
                 planned
             )
         planned.record(log.warning, is_applied=True)

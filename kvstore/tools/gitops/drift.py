@@ -150,16 +150,21 @@ def _is_pending_fix(
             break
         version = older.pop()
         replaced.append(_value(version))
+    history, name = source.history, change.key.removeprefix(source.prefix)
+    if history is None:
+        return change.value in replaced
+    since_seconds = fix.time // 1000
     if change.value not in replaced:
-        return False
-    if source.history is None:
-        return True
+        if not _is_emergency(version) or version.version == 1:
+            return False
+        # The replaced version is compacted, but Git shows whether the value predates the fix.
+        is_newer = history.had_value(name, change.value, since_seconds=since_seconds)
+        if is_newer or not history.had_value(name, change.value):
+            return False
     # A commit that adopted the fix, and another that reverts it, are deliberate.
-    return not source.history.has_commit(fix.commit) and not source.history.had_value(
-        change.key.removeprefix(source.prefix),
-        _value(fix),
-        after_commit=version.commit.removesuffix(DIRTY),
-        since_seconds=fix.time // 1000,
+    after_commit = version.commit.removesuffix(DIRTY)
+    return not history.has_commit(fix.commit) and not history.had_value(
+        name, _value(fix), after_commit=after_commit, since_seconds=since_seconds
     )
 
 

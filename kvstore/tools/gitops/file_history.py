@@ -89,8 +89,8 @@ class FileHistory:
 
     def _sets(self, edit: _Edit, name: bytes, value: bytes | None) -> bool:
         new = self._values_in(edit.path, edit.new_blob).get(name)
-        if value is None:
-            return new is None and name in self._values_in(edit.path, edit.old_blob)
+        if new == self._values_in(edit.path, edit.old_blob).get(name):
+            return False
         if new is None or new == value or self._parse is not None:
             return new == value
         with suppress(ConfigError):

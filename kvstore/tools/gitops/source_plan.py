@@ -67,7 +67,7 @@ class SourcePlan(NamedTuple):
         """Return the request that checks and makes these changes, unless their keys changed."""
         return replace(self.request, dry_run=False, planned=self.preview.planned())
 
-    def write_at_once(self, store: Store, retry: Retry) -> int | None:
+    def write_checked(self, store: Store, retry: Retry) -> int | None:
         """Write the transaction that the engine has just checked, to avoid planning it twice.
 
         Returns:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.client import attributed
+from kvstore.client import Client, attributed
 from kvstore.tools.gitops import drift
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import ReadOptions, SourcePoller
@@ -244,6 +244,16 @@ def test_emergency_fix_is_kept_while_the_source_has_the_old_value(db, first, val
     assert first.command("rollout", "--prune")[:2] == (0, b"nothing to change\n")
     assert first.apply("--force")[0] == 0
     assert stored(db) == {"mode": "two", "rps": "100"}
+
+
+def test_git_keeps_an_emergency_fix_after_a_compaction(db, first, monkeypatch):
+    with monkeypatch.context() as earlier:
+        earlier.setenv("GIT_COMMITTER_DATE", "2020-01-01T00:00:00Z")
+        first.apply(mode="one", rps=200)
+    fix(db, "5")
+    Client.of(db.transport).compact(db.put("other", "1"))
+    assert (first.apply(mode="two", rps=200)[0], stored(db)) == (0, {"mode": "two", "rps": "5"})
+    assert (first.apply(mode="two", rps=100)[0], stored(db)["rps"]) == (0, "100")
 
 
 def test_new_value_replaces_an_emergency_fix(db, first):

@@ -122,7 +122,7 @@ def test_one_forbidden_key_rejects_the_plan_before_any_write(run, log_in, folder
     before = len(list(store.items()))
     for mode in ("--dry-run", "--yes"):
         code, _, err = run("apply", "--keys-only", mode, folder)
-        assert (code, err.endswith(missing("zone"))) == (1, True)
+        assert (code, "this change needs write permission on zone;" in err) == (1, True)
     assert len(list(store.items())) == before
 
 
@@ -131,7 +131,7 @@ def test_read_only_user_can_see_the_diff(run, log_in, folder):
     code, out, err = run("diff", "--prune=false", "--keys-only", folder)
     assert (code, out.endswith(b"added zone\n")) == (1, True)
     assert err.startswith(
-        "not all of this can be applied: etcdserver: permission denied (this user may "
+        "not all of this can be applied: etcdserver: permission denied (this change needs "
     )
 
 
