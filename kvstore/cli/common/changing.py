@@ -20,7 +20,7 @@ force_option: Final = click.option(
 force_deletion_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Go on even if this breaks a reader, or a prefix without a slash has neighbors.",
+    help="Continue even if this breaks a reader, or a prefix without a slash has neighbors.",
 )
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.changes import planned
+from kvstore.changes.send import send_batch
 from kvstore.types import calls
 from tests.kvstore.cli.support import set_policy
 
@@ -97,7 +98,7 @@ def test_lease_is_moved_but_not_copied(run, db):
 
 def write_during_the_plan(monkeypatch, key):
     """Let another client write a key just before the first attempt to commit."""
-    pending, send_batch = [t.PutRequest(key, b"9")], planned.send_batch
+    pending = [t.PutRequest(key, b"9")]
 
     async def interrupted(send, batch):
         if pending:
