@@ -166,7 +166,7 @@ def plan_write(
     prune = not (write.keep or write.patch)
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
     has_read = any(tag != "*" for tag in request.if_match) or bool(request.planned)
-    objection = None
+    objection: KvError | None = None
     conflicts = [each.key for each in plan.notices if each.kind == t.NoticeKind.CONFLICT]
     if conflicts and not request.planned:
         objection = conflict(

@@ -21,14 +21,18 @@ from kvstore.member.console.listings import KEYS_MAX
 from kvstore.member.rpc.context import CallContext
 from kvstore.types.prefixes import check_all_keys
 
+BYTES_MAX: Final = 128 * 1024 * 1024
+"""The most stored bytes that a plan reads."""
 VALUES_MAX: Final = 8 * KEYS_MAX
 """The most JSON values in a request. A key of an import has up to seven."""
 
 
 class _Host(ClientHost):
     def check_read(self, keys: Sequence[t.PastKey], /) -> None:
-        if len(keys) > KEYS_MAX:
-            raise ConfigError(f"more than {KEYS_MAX:,} keys are stored: choose a longer prefix")
+        size = sum(len(it.value) for each in keys for it in (each.past, each.current) if it)
+        if len(keys) > KEYS_MAX or size > BYTES_MAX:
+            limits = f"{KEYS_MAX:,} keys or {BYTES_MAX >> 20} MiB"
+            raise ConfigError(f"this involves over {limits}: choose a longer prefix")
 
 
 async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.Raw:

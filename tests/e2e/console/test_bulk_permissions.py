@@ -28,6 +28,7 @@ def auth_cluster(new_cluster_of_module: ClusterMaker) -> Cluster:
     """Start a node where ann can write under ``app/`` and read under ``shared/``."""
     cluster = new_cluster_of_module(size=1, flags=["--bcrypt-cost=4"])
     with cluster.client() as client:
+        client.put("shared/a", "old")
         for key in ("app/a", "app/b", "shared/a", "secret/a"):
             client.put(key, "needle")
         writes, reads = PermissionType.READWRITE, PermissionType.READ
@@ -53,7 +54,7 @@ def listed(page: Page, name: str) -> Locator:
 
 def test_user_is_directed_to_readable_prefixes(ann: Page) -> None:
     show(ann, "#/changes/?since=oldest")
-    expect(listed(ann, "Changes, newest first")).to_have_count(3)
+    expect(listed(ann, "Changes, newest first")).to_have_count(4)
     show(ann, "#/past/")
     expect(ann.get_by_text("You can read only some of these keys")).to_be_visible()
     ann.get_by_role("link", name="app/").click()

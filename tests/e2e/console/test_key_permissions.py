@@ -56,8 +56,8 @@ def test_edits_survive_session_expiry(auth_cluster: Cluster, open_page: OpenPage
     # Simulate 30 minutes of inactivity.
     page.context.clear_cookies()
     page.keyboard.press("Control+Enter")
-    page.get_by_role("dialog").get_by_role("button", name="Save").click()
     log_in(page, "ann")
+    page.get_by_role("dialog").get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved as revision")).to_be_visible()
     with Client(auth_cluster.urls, user="ann", password="ann-secret") as client:
         assert client.get("a/2").kvs[0].value == b"typed"

@@ -42,6 +42,8 @@ def test_differences_are_shown_and_restored_atomically(page: Page, db: Store) ->
     db.put("past/same", "x")
     db.delete("past/deleted")
     db.put("past/added", "x")
+    open_history(page, then - 3)
+    expect(page.get_by_text("The prefix had no keys at this revision")).to_be_visible()
     open_history(page, then)
     expect(page.get_by_text("Since then: 1 added, 1 deleted, 1 changed.")).to_be_visible()
     expect(plan(page)).to_have_count(3)

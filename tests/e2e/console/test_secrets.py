@@ -132,7 +132,7 @@ def test_previews_are_masked(page: Page, db: Store) -> None:
     page.locator(".all-keys summary", has_text="password").click()
     expect(page.get_by_role("button", name="Reveal")).to_have_count(2)
     expect_masked(page)
-    go(page, "bulk/app/secret/?do=copy&to=plain/")
+    go(page, "bulk/app/secret/password?do=copy&to=plain/")
     expect(page.get_by_role("alert")).to_contain_text("would not be secret under the new name")
     page.get_by_label("Unmask secrets").check()
     expect(page.get_by_text("loses the secret masking of the policy on")).to_be_visible()

@@ -66,6 +66,7 @@ def test_rename_and_restore_keep_the_types_of_markers(page: Page, db: Store) -> 
     db.put("copy/port", "1")
     revision = db.put("copy/.types/port=string/", "")
     go(page, "bulk/bulk/?do=rename&to=copy%2F&overwrite=yes")
+    expect(page.get_by_text("type: string → number")).to_be_visible()
     run(page, "Rename 1 key")
     assert values(db, "bulk/") == {}
     go(page, f"past/bulk/?revision={revision}")

@@ -207,6 +207,7 @@ def test_read_only_console_rejects_writes_but_other_clients_can_write(
         ("/v1/kv/a/b?ttl=30", "PUT", "2"),
         ("/v1/kv/a/b", "DELETE", ""),
         ("/v1/txn", "POST", '{"then":[{"put":"a/b","value":"2"}]}'),
+        ("/ui/change", "POST", '{"batch":{"success":[{"request_put":{"key":"YS9i"}}]}}'),
         ("/v3/lease/grant", "POST", '{"TTL":30}'),
         ("/v3/auth/role/add", "POST", '{"name":"r"}'),
     ]

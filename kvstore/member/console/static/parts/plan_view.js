@@ -4,9 +4,11 @@ import { equal, printable } from "../lib/bytes.js";
 import { kindOf } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { hintChange } from "../lib/hints.js";
+import { hintChange, withType } from "../lib/hints.js";
+import { nameOf } from "../lib/listing.js";
 import { link } from "../lib/router.js";
 import { get } from "../lib/store.js";
+import { markedType, subjectOf } from "../lib/type_markers.js";
 import { pagedList } from "./paged_list.js";
 import { expandButton } from "./disclosure.js";
 import { maskIfSecret } from "./secret.js";
@@ -98,8 +100,14 @@ function planRow(entry, { signal, policies, detail, box }) {
 }
 
 /** Describe how an entry changes its key's type or position; an empty string if it does not. */
-export function hintNote({ before, after }) {
-  return before && after?.hint !== undefined ? hintChange(before.hint ?? "", after.hint, equal(before.value, after.value)) : "";
+export function hintNote({ key, before, after, linked = [] }) {
+  if (!before || !after) return "";
+  // A type marker overrides the type of a hint.
+  const markers = linked.filter((each) => subjectOf(each.key) === nameOf(key));
+  const typed = (hint, marker) => (marker ? withType(hint, markedType(marker.key)) : hint);
+  const old = before.hint ?? "";
+  const hints = [typed(old, markers.find((each) => !each.after)), typed(after.hint ?? old, markers.find((each) => each.after))];
+  return hintChange(...hints, equal(before.value, after.value));
 }
 
 async function difference({ key, before, after, source = key }, policies, signal) {

@@ -79,6 +79,9 @@ async function compare(point, known, context, signal) {
   const { prefix, policies } = context;
   const { revision, time } = point;
   const isCompacted = revision < known.oldest.revision;
+  const title = titleOf(revision, await describeRevision(revision));
+  const number = isCompacted ? null : (await countPrefix(prefix, { revision, signal })).count;
+  if (number === 0) return [h("div.buttons", {}, title), h("p", {}, "The prefix had no keys at this revision, so there is nothing to restore.")];
   const request = { prefix: toBase64(prefix), revert: isCompacted && time ? { time: time.getTime() } : { revision }, all_keys: !prefix.length };
   let plan;
   try {
@@ -89,16 +92,14 @@ async function compare(point, known, context, signal) {
     box.append(h("p", {}, error.serverMessage.replace(/^.*?compacted, and /, "It cannot be restored: "), "."));
     return box;
   }
-  const title = titleOf(revision, await describeRevision(revision));
   const unchanged = revision >= known.current.revision ? "This is the current revision. Choose an earlier revision or time." : "No changes since this revision.";
   const body = [planNotices(plan), plan.entries.length ? restoreForm(request, plan, revision, context) : h("p", {}, unchanged)];
   if (isCompacted) {
     const source = h("p.quiet", {}, "This revision was compacted, and is read from the history that policies keep.");
     return [h("div.buttons", {}, title, copyAs(retainedSnippets(prefix, revision))), source, body, retainedKeys(prefix, { ...point, policies, signal: context.signal })];
   }
-  const { count: number } = await countPrefix(prefix, { revision, signal });
-  const save = number ? h("a.button", { href: link("bulk", prefix, { do: "export", revision }) }, "Export this revision") : null;
-  return [h("div.buttons", {}, title, copyAs(snippets(prefix, revision)), save), body, number ? allKeys(prefix, { number, revision, policies, signal: context.signal }) : null];
+  const save = h("a.button", { href: link("bulk", prefix, { do: "export", revision }) }, "Export this revision");
+  return [h("div.buttons", {}, title, copyAs(snippets(prefix, revision)), save), body, allKeys(prefix, { number, revision, policies, signal: context.signal })];
 }
 
 function titleOf(revision, written) {

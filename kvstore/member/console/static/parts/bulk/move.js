@@ -6,7 +6,9 @@ import { fill, h } from "../../lib/dom.js";
 import { withSlash } from "../../lib/files/safeguards.js";
 import { plural } from "../../lib/format.js";
 import { ApiError } from "../../lib/http.js";
+import { countPrefix } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
+import { get } from "../../lib/store.js";
 import { planNotices } from "../consequences.js";
 import { canAccessPrefix, prefixField } from "../prefix.js";
 import { planForm } from "../plan_form.js";
@@ -22,19 +24,27 @@ export async function moveKeys({ view, prefix, signal, query, moved, what }) {
     const target = to.bytes();
     moved({ to: printable(target), overwrite: overwrite.checked ? "yes" : null });
     report("Reading keys");
-    return planned({ prefix: withSlash(prefix), target: withSlash(target), overwrite: overwrite.checked, unmask: unmask.checked, isRename: what === "rename", signal, refresh });
+    return planned({ prefix, target, overwrite: overwrite.checked, unmask: unmask.checked, isRename: what === "rename", signal, refresh });
   });
   fill(view, form, preview);
   if (query.has("to")) await refresh();
 }
 
-async function planned({ prefix, target, overwrite, unmask, isRename, signal, refresh }) {
+/** Check whether a prefix is the name of one key, and not that of a folder. */
+async function isOneKey(prefix, signal) {
+  const folder = withSlash(prefix);
+  return !equal(folder, prefix) && !(await countPrefix(folder, { signal })).count && (await get(prefix, { signal })) !== null;
+}
+
+async function planned({ overwrite, unmask, isRename, signal, refresh, ...names }) {
+  const isFolder = !(await isOneKey(names.prefix, signal));
+  const [prefix, target] = [names.prefix, names.target].map((name) => (isFolder ? withSlash(name) : name));
   if (equal(prefix, target)) throw new ApiError(400, { title: "The source and target prefixes are the same", detail: "Enter a different prefix, such as one ending in “-new/”." });
   if (!canAccessPrefix("write", target)) {
     throw new ApiError(403, { title: `No write permission for keys under ${printable(target)}`, detail: "A user with the root role can grant it." });
   }
   // The plan lists every target. One that exists is skipped by leaving it out of the selection.
-  const copy = { target: toBase64(target), is_folder: true, move: isRename, overwrite: true, unmask };
+  const copy = { target: toBase64(target), is_folder: isFolder, move: isRename, overwrite: true, unmask };
   const request = { prefix: toBase64(prefix), copy, all_keys: !prefix.length || !target.length };
   const [plan, policies] = await Promise.all([planChange(request, signal), readPolicies(new Uint8Array(), signal)]);
   const { entries = [], skipped = [] } = Object.groupBy(plan.entries, ({ before }) => (before && !overwrite ? "skipped" : "entries"));
