@@ -9,7 +9,12 @@ import msgspec
 
 from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
 from kvstore.documents.values import encode_written
-from kvstore.documents.variable_names import is_protected, is_variable_name
+from kvstore.documents.variable_names import (
+    SEPARATOR,
+    is_protected,
+    is_variable_name,
+    split_separator,
+)
 from kvstore.documents.yaml_output import yaml_lines
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -41,7 +46,7 @@ def encode_document(
 
     Args:
         document: JSON-compatible values.
-        name: The format.
+        name: The format. One of variables may be a result of ``with_separator``.
         tick: Called for each step of the work. It may raise to stop the encoder.
         allowed: The protected variables that a format of variables may set.
 
@@ -49,9 +54,10 @@ def encode_document(
         ValueError: The format cannot represent the document. The message quotes no value.
     """
     body = bytearray()
+    name, separator = split_separator(name)
     encode = FORMATS[name]
-    if allowed and name in VARIABLE_FORMATS:
-        encode = partial(_env, VARIABLE_FORMATS[name], allowed=allowed)
+    if name in VARIABLE_FORMATS:
+        encode = partial(_env, VARIABLE_FORMATS[name], allowed=allowed, separator=separator)
     try:
         for text in encode(document, tick):
             tick()
@@ -147,11 +153,15 @@ def _properties(document: Any, tick: _Tick) -> Iterator[str]:
 
 
 def _env(
-    quote: Callable[[str], str | None], document: Any, tick: _Tick, allowed: Collection[str] = ()
+    quote: Callable[[str], str | None],
+    document: Any,
+    tick: _Tick,
+    allowed: Collection[str] = (),
+    separator: str = SEPARATOR,
 ) -> Iterator[str]:
     owners = Owners()
     for path, value in _leaves(document, (), tick, in_lists=False):
-        name = variable_of(path)
+        name = variable_of(path, separator)
         if not is_variable_name(name):
             raise ValueError(
                 f"{shown(path)} is not a valid variable name, which must be ASCII and cannot "

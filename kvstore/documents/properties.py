@@ -15,10 +15,16 @@ property ``regions``, because a list is overridden as a whole.
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from kvstore.documents.values import DEPTH_MAX
-from kvstore.documents.variable_names import variable_name
+from kvstore.documents.variable_names import (
+    NESTED_SEPARATOR,
+    SEPARATOR,
+    variable_name,
+    with_separator,
+)
 
 Path: TypeAlias = tuple[str, ...]
 ItemPath: TypeAlias = tuple[str | int, ...]
@@ -69,20 +75,24 @@ def spring_property(name: str) -> str:
     return _relaxed(list_name(name))
 
 
-def variable_of(path: Sequence[str | int]) -> str:
+def variable_of(path: Sequence[str | int], separator: str = SEPARATOR) -> str:
     """Return the variable that a leaf sets."""
-    return variable_name(dotted_name(path).encode()).decode()
+    return variable_name(dotted_name(path).encode(), separator).decode()
 
 
-def variable_property(name: str) -> str:
+def variable_property(name: str, separator: str = SEPARATOR) -> str:
     """Return the property that a dotted name sets as a variable: ``db-host`` is ``db.host``."""
-    return variable_name(list_name(name).encode(errors="replace")).decode()
+    return variable_name(list_name(name).encode(errors="replace"), separator).decode()
 
 
 PROPERTY_OF: Final[Mapping[str, Callable[[str], str]]] = {
     "properties": spring_property,
     "env": variable_property,
     "dotenv": variable_property,
+    **dict.fromkeys(
+        (with_separator(name, NESTED_SEPARATOR) for name in ("env", "dotenv")),
+        partial(variable_property, separator=NESTED_SEPARATOR),
+    ),
 }
 """The flat formats, and the names that override each other across layers in each."""
 

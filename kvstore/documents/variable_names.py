@@ -32,13 +32,35 @@ PROTECTED: Final = (
 configuration must not grant either.
 """
 
+SEPARATOR: Final = "_"
+NESTED_SEPARATOR: Final = "__"
+"""Separates the levels of a name for .NET and pydantic-settings."""
+SEPARATORS: Final = (SEPARATOR, NESTED_SEPARATOR)
+
+_LEVEL: Final = re.compile(rb"[/.]")
 _PROTECTED: Final = re.compile("|".join(map(fnmatch.translate, " ".join(PROTECTED).split())))
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _PUNCTUATION: Final = re.compile(rb"[^A-Za-z0-9\x80-\xff]")
 
 
-def variable_name(key: bytes) -> bytes:
-    """Convert a relative key: ``db/host`` becomes ``DB_HOST``."""
+def with_separator(format_name: str, separator: str) -> str:
+    """Return the internal name of a format whose variables have a separator, such as ``env__``.
+
+    Readers are recorded without it, because members of the previous release check writes for them.
+    """
+    return format_name if separator == SEPARATOR else format_name + separator
+
+
+def split_separator(format_name: str) -> tuple[str, str]:
+    """Return the format and the separator that ``with_separator`` has joined."""
+    base = format_name.removesuffix(NESTED_SEPARATOR)
+    return base, SEPARATOR if base == format_name else NESTED_SEPARATOR
+
+
+def variable_name(key: bytes, separator: str = SEPARATOR) -> bytes:
+    """Convert a relative key: ``db/host`` becomes ``DB_HOST``, or ``DB__HOST``."""
+    if separator != SEPARATOR:
+        key = _LEVEL.sub(separator.encode(), key)
     return _PUNCTUATION.sub(b"_", key).upper()
 
 

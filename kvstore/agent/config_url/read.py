@@ -13,10 +13,13 @@ from kvstore.agent.config_url.copies import Source, Subject
 from kvstore.agent.config_url.credential import credential_of
 from kvstore.agent.config_url.members import Request
 from kvstore.agent.default_token import DefaultToken
+from kvstore.documents.variable_names import SEPARATOR, split_separator, with_separator
 from kvstore.types.readers import IDLE_REFRESH
 
 CONFIG_PATH: Final = "/v1/config"
-READ_PARAMETERS: Final = frozenset({"prefix", "format", "instance", "session", "required"})
+READ_PARAMETERS: Final = frozenset(
+    {"prefix", "format", "instance", "session", "required", "env_separator"}
+)
 
 _FORWARDED_HEADERS: Final = (
     *("Accept", "Content-Type", "If-Match", "If-None-Match", "Last-Event-ID"),
@@ -60,7 +63,9 @@ class Read:
             exact = parse_qs(
                 request.rel_url.raw_query_string, keep_blank_values=True, encoding="latin-1"
             )
-            self.subject = Subject(self.token, exact.get("prefix", []), query.get("format", ""))
+            separator = query.get("env_separator", SEPARATOR)
+            format_name = with_separator(query.get("format", ""), separator)
+            self.subject = Subject(self.token, exact.get("prefix", []), format_name)
         # Without a format, no header marks a canary's candidates.
         may_hide_candidates = "instance" in query and "format" not in query
         self.is_config = request.rel_url.raw_path == CONFIG_PATH
@@ -109,8 +114,11 @@ def refresh_request(source: Source, *, is_idle: bool) -> Request:
     parameters = [("prefix", prefix) for prefix in subject.prefixes]
     if source.is_required:
         parameters.append(("required", "1"))
-    if subject.format:
-        parameters.append(("format", subject.format))
+    format_name, separator = split_separator(subject.format)
+    if format_name:
+        parameters.append(("format", format_name))
+    if separator != SEPARATOR:
+        parameters.append(("env_separator", separator))
     # The header makes a member keep no snapshot and no watch stream for the next request.
     kind = IDLE_REFRESH if is_idle else "true"
     headers = {"Authorization": f"Bearer {subject.token}", "X-Kvstore-Refresh": kind}

@@ -14,7 +14,12 @@ import click
 
 from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
-from kvstore.cli.programs.options import feed_options, instance_name
+from kvstore.cli.programs.options import (
+    feed_options,
+    instance_name,
+    separated_format,
+    separator_option,
+)
 from kvstore.client import Client
 from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
@@ -53,6 +58,7 @@ if TYPE_CHECKING:
     type=click.Choice(list(FORMATS)),
     help="Write the merged, typed document in this format, without a template.",
 )
+@separator_option
 @click.option("--once", is_flag=True, help="Render once and exit, without reporting.")
 @click.option(
     "--check",
@@ -91,6 +97,7 @@ def render(
     *,
     paths: tuple[str, ...],
     format_name: str | None,
+    env_separator: str,
     prefixes: list[bytes],
     instance: str | None,
     service: str,
@@ -115,6 +122,7 @@ def render(
     if len(paths) != (1 if format_name else 2):
         raise click.UsageError("expected TEMPLATE and DEST, or --format and only DEST")
     _check_service(service, instance, no_report=no_report)
+    document_format = separated_format(format_name or "", env_separator)
     source, dest = None if format_name else Path(paths[0]), paths[-1]
     template = None if source is None else Template(source)
     if not prefixes and (template is None or template.uses_keys):
@@ -139,7 +147,7 @@ def render(
     def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
         keys = merged_keys(view, len(prefixes))
         output = (
-            document_of(view, prefixes, format_name or "")
+            document_of(view, prefixes, document_format)
             if template is None
             else template.render(keys, instances, health.statuses)
         )

@@ -22,7 +22,12 @@ from kvstore.cli.common.global_options import (
     client_command,
     current_options,
 )
-from kvstore.cli.programs.options import feed_options, instance_name
+from kvstore.cli.programs.options import (
+    feed_options,
+    instance_name,
+    separated_format,
+    separator_option,
+)
 from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
@@ -93,6 +98,7 @@ class _SignalType(click.ParamType[int]):
     "without it, the files are checked in place.",
 )
 @click.option("--env-prefix", default="", help="Prepend this to each variable name, such as APP_.")
+@separator_option
 @click.option(
     "--allow", multiple=True, metavar="NAME", help="Let a key set this protected variable."
 )
@@ -190,6 +196,7 @@ def run(
     directory: str | None,
     format_name: str | None,
     env_prefix: str,
+    env_separator: str,
     allow: tuple[str, ...],
     cache: str | None,
     ready: str | None,
@@ -217,19 +224,22 @@ def run(
     if file is not None:
         _check_file(file, directory, cache)
         format_name = format_name or _format_of(file)
-        files = DocumentFile(Path(file), prefixes, format_name, allow)
+        files = DocumentFile(
+            Path(file), prefixes, separated_format(format_name, env_separator), allow
+        )
     elif format_name:
         raise click.UsageError("--format requires --file, such as --file config.json")
     elif directory is not None:
         if directory in ("", "-"):
             raise click.UsageError("--dir must name the folder that COMMAND reads, such as conf")
+        separated_format(FILES_FORMAT, env_separator)
         files = KeyFiles(Path(directory), prefixes, _own_files(cache, settings["ready_file"]))
     if files is not None and (env_prefix or (allow and format_name not in VARIABLE_FORMATS)):
         mode, option = "--file" if file else "--dir", "--env-prefix" if env_prefix else "--allow"
         raise click.UsageError(f"{mode} sets no variables; omit {option}")
     _check_reloading(options, has_files=files is not None)
-    convert: Callable[[ConfigView], Values]
-    convert = files.convert if files else partial(_variables, name_prefix=env_prefix, allowed=allow)
+    variables = partial(_variables, name_prefix=env_prefix, allowed=allow, separator=env_separator)
+    convert: Callable[[ConfigView], Values] = files.convert if files else variables
     if service is not None or listen_probes is None:
         settings["min_drain"] = options.min_drain
     registrar = _registrar(client, service, instance, settings)
@@ -343,8 +353,10 @@ def _probes(address: str | None) -> contextlib.AbstractContextManager[Probes | N
     return serve_probes(address)
 
 
-def _variables(view: ConfigView, *, name_prefix: str, allowed: tuple[str, ...]) -> dict[str, str]:
-    return variables_of(flat_keys(view), name_prefix, allowed)
+def _variables(
+    view: ConfigView, *, name_prefix: str, allowed: tuple[str, ...], separator: str
+) -> dict[str, str]:
+    return variables_of(flat_keys(view, separator), name_prefix, allowed, separator)
 
 
 def _check_file(file: str, directory: str | None, cache: str | None) -> None:

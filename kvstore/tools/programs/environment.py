@@ -25,7 +25,13 @@ from kvstore.documents.values import (
     parse_json,
     without_newline,
 )
-from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
+from kvstore.documents.variable_names import (
+    SEPARATOR,
+    is_protected,
+    is_variable_name,
+    variable_name,
+    with_separator,
+)
 from kvstore.tools.programs.feed import Rejected, merged_keys
 
 VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
@@ -36,7 +42,7 @@ TOTAL_BYTES_MAX: Final = 1024 * 1024
 _KINDS: Final = {**INHERITED_KINDS, type(None): "null"}
 
 
-def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
+def flat_keys(view: ConfigView, separator: str = SEPARATOR) -> dict[bytes, bytes]:
     """Merge a view as ``format=env`` does, where a file's null is empty. Raises ``Rejected``."""
     layers = [_expanded(Layer.of(b"", *each)) for each in view.contents()]
     layers = list(with_inherited_hints(layers))
@@ -44,11 +50,11 @@ def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
         _, values, hints = layers[0]
         keys = {key: _text(value, hints.get(key, NO_HINT).kind) for key, value in values.items()}
     else:
-        keys = _merged(layers)
+        keys = _merged(layers, with_separator("env", separator))
     return merged_keys(replace(view, layers=(keys,)))
 
 
-def _merged(layers: Sequence[Layer]) -> dict[bytes, bytes]:
+def _merged(layers: Sequence[Layer], format_name: str) -> dict[bytes, bytes]:
     """Merge layers. Each value keeps its text, except for a list whose items are overridden."""
     settings: list[list[Setting]] = []
     originals: dict[bytes, tuple[Any, bytes]] = {}
@@ -67,7 +73,7 @@ def _merged(layers: Sequence[Layer]) -> dict[bytes, bytes]:
             settings[-1].append(Setting(_path(key), value, (key,), is_untyped=not kind))
             originals[key] = value, _text(data, kind)
     try:
-        merged = Merge(settings, "env").settings(lambda value: value in (None, {}))
+        merged = Merge(settings, format_name).settings(lambda value: value in (None, {}))
     except ValueError as error:
         raise Rejected(f"cannot merge the layers: {error}") from None
     keys = {}
@@ -126,7 +132,10 @@ def _json_text(value: Any) -> str:
 
 
 def variables_of(
-    keys: Mapping[bytes, bytes], name_prefix: str = "", allowed: Collection[str] = ()
+    keys: Mapping[bytes, bytes],
+    name_prefix: str = "",
+    allowed: Collection[str] = (),
+    separator: str = SEPARATOR,
 ) -> dict[str, str]:
     """Convert relative keys to variables: ``db/host`` becomes ``DB_HOST``.
 
@@ -134,6 +143,7 @@ def variables_of(
         keys: The values, by relative key.
         name_prefix: Prepended to each name.
         allowed: Protected variables that a key may set.
+        separator: Separates the levels of a name.
 
     Raises:
         Rejected: A name is invalid, protected or ambiguous, or a value cannot be passed.
@@ -142,7 +152,7 @@ def variables_of(
     sources: dict[str, bytes] = {}
     total_bytes = 0
     for key, value in keys.items():
-        name = name_prefix + os.fsdecode(variable_name(key))
+        name = name_prefix + os.fsdecode(variable_name(key, separator))
         _check_name(key, name, allowed)
         if sources.setdefault(name, key) != key:
             raise Rejected(

@@ -18,10 +18,12 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.body_cache import RECORDS_MAX, BodyCache
 from kvstore.member.api.rest.documents import (
+    ENV_SEPARATOR,
     FORMAT,
     INVALID_STATUS,
     RestDocuments,
     document_reporter,
+    separated_format,
 )
 from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
 from kvstore.member.api.rest.explain import explanation_body
@@ -53,6 +55,7 @@ from kvstore.types.readers import IDLE_REFRESH
 _REFRESH: Final = "X-Kvstore-Refresh"
 _DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
 _READER: Final = "prefix instance session"
+_DOCUMENT: Final = f"{_READER} required env_separator"
 _PAST: Final = "/v1/state/PREFIX?revision=N reads past values"
 _OTHER_PREFIXES: Final = Syntax(
     lambda values, _: values,
@@ -67,6 +70,9 @@ class _ConfigQuery(ReporterQuery, frozen=True):
     digest: Annotated[Name, "the previous response's digest; equal values are not sent again"] = ""
     wait: Wait = 0
     format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
+    env_separator: Annotated[
+        str, ENV_SEPARATOR, "with the format env or dotenv, the separator of a name's levels"
+    ] = ""
     watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
     stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
     required: Annotated[Flag, "with 'format', a prefix without keys is an error"] = False
@@ -80,11 +86,11 @@ class _ConfigQuery(ReporterQuery, frozen=True):
     modes = (
         Mode("explain", "prefix format against reveal", "list each property with its origin"),
         Mode("stored format", "prefix", "read one prefix's text for editing"),
-        Mode("watch format", f"{_READER} required", "stream each document", streams=True),
-        Mode("wait format", f"{_READER} required revision", "wait for the next document"),
+        Mode("watch format", f"{_DOCUMENT}", "stream each document", streams=True),
+        Mode("wait format", f"{_DOCUMENT} revision", "wait for the next document"),
         Mode(
             "format",
-            f"{_READER} required",
+            f"{_DOCUMENT}",
             f"read the current document; {_PAST}",
             ignores="revision",
         ),
@@ -194,12 +200,13 @@ class RestDocumentReads(Handlers):
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
         reporter = document_reporter(list(query.prefix), query.instance, query.session)
+        format_name = separated_format(query.format, query.env_separator)
         if query.watch:
-            return self._documents.watch(reporter, query.format, caller, is_required=query.required)
+            return self._documents.watch(reporter, format_name, caller, is_required=query.required)
         read = t.ConfigViewRequest(reporter, query.revision, "", _wait_ms(request, query))
         tags = request.header("If-None-Match")
         return await self._documents.get(
-            read, query.format, tags, caller, is_required=query.required
+            read, format_name, tags, caller, is_required=query.required
         )
 
 

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.documents.keys import completed_prefix, describe_empty_layers
-from kvstore.documents.output import DOCUMENT_BYTES_MAX
+from kvstore.documents.output import DOCUMENT_BYTES_MAX, VARIABLE_FORMATS
 from kvstore.documents.type_markers import is_marker
+from kvstore.documents.variable_names import SEPARATOR, SEPARATORS, split_separator, with_separator
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
 from kvstore.member.api.json.encode import SLICE_BYTES
@@ -73,6 +74,22 @@ def _format(value: bytes, what: str) -> str:
 
 
 FORMAT: Final = Syntax(_format, {"type": "string", "enum": [*_MEDIA_TYPES, "yml"]})
+
+
+def _separator(value: bytes, what: str) -> str:
+    if (separator := value.decode(errors="replace")) not in SEPARATORS:
+        raise bad_request(f"{what} must be {' or '.join(SEPARATORS)}")
+    return separator
+
+
+ENV_SEPARATOR: Final = Syntax(_separator, {"type": "string", "enum": [*SEPARATORS]})
+
+
+def separated_format(format_name: str, separator: str) -> str:
+    """Combine ``format`` with ``env_separator``. Raises ``KvError`` unless it has variables."""
+    if separator and format_name not in VARIABLE_FORMATS:
+        raise bad_request("parameter 'env_separator' requires the format env or dotenv")
+    return with_separator(format_name, separator or SEPARATOR)
 
 
 def document_reporter(prefixes: list[bytes], instance: str, session: str) -> t.Reporter:
@@ -141,7 +158,7 @@ class RestDocuments:
         if is_current:
             return unchanged(revision, head)
         head += READ_HEAD + as_of(revision)
-        head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[format_name] + NO_SNIFF
+        head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[split_separator(format_name)[0]] + NO_SNIFF
         return _response(document.body, head)
 
     async def _next(
@@ -267,7 +284,7 @@ class RestDocuments:
         elif (document := self._cache.get(name, source)) is None:
             document = await self._build(read, view, name, source, caller)
         revision = view.revision if document.problem is None else None
-        self.remember(caller, (prefixes, format_name, is_required), revision)
+        self.remember(caller, (prefixes, split_separator(format_name)[0], is_required), revision)
         return view, document
 
     def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:

@@ -130,6 +130,8 @@ def test_file_is_emptied_only_on_purpose(run):
         (["--file=c.toml"], 2, "add --format"),
         (["--file=-", "--format=json"], 2, "must name the file"),
         (["--file=c.json", "--env-prefix=A_"], 2, "sets no variables"),
+        (["--file=c.json", "--env-separator=__"], 2, "applies only to variables"),
+        (["--dir=c", "--env-separator=__"], 2, "applies only to variables"),
         (["--file=c.json", "--cache=./c.json"], 2, "the same file"),
         (["--file=pipe.json"], 1, "not a regular file"),
         (["--file=pipe.json/c.json"], 1, "cannot update"),
@@ -178,3 +180,23 @@ def test_schema_change_alone_reaches_a_running_command(client, run, monkeypatch)
     script = """until grep '"80"' c.json; do sleep 0.1; done"""
     options = ("--file=c.json", "--no-restart", "--min-uptime=0s", "--splay=0s")
     assert json.loads(run(*RUN, *options, "sh", "-c", script)[1])["port"] == "80"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["run", "--prefix=c/", "--prefix=d/", "--env-separator=__", "env"],
+        ["run", "--prefix=c/", "--prefix=d/", "--env-separator=__", "--file=.env", "cat", ".env"],
+        ["render", "--prefix=c/", "--prefix=d/", "--env-separator=__", "--format=env", "-"],
+    ],
+)
+def test_separator_divides_levels_and_decides_what_overrides(db, run, command):
+    for key in ("c/db/host", "c/db/max-size", "c/db.user", "d/DB__USER", "d/db_host"):
+        db.put(key, key)
+    lines = run(*command)[1].decode().replace("'", "").splitlines()
+    assert {each for each in lines if each.startswith("DB_")} == {
+        "DB__HOST=c/db/host",
+        "DB__MAX_SIZE=c/db/max-size",
+        "DB__USER=d/DB__USER",
+        "DB_HOST=d/db_host",
+    }
