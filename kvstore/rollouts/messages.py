@@ -6,6 +6,8 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 import kvstore.types as t
 from kvstore.rollouts.machine import forecast
 from kvstore.rollouts.machine.effects import (
@@ -36,7 +38,7 @@ _REASONS: Final = {
     Harm.DEREGISTERED: "{names} lost its registration without a drain, which counts as a crash",
     Harm.NOT_REGISTERED_AGAIN: "{names} lost its registration, and did not register again in time",
     Harm.NOT_CONFIRMED: "{all} did not confirm the change within {finding.seconds:g}s",
-    Harm.NOT_READY: "{names} is no longer ready: {finding.report.unready}",
+    Harm.NOT_READY: "{names} is no longer ready",
     Harm.NEVER_PASSED: "{names} has not passed its health check",
     Harm.FAILS_HEALTH_CHECK: "{names} fails its health check",
     Harm.EJECTED: (
@@ -83,6 +85,23 @@ def rollback_reason(rollback: RollBack) -> str:
     return reason
 
 
+def quoted_report(rollback: RollBack) -> t.InstanceReport | None:
+    """Return the report whose error follows the reason, for those who may read its layers."""
+    first = rollback.findings[0]
+    if first.cause in (Harm.REJECTED, Harm.CRASHED):
+        return first.report
+    unready = _unready(rollback.findings)
+    return replace(unready[0], error=unready[0].unready) if unready else None
+
+
+def _unready(findings: Sequence[Finding]) -> list[t.InstanceReport]:
+    """Return the canaries whose readiness checks explain the first finding."""
+    cause = findings[0].cause
+    if cause not in (Harm.NOT_READY, Harm.NOT_CONFIRMED):
+        return []
+    return [e.report for e in findings if e.cause is cause and e.report and e.report.unready]
+
+
 def _cause(findings: Sequence[Finding]) -> str:
     first = findings[0]
     if not first.is_fatal:
@@ -100,9 +119,8 @@ def _cause(findings: Sequence[Finding]) -> str:
         total=len(first.names) + len(first.others),
         figures=first.figures and _figures(first.figures),
     )
-    late = [each.report for each in findings if each.cause is Harm.NOT_CONFIRMED and each.report]
-    if first.cause is Harm.NOT_CONFIRMED and (check := _failing_check(late)):
-        return f"{reason}; {check}"
+    if first.cause is Harm.NOT_CONFIRMED and (unready := _unready(findings)):
+        return f"{reason}; {_not_ready(unready)}"
     return reason
 
 
@@ -112,16 +130,14 @@ def awaited_check(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> 
         return ""
     canaries = {each.id for each in rollout.canaries}
     loading = [each for each in instances if each.id in canaries and not each.has(rollout.id)]
-    return _failing_check(loading)
+    unready = [each for each in loading if each.unready]
+    return f"{_not_ready(unready)}: {unready[0].unready}" if unready else ""
 
 
-def _failing_check(reports: Sequence[t.InstanceReport]) -> str:
-    unready = [each for each in reports if each.unready]
-    if not unready:
-        return ""
+def _not_ready(unready: Sequence[t.InstanceReport]) -> str:
     first = unready[0]
     verb = "is" if len(unready) == 1 else f"and {len(unready) - 1} more are"
-    return f"{first.display_name} {verb} not ready: {first.unready}"
+    return f"{first.display_name} {verb} not ready"
 
 
 def unjudged(doubts: Sequence[Finding]) -> str:

@@ -14,7 +14,7 @@ from kvstore.errors import KvError
 from kvstore.rollouts import messages
 from kvstore.rollouts.api import Rollouts, after_takeover, through_outage
 from kvstore.rollouts.machine.effects import Observation, RollBack, StartCheck
-from kvstore.rollouts.machine.findings import Harm, verdict_of
+from kvstore.rollouts.machine.findings import verdict_of
 from kvstore.types.unreadable_files import unreadable_warnings
 from kvstore.util.quoting import escape_text
 
@@ -137,11 +137,10 @@ class Session(abc.ABC):
             self._say(escape_text(f"{messages.step_label(self._rollout)}: waiting; {check}"))
 
     async def _roll_back(self, effect: RollBack) -> None:
-        first = effect.findings[0]
         await self._update(
             t.RolloutAction.ROLL_BACK,
             reason=messages.rollback_reason(effect),
-            rejection=first.report if first.cause in (Harm.REJECTED, Harm.CRASHED) else None,
+            rejection=messages.quoted_report(effect),
             verdict=verdict_of(effect.findings).value,
         )
 

@@ -33,6 +33,15 @@ _OWN_TEXT: Final = re.compile(
 A secret file shares words and numbers with them. Masking those would garble the reason, and would
 reveal that the secret has them. A member masks reports again, and has only their text.
 """
+_OUTCOME: Final = re.compile(
+    rf"(?:{_CANDIDATES})?(?:(the (?:check|reload|verify|--ready) command|a process)|(?:the )?\S+) ("
+    r"exited with (?:code|status) -?[0-9]{1,3}\b(?: before it was ready| soon after it was ready"
+    rf"| within {_SECONDS} of (?:the change|starting))?"
+    rf"|(?:was not ready|did not finish) within {_SECONDS}(?: \(--(?:ready|exec)-timeout\))?"
+    r"|was killed (?:by signal [0-9]{1,2}\b|during [0-9] starts with these values)"
+    r")"
+)
+"""The start of a failure's description that has only an exit code, a signal or a timeout."""
 _MARKED: Final = re.compile(rb"\x01+")
 
 
@@ -57,6 +66,15 @@ def redact(text: str, secrets: Iterable[bytes]) -> str:
         parts += [text[position : run.start()], MASK.decode()]
         position = run.end()
     return "".join([*parts, text[position:REASON_LENGTH_MAX]])[:REASON_LENGTH_MAX]
+
+
+def without_details(failure: str, note: str) -> str:
+    """Keep a failure's exit code, signal or timeout, and put a note in place of any other text."""
+    match = _OUTCOME.match(failure)
+    if match is None:
+        return failure and note
+    outcome = f"{match[1] or 'the program'} {match[2]}"
+    return outcome if match.end() == len(failure) else f"{outcome} {note}"
 
 
 def _mark(text: str, values: list[bytes], marks: bytearray) -> None:

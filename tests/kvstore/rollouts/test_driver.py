@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.cli.rollout.output import outcome_of
 from kvstore.errors import KvError
 from tests.kvstore.member.rpc.rollouts.support import status, update
 from tests.support.cluster import Cluster
@@ -49,7 +50,8 @@ async def test_failing_check_is_shown_during_the_wait_and_in_the_result(cluster:
         ended = await (await fleet.begin(b"sick", timeout_ms=8000))
         check = "shop-0 is not ready: status 500"
         assert fleet.lines[1:] == [f"step 1 of 2 (1): waiting; {check}"]
-        assert ended.reason == f"shop-0 did not confirm the change within 8s; {check}"
+        assert outcome_of(ended).endswith(f"shop-0 did not confirm the change within 8s; {check}")
+        assert "500" not in ended.reason, "only those who may read all layers see the output"
 
 
 @scenario(size=1)

@@ -457,6 +457,8 @@ class RolloutControl:
         address: str = "",
     ) -> bool:
         result = _ended(stored, request, identity)
+        if result.rejection is not None and identity is not SYSTEM:
+            result.rejection = await self._in_full(result.rejection, result.prefix)
         conditions = [transactions.is_current(stored), *guards]
         removal = transactions.removal(stored.rollout)
         txn = t.TxnRequest(conditions, [*removal, transactions.put_result(result)])
@@ -476,6 +478,15 @@ class RolloutControl:
                 Kind.TXN, t.TxnRequest(conditions, removal), author, audit
             )
         return bool(response.succeeded)
+
+    async def _in_full(self, rejection: t.InstanceReport, prefix: bytes) -> t.InstanceReport:
+        """Restore the parts of a report that were hidden from the driver that sends it back."""
+        status = await self._reader(SYSTEM).status(t.RolloutStatusRequest(prefix))
+        for each in (*status.exits, *status.instances):
+            is_same = (each.id, each.revision) == (rejection.id, rejection.revision)
+            if is_same and each.crashed == rejection.crashed and (each.error or each.unready):
+                return replace(rejection, error=each.error or each.unready, prefixes=each.prefixes)
+        return rejection
 
     async def _write(
         self,

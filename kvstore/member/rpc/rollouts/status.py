@@ -23,7 +23,7 @@ from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
-from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
+from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import Identity, read_coverage
@@ -236,10 +236,7 @@ class StatusReader:
             if is_listed:
                 report.worker_access = []
                 if not is_readable:
-                    report.error = report.error and HIDDEN
-                    report.unready = report.unready and HIDDEN
-                    report.kept_files, report.file_access = [], None
-                    report.prefixes = self._visibility.instance_layers(prefixes)
+                    report = self._visibility.limited_report(report)
                 (exits if name.startswith(EXITS) else instances).append(report)
         return instances, exits
 

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
-from kvstore.types import SKIPPED_FORBIDDEN, Rollout
+from kvstore.types import SKIPPED_FORBIDDEN, InstanceReport, Rollout
+from kvstore.types.redaction import without_details
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
 HIDDEN_LAYER: Final = b"(hidden)"
@@ -55,9 +56,19 @@ class Visibility:
             rollout.reason, rollout.unjudged = rollout.reason and HIDDEN, ""
             rollout.waiting, rollout.exposed = "", []
         if (rejection := rollout.rejection) and not self.may_read(rejection.prefixes):
-            layers = self.instance_layers(rejection.prefixes)
-            rollout.rejection = replace(rejection, error=HIDDEN, prefixes=layers)
+            rollout.rejection = self.limited_report(rejection)
         return rollout
+
+    def limited_report(self, report: InstanceReport) -> InstanceReport:
+        """Return a report without the text that may quote the layers of its instance."""
+        return replace(
+            report,
+            error=without_details(report.error, HIDDEN),
+            unready=without_details(report.unready, HIDDEN),
+            prefixes=self.instance_layers(report.prefixes),
+            kept_files=[],
+            file_access=None,
+        )
 
     def _shows(self, prefix: bytes) -> bool:
         return bool(self._readable.within(prefix_area(prefix)))

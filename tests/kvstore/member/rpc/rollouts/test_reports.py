@@ -15,15 +15,18 @@ from kvstore.member.rpc.document_reads import views
 from kvstore.member.rpc.records import rollouts as records
 from kvstore.member.rpc.rollouts import reports
 from kvstore.member.rpc.rollouts.visibility import HIDDEN
+from kvstore.types.redaction import without_details
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
+from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import (
+    ID,
     SHOP,
     planned,
     report,
     start,
     status,
     target_all,
+    update,
     upgraded,
     values_of,
     view,
@@ -267,3 +270,47 @@ async def test_rest_protocol(cluster: Cluster) -> None:
         assert (await rest(method, target, content)).status == 400
     await rest("DELETE", f"/v1/instances/%C3%A9?{who}")
     assert (await rest("GET", "/v1/rollouts/")).json["instances"] == []
+
+
+@pytest.mark.parametrize(
+    ("failure", "visible"),
+    [
+        ("./shop exited with code 137", "the program exited with code 137"),
+        (
+            "sh exited with code 4 before it was ready",
+            "the program exited with code 4 before it was ready",
+        ),
+        ("a process exited with status -9", "a process exited with status -9"),
+        (
+            "the check command exited with code 1: bad password hunter2",
+            f"the check command exited with code 1 {HIDDEN}",
+        ),
+        (
+            "sh was not ready within 2s (--ready-timeout): status 503",
+            f"the program was not ready within 2s (--ready-timeout) {HIDDEN}",
+        ),
+        ("the pin is wrong: it exited with code 123", HIDDEN),
+        ("", ""),
+    ],
+)
+def test_only_the_outcome_of_a_failure_is_public(failure: str, visible: str) -> None:
+    assert without_details(failure, HIDDEN) == visible
+    assert without_details(visible, HIDDEN) == visible
+
+
+@scenario(size=1)
+async def test_rollback_keeps_the_reason_that_its_driver_may_not_read(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await add_user(host, "bob", (READWRITE, b"shop/", b"shop0"))
+    root = await enable(host)
+    bob, reporter = await log_in(host, "bob"), t.Reporter([b"shop/", b"vault/"], "a")
+    failure = "sh exited with code 42: vault/password is short"
+    await start(host, planned(host, {b"shop/a": b"1"}), bob)
+    await report(host, reporter, root, revision=1, rollout=ID, error=failure)
+    [seen] = (await status(host, b"shop/", bob)).instances
+    ended = await update(host, t.RolloutAction.ROLL_BACK, bob, rejection=seen)
+    assert ended.rejection is not None
+    assert ended.rejection.error == seen.error == f"the program exited with code 42 {HIDDEN}"
+    stored = (await status(host, b"shop/", root)).rollouts[0].rejection
+    assert stored is not None
+    assert (stored.error, stored.prefixes) == (failure, reporter.prefixes)
