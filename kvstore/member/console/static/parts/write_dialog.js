@@ -44,9 +44,9 @@ export async function confirmWrite(entries, { request = batchOf(entries), plan, 
   /** Start a rollout, and return its prefix and the warnings about it. */
   async function start(rollout, options) {
     if (request.batch) return [method.prefix, (await startRollout(method.prefix, entries, rollout, options)).warnings ?? []];
-    const { prefix = "", notices = [] } = await commitChange({ ...request, rollout }, options);
+    const { prefix, notices = [] } = await commitChange({ ...request, rollout }, options);
     const shown = effects.element.textContent;
-    return [fromBase64(prefix), notices.filter(({ level, text }) => level === "warning" && !shown.includes(text)).map(({ text }) => text)];
+    return [prefix ? fromBase64(prefix) : method.prefix, notices.filter(({ level, text }) => level === "warning" && !shown.includes(text)).map(({ text }) => text)];
   }
 
   async function run() {
