@@ -32,7 +32,7 @@ def assemble(
     Raises:
         ValueError: The keys do not form an object. The message quotes no value.
     """
-    parsed = parse_layers(layers, shape, format_name, tick, shared)
+    parsed = parse_layers(layers, shape, tick, shared)
     document: dict[str, Any] = parsed.document(format_name)
     if validate is not None and not parsed.stack.is_valid:
         validate(parsed.document() if format_name in PROPERTY_OF else document)
@@ -43,18 +43,17 @@ def assemble(
 def parse_layers(
     layers: Sequence[Layer],
     shape: Shape,
-    format_name: str,
     tick: Callable[[], None],
     shared: SharedStacks | None = None,
 ) -> ParsedLayers:
-    """Parse layers for a format. Raises ``ValueError`` as ``assemble`` does."""
+    """Parse layers. Raises ``ValueError`` as ``assemble`` does."""
     for prefix, values, _ in layers:
         for key in filterfalse(bytes.isascii, values):
             tick()
             if key.decode(errors="ignore").encode() != key:
                 name = (prefix + key).decode(errors="backslashreplace")
                 raise ValueError(f"{name!r}: the key is not UTF-8 text")
-    parsed = ParsedLayers(layers, shape, tick, shared, is_flat=format_name in PROPERTY_OF)
+    parsed = ParsedLayers(layers, shape, tick, shared)
     if not parsed.is_object:
         raise ValueError("the key that equals a prefix must hold a JSON or YAML object")
     return parsed
@@ -113,10 +112,6 @@ class DocumentShape(Shape):
         # All other properties have the same shape.
         self._plain = self._plain or self._child(name)
         return self._plain
-
-    def item(self) -> Shape:
-        """Return the shape of a list's items, at any index."""
-        return DocumentShape([each.item() for each in self._shapes], [], is_free=True)
 
     def _mentions(self, name: str) -> bool:
         if any(each.declares(name) for each in self._shapes):

@@ -32,7 +32,7 @@ def explain(
     compares_formats: bool = True,
 ) -> Explanation:
     """Explain the object that ``assemble`` returns. It takes and raises the same."""
-    parsed = parse_layers(layers, shape, format_name, tick, shared)
+    parsed = parse_layers(layers, shape, tick, shared)
     merge = parsed.merge(format_name)
     problems = map(_item_warning, merge.item_problems)
     disagreements = _disagreements(parsed) if compares_formats and len(layers) > 1 else ()

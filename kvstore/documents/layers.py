@@ -12,8 +12,6 @@ from functools import partial, reduce
 from itertools import accumulate, chain, groupby
 from typing import Any, Final, NamedTuple, Protocol
 
-import msgspec
-
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
@@ -23,11 +21,11 @@ from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
     DEPTH_MAX,
     ParseError,
-    ScalarParser,
     WrittenFloat,
+    WrittenInt,
     parse_document,
-    parse_exact_scalar,
     parse_scalar,
+    parse_spelled,
     without_newline,
 )
 
@@ -49,6 +47,7 @@ INHERITED_KINDS: Final = {
     int: "number",
     float: "number",
     WrittenFloat: "number",
+    WrittenInt: "number",
     list: "json",
     dict: "json",
 }
@@ -100,7 +99,6 @@ class TypedLayer:
         document: Its object.
         sources: The value of each key by its path, which several keys may share.
         hints: Its hints, including inherited ones.
-        depends_on_format: Whether a flat format reads a number differently, to keep its digits.
         valid_stack: The layers with which it last formed a document that satisfies the schemas.
     """
 
@@ -109,13 +107,10 @@ class TypedLayer:
         document: Any,
         sources: dict[Path, list[tuple[_Entry, Any]]],
         hints: Mapping[bytes, Hint],
-        *,
-        depends_on_format: bool,
     ) -> None:
         self.document = document
         self.sources = sources
         self.hints = hints
-        self.depends_on_format = depends_on_format
         self.valid_stack: list[weakref.ref[TypedLayer]] = []
         self._settings: list[Setting] | None = None
 
@@ -168,13 +163,11 @@ class LayerStack:
             self._roots = frozenset(roots)
         return self._roots
 
-    def parse(
-        self, layer: Layer, shape: Shape, tick: Callable[[], None], *, is_flat: bool
-    ) -> TypedLayer:
+    def parse(self, layer: Layer, shape: Shape, tick: Callable[[], None]) -> TypedLayer:
         """Parse a further layer."""
         layer = self.hints(tick).applied(layer, tick)
         earlier = [each.document for each in reversed(self.layers)]
-        return _parse_layer(layer, earlier, shape, tick, is_flat=is_flat)
+        return _parse_layer(layer, earlier, shape, tick)
 
     def outline(self, tick: Callable[[], None]) -> bytes:
         """Return a hash of the names, types and hints. ``parse`` depends on no other value."""
@@ -217,7 +210,6 @@ class SharedStacks(Protocol):
         below: LayerStack,
         parse: Callable[[], TypedLayer],
         *,
-        is_flat: bool,
         is_last: bool,
     ) -> LayerStack:
         """Return the stack of a document's first layers, of which ``parse`` reads the last."""
@@ -231,7 +223,6 @@ class ParsedLayers:
         shape: Decides which dots in a key nest, and the type of each value before its hint does.
         tick: Called for each step of the work. It may raise to stop it.
         shared: The stacks that other documents have parsed with the same shape.
-        is_flat: Whether the result becomes text, in which a number keeps its digits, as in 1.10.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
@@ -243,27 +234,22 @@ class ParsedLayers:
         shape: Shape,
         tick: Callable[[], None] = lambda: None,
         shared: SharedStacks | None = None,
-        *,
-        is_flat: bool = False,
     ) -> None:
         self._shape = shape
         self._tick = tick
         self._merges: dict[object, Merge] = {}
         self._is_shared = shared is not None
-        self._scalar = parse_exact_scalar if is_flat else parse_scalar
         self.stack = LayerStack()
         leading: tuple[Layer, ...] = ()
         layers = tuple(layers)
         for layer in layers:
             leading += (layer,)
-            parse = partial(self.stack.parse, layer, shape, tick, is_flat=is_flat)
+            parse = partial(self.stack.parse, layer, shape, tick)
             if shared is None:
                 self.stack = LayerStack(self.stack, parse())
             else:
                 is_last = len(leading) == len(layers)
-                self.stack = shared.stack_of(
-                    leading, self.stack, parse, is_flat=is_flat, is_last=is_last
-                )
+                self.stack = shared.stack_of(leading, self.stack, parse, is_last=is_last)
         self._parsed = self.stack.layers
 
     @property
@@ -307,7 +293,7 @@ class ParsedLayers:
         if not shape.names_type or "string" in (shape.types or ()):
             return setting
         try:
-            value = _parse(setting.value.encode(), shape.types, self._tick, self._scalar)
+            value = _parse(setting.value.encode(), shape.types, self._tick)
         except ValueError as error:
             raise ValueError(f"{_quoted(setting.keys[0])}: {error}") from None
         return setting._replace(value=value)
@@ -399,12 +385,7 @@ class _InheritedHints(NamedTuple):
         return layer._replace(hints=hints)
 
 
-def typed_value(
-    text: str,
-    kind: str,
-    tick: Callable[[], None] = lambda: None,
-    scalar: ScalarParser = parse_scalar,
-) -> Any:
+def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
     """Read a value as the type of its hint.
 
     Raises:
@@ -413,10 +394,10 @@ def typed_value(
     if kind == "string":
         return text
     if kind == "json":
-        if isinstance(document := parse_document(text, tick, scalar), dict | list):
+        if isinstance(document := parse_document(text, tick), dict | list):
             return document
     elif not _LEADING_ZERO.match(text):
-        value = scalar(text) if text else None
+        value = parse_spelled(text) if text else None
         if type_name(value) == kind:
             return value
     raise ValueError(f"the value is not of type {kind}")
@@ -436,22 +417,12 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
 
 
 def _parse_layer(
-    layer: Layer, earlier: Sequence[Any], shape: Shape, tick: Callable[[], None], *, is_flat: bool
+    layer: Layer, earlier: Sequence[Any], shape: Shape, tick: Callable[[], None]
 ) -> TypedLayer:
     tree = Tree()
     sources: dict[Path, list[tuple[_Entry, Any]]] = {}
     folder: list[str] = []
     above = [shape]
-    depends_on_format = False
-
-    def scalar(text: str) -> Any:
-        nonlocal depends_on_format
-        value = parse_exact_scalar(text)
-        if not isinstance(value, WrittenFloat):
-            return value
-        depends_on_format = True
-        return value if is_flat else float(value)
-
     for entry in _ordered_entries(layer, shape, tick):
         tick()
         path, key, data, hint = entry
@@ -463,24 +434,13 @@ def _parse_layer(
                 above = list(accumulate(folder, lambda at, name: at.child(name), initial=shape))
             kind = hint.kind or _kind_at(path, tree.holder[""], *earlier)
             own = above[-1].child(path[-1]) if path else shape
-            value = read_value(data, kind, own, tick, scalar)
-            if kind == "number" and not _has_text(value, data):
-                depends_on_format = True
-                if is_flat:
-                    value = read_value(data, "", own, tick, scalar)
+            value = read_value(data, kind, own, tick)
         except ValueError as error:
             raise ValueError(f"{_quoted(key)}: {error}") from None
         if not tree.add(path, value, above):
             raise NestingError(key)
         sources.setdefault(tuple(path), []).append((entry, value))
-    return TypedLayer(tree.holder[""], sources, layer.hints, depends_on_format=depends_on_format)
-
-
-def _has_text(value: Any, data: bytes) -> bool:
-    try:
-        return msgspec.json.encode(value, enc_hook=float) == data
-    except UnicodeEncodeError:
-        return False
+    return TypedLayer(tree.holder[""], sources, layer.hints)
 
 
 def _quoted(key: bytes) -> str:
@@ -553,30 +513,22 @@ class Tree:
         return True
 
 
-def read_value(
-    data: bytes,
-    kind: str,
-    shape: Shape,
-    tick: Callable[[], None],
-    scalar: ScalarParser = parse_scalar,
-) -> Any:
+def read_value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -> Any:
     """Read a value as the type of its schema, or else of its hint. Raises ``ValueError``."""
     # The value may have been replaced by one of another type.
     with suppress(ValueError):
         if kind and not shape.names_type:
-            return typed_value(data.decode(), kind, tick, scalar)
+            return typed_value(data.decode(), kind, tick)
         # Where a schema allows both, "007" stays a string.
         is_text = kind == "string" and kind in (shape.types or ())
         if is_text and isinstance(parse_scalar(text := data.decode()), int | float):
             return text
         if is_text and not data and shape.allows_empty_string():
             return ""
-    return _parse(data, shape.types, tick, scalar)
+    return _parse(data, shape.types, tick)
 
 
-def _parse(
-    data: bytes, types: frozenset[str] | None, tick: Callable[[], None], scalar: ScalarParser
-) -> Any:
+def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) -> Any:
     """Read a value as a document, a scalar or a string: the first that the types allow."""
     try:
         text = data.decode()
@@ -586,15 +538,15 @@ def _parse(
             return None
         raise ValueError("the value is not UTF-8 text") from None
     if types is not None and types & _CONTAINERS and types <= _CONTAINERS | {"null"}:
-        return parse_document(text, tick, scalar)
+        return parse_document(text, tick)
     if types is None or types & _CONTAINERS:
         try:
-            if isinstance(document := parse_document(text, tick, scalar), dict | list):
+            if isinstance(document := parse_document(text, tick), dict | list):
                 return document
         except ParseError:
             if types is not None and "string" not in types and text.lstrip()[:1] in ("{", "["):
                 raise
-    value, plain = scalar(text), without_newline(text)
+    value, plain = parse_scalar(text), without_newline(text)
     if types is None:
         return plain if isinstance(value, str) else value
     if isinstance(value, float) and "string" in types and Decimal(text) != Decimal(repr(value)):

@@ -5,10 +5,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-import msgspec
-
 from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
-from kvstore.documents.values import encode_written
+from kvstore.documents.values import WrittenFloat, WrittenInt, encode_json
 from kvstore.documents.variable_names import (
     SEPARATOR,
     is_protected,
@@ -25,11 +23,9 @@ others, so that is worth a warning only if someone reads them.
 
 _SMALL_OBJECT_NAMES: Final = 1024
 _SMALL_OBJECT_CHARACTERS: Final = 64 * 1024
-_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_SCALARS: Final = frozenset({str, int, float, WrittenFloat, bool, type(None)})
 
 _Tick: TypeAlias = Callable[[], None]
-
-_encode: Final = msgspec.json.Encoder(enc_hook=encode_written).encode
 
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
 _DOTENV_UNQUOTED: Final = re.compile(r"(?![\s\ufeff'\"`])[^#\n\u2028\u2029]*(?<![\s\ufeff])")
@@ -80,7 +76,7 @@ def _check_size(size: int) -> None:
 
 
 def _literal(value: object) -> str:
-    return _encode(value).decode()
+    return encode_json(value).decode()
 
 
 def _is_small(value: dict[str, Any]) -> bool:
@@ -128,6 +124,8 @@ def _leaves(
 
 
 def _text(value: object) -> str:
+    if isinstance(value, WrittenFloat | WrittenInt):
+        return value.spelling
     return value if isinstance(value, str) else "" if value is None else _literal(value)
 
 

@@ -7,8 +7,6 @@ from contextlib import suppress
 from functools import reduce
 from typing import Any, NamedTuple
 
-import msgspec
-
 from kvstore.documents.building import assemble
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import Layer, NestingError, read_value
@@ -16,6 +14,7 @@ from kvstore.documents.merging import values_by_path
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS, encode_document
 from kvstore.documents.properties import ItemPath, Owners, Path, dotted_name, similar_paths
 from kvstore.documents.schema_shape import Shape, type_name
+from kvstore.documents.values import encode_json
 from kvstore.util.cycles import copy_of
 
 
@@ -101,7 +100,7 @@ def converted_strings(
 
 
 def _keeps_text(value: Any, data: bytes) -> bool:
-    return isinstance(value, dict | list) or msgspec.json.encode(value) == data.strip().lower()
+    return isinstance(value, dict | list) or encode_json(value) == data.strip().lower()
 
 
 def _failures(

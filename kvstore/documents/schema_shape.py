@@ -21,8 +21,10 @@ _TYPE_NAMES: Final[Mapping[type, str]] = {
 
 def type_name(value: Any) -> str:
     """Return a value's JSON type. Integers are numbers."""
-    # A ``WrittenFloat`` is a subclass, and importing it would load the YAML parser.
-    return "number" if isinstance(value, float) else _TYPE_NAMES.get(type(value), "string")
+    # The parser's numbers are subclasses, and importing them would load the YAML parser.
+    return _TYPE_NAMES.get(type(value)) or (
+        "number" if isinstance(value, int | float) else "string"
+    )
 
 
 class Shape:
@@ -110,14 +112,6 @@ class Shape:
                 children += schema.get("patternProperties", {}).values()
                 children.append(schema.get("additionalProperties"))
         return Shape(children, self._definitions)
-
-    def item(self) -> Shape:
-        """Return the shape of a list's items, at any index."""
-        items: list[Any] = []
-        for schema in self._schemas:
-            for rule in (schema.get("prefixItems"), schema.get("items")):
-                items += rule if isinstance(rule, list) else [rule]
-        return Shape(items, self._definitions)
 
     def path_of(self, names: Sequence[str]) -> list[str]:
         """Return the properties that a key's names lead to. Dots nest where the schema does."""

@@ -8,7 +8,7 @@ import json
 import math
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -46,24 +46,33 @@ _LOOKS_LIKE_JSON: Final = re.compile(r'(?:\s*+[\[{]){1,64}\s*+"')
 _STRING_TAGS: Final = ("!", TAG + "str")
 _CORE_TAGS: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null", "map", "seq"))
 
-ScalarParser: TypeAlias = Callable[[str], Any]
-"""``parse_scalar``, or a variant such as ``parse_exact_scalar``."""
-
 
 class WrittenFloat(float):
-    """A number that JSON would write differently, such as ``1.20``.
+    """A number that a float would write differently, such as ``1.20``.
 
     Attributes:
-        text: Its digits as written, as a JSON number.
+        text: Its digits as a JSON number.
+        spelling: Its text in flat formats, which may be no JSON, as in ``.5``.
     """
 
-    __slots__ = ("text",)
+    __slots__ = ("spelling", "text")
     text: str
+    spelling: str
 
 
-def encode_written(value: WrittenFloat) -> msgspec.Raw:
+class WrittenInt(int):
+    """An integer that YAML and flat formats write with its own ``spelling``, such as ``+49``."""
+
+    spelling: str
+
+
+def encode_written(value: WrittenFloat | WrittenInt) -> object:
     """Encode a number with its digits. This is an ``enc_hook`` for msgspec."""
-    return msgspec.Raw(value.text)
+    return msgspec.Raw(value.text) if isinstance(value, WrittenFloat) else int(value)
+
+
+encode_json: Final = msgspec.json.Encoder(enc_hook=encode_written).encode
+"""Encodes a parsed value, with the digits of its numbers."""
 
 
 class ParseError(ValueError):
@@ -83,30 +92,30 @@ def parse_scalar(text: str) -> bool | int | float | str | None:
         return _WORDS[word]
     if _INTEGER.fullmatch(word):
         return int(word)
-    if _FLOAT.fullmatch(word) and math.isfinite(number := float(word)):
+    if not (_FLOAT.fullmatch(word) and math.isfinite(number := float(word))):
+        return text
+    if word.encode() == msgspec.json.encode(number):
         return number
-    return text
-
-
-def parse_exact_scalar(text: str) -> bool | int | float | str | None:
-    """Like ``parse_scalar``, but return a ``WrittenFloat`` if a float would change the digits."""
-    value = parse_scalar(text)
-    if not isinstance(value, float):
-        return value
-    parts = _NUMBER_PARTS.fullmatch(text.strip())
+    parts = _NUMBER_PARTS.fullmatch(word)
     assert parts is not None, "every part is optional"
     sign, whole, fraction, exponent = parts.groups("")
-    literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
-    if literal.encode() == msgspec.json.encode(value):
-        return value
-    written = WrittenFloat(value)
-    written.text = literal
+    written = WrittenFloat(number)
+    written.text = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
+    written.spelling = written.text
     return written
 
 
-def parse_document(
-    text: str, tick: Callable[[], None] = lambda: None, scalar: ScalarParser = parse_scalar
-) -> Any:
+def parse_spelled(text: str) -> bool | int | float | str | None:
+    """Like ``parse_scalar``, for a file's own value, whose sign and zeros are kept too."""
+    value = parse_scalar(text)
+    if type(value) is int and str(value) != text.strip():
+        value = WrittenInt(value)
+    if isinstance(value, WrittenFloat | WrittenInt):
+        value.spelling = text.strip()
+    return value
+
+
+def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
     """Parse JSON or YAML. Text that opens with a bracket and a double quote must be JSON.
 
     Otherwise YAML would accept broken JSON, such as a trailing comma, that applications reject.
@@ -114,7 +123,6 @@ def parse_document(
     Args:
         text: The document.
         tick: Called for each step of the work. It may raise to stop the parser.
-        scalar: Parses each unquoted value.
 
     Raises:
         ParseError: The document is malformed, has duplicate keys, or exceeds a limit.
@@ -122,7 +130,7 @@ def parse_document(
     # The text is a stored value, which keeps every character, since it may also be a string.
     text = text.removeprefix("\ufeff")
     try:
-        return parse_json(text, tick, scalar)
+        return parse_json(text, tick)
     except json.JSONDecodeError as error:
         if _LOOKS_LIKE_JSON.match(text):
             reason = error.msg.removesuffix(" at").removesuffix(" starting")
@@ -130,7 +138,7 @@ def parse_document(
             raise ParseError(
                 f"invalid JSON at {position}: {reason[0].lower()}{reason[1:]}"
             ) from None
-    document = _parse_yaml(text, tick, scalar)
+    document = _parse_yaml(text, tick)
     _check_size(document, tick)
     return document
 
@@ -139,7 +147,7 @@ def _too_deep() -> ParseError:
     return ParseError(f"the value is nested more than {DEPTH_MAX} levels deep")
 
 
-def parse_json(text: str, tick: Callable[[], None], scalar: ScalarParser = parse_scalar) -> Any:
+def parse_json(text: str, tick: Callable[[], None]) -> Any:
     """Parse JSON with the limits of ``parse_document``. Raises ``ValueError`` if it is invalid."""
 
     def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -151,7 +159,7 @@ def parse_json(text: str, tick: Callable[[], None], scalar: ScalarParser = parse
 
     def number(digits: str) -> Any:
         tick()
-        value = scalar(digits)
+        value = parse_scalar(digits)
         if isinstance(value, str):
             raise ParseError("invalid JSON: a number is too large or not finite")
         return value
@@ -195,37 +203,37 @@ def _check_size(document: Any, tick: Callable[[], None]) -> None:
     raise _too_deep()
 
 
-def _parse_yaml(text: str, tick: Callable[[], None], scalar: ScalarParser) -> Any:
+def _parse_yaml(text: str, tick: Callable[[], None]) -> Any:
     try:
         # The bound on aliases admits every document that ``_check_size`` does.
         documents = read_yaml(text, alias_bytes_max=2 * CHARACTERS_MAX, is_secret=True, tick=tick)
         root = only_document(documents)
-        return None if root is None else _value(root, tick, scalar)
+        return None if root is None else _value(root, tick)
     except YamlError as error:
         position = f"line {error.line}, column {error.column}"
         raise ParseError(f"invalid YAML at {position}: {error}") from None
 
 
-def _value(node: Node, tick: Callable[[], None], scalar: ScalarParser) -> Any:
+def _value(node: Node, tick: Callable[[], None]) -> Any:
     tick()
     is_string = node.tag in _STRING_TAGS
     if node.tag and not is_string and node.tag not in _CORE_TAGS:
         raise node.error("unsupported tag; a string that starts with ! needs quotes")
     if isinstance(node, Scalar):
         is_typed = not is_string and (node.is_plain or node.tag)
-        return _plain_scalar(node.text, scalar) if is_typed else node.text
+        return _plain_scalar(node.text) if is_typed else node.text
     if isinstance(node, Sequence):
-        return [_value(item, tick, scalar) for item in node.items]
+        return [_value(item, tick) for item in node.items]
     assert isinstance(node, Mapping), "there are three kinds of node"
     values: dict[str, Any] = {}
     for key, value in node.entries:
         if key.text in values:
             raise key.error("duplicate key")
-        values[key.text] = _value(value, tick, scalar)
+        values[key.text] = _value(value, tick)
     return values
 
 
-def _plain_scalar(text: str, scalar: ScalarParser) -> Any:
+def _plain_scalar(text: str) -> Any:
     if text in ("", "~"):
         return None
-    return int(text, 0) if BASED_INTEGER.fullmatch(text) else scalar(text)
+    return int(text, 0) if BASED_INTEGER.fullmatch(text) else parse_spelled(text)

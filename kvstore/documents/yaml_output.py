@@ -11,6 +11,8 @@ from typing import Any, Final
 
 import msgspec
 
+from kvstore.documents.values import WrittenFloat, WrittenInt
+
 _KEY_BYTES_MAX: Final = 1000
 """A key without ``?`` must end within 1,024 characters (YAML 1.2.2 §7.4.2)."""
 _ESCAPED_LINE_MAX: Final = 80
@@ -94,10 +96,16 @@ def _is_plain(text: str) -> bool:
 
 
 def _literal(value: object) -> str:
+    if isinstance(value, WrittenInt):
+        return value.spelling
     if isinstance(value, float):
+        text = value.text if isinstance(value, WrittenFloat) else repr(value)
         # YAML 1.1 requires a dot, and a sign in the exponent.
-        text = repr(value)
-        return text if "." in text else text.replace("e", ".0e")
+        digits, _, exponent = text.lower().partition("e")
+        if not exponent:
+            return text
+        sign = "" if exponent[0] in "+-" else "+"
+        return f"{digits}{'' if '.' in digits else '.0'}e{sign}{exponent}"
     return msgspec.json.encode(value).decode()
 
 

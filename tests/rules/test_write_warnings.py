@@ -1,4 +1,4 @@
-"""Every way of writing a document warns once about a lost secret, and about lost digits."""
+"""Every way of writing a document warns once about a lost secret."""
 
 import json
 import shlex
@@ -17,7 +17,7 @@ from tests.rules.callers import EDIT_DOCUMENTS
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
-SECRET, DIGITS = "this deletes the secret", "if this is text, such as a version"
+SECRET = "this deletes the secret"
 EMPTIED = "this empties the secret"
 
 
@@ -104,14 +104,14 @@ def test_every_caller_has_a_way():
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_deleted_secret_and_lost_digits_get_one_warning_each(writer, db, way):
+def test_deleted_secret_gets_one_warning(writer, db, way):
     set_policy(db, b"app/pin", secret=True)
 
     warnings = WAYS[way](writer, "1.20")
 
-    (secret,), (digits,) = having(SECRET, warnings), having(DIGITS, warnings)
+    (secret,) = having(SECRET, warnings)
     assert "app/pin;" in secret
-    assert "app/version:" in digits
+    assert not having("app/version:", warnings)
     assert not having("hunter2", warnings)
 
 
@@ -231,24 +231,6 @@ def test_advised_command_works_where_rollouts_are_required(writer, db):
     writer.command(*shlex.split(warning.rpartition(": kvstore ")[2]))
 
     assert db.get("app/pin").text == "hunter2"
-
-
-def test_put_warns_only_about_new_digits_of_a_number(writer):
-    assert len(having(DIGITS, writer.command("put", "app/version", "1.20"))) == 1
-    assert writer.command("put", "app/version", "1.20") == []
-    assert writer.command("put", "app/version", "1.21") == []
-    assert writer.command("put", "plain/version", "1.20") == []
-    (warning,) = writer.command("put", "whole/", "version: 1.20")
-    assert warning.startswith("warning: whole/ (version):")
-
-
-def test_folder_without_types_is_checked_only_under_a_schema(writer, db, tmp_path):
-    (tmp_path / "rules.yaml").write_text("ratio: 0.50\n")
-    (tmp_path / "amount").write_text("12345678901234567.89")
-    assert not having("warning", writer.command("apply", "-y", "--prefix=a/", str(tmp_path)))
-    set_policy(db, b"b/", schema=json.dumps({"properties": {"amount": {"type": "number"}}}))
-    warnings = writer.command("apply", "-y", "--prefix=b/", str(tmp_path))
-    assert "b/amount" in having(DIGITS, warnings)[0]
 
 
 def test_blank_line_in_an_exact_file_empties_a_secret(writer, db, tmp_path):

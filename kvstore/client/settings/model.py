@@ -50,11 +50,12 @@ class Model(Generic[T]):
         """
         # Imported here because it loads the YAML parser.
         from kvstore.documents.layers import Layer, ParsedLayers
+        from kvstore.documents.values import encode_json
 
         if view.violations:
             raise ValueError(describe_violations(view))
         layers = [Layer.of(at, *each) for at, each in zip(prefixes, view.contents(), strict=True)]
-        return msgspec.json.encode(ParsedLayers(layers, self._shape).document())
+        return encode_json(ParsedLayers(layers, self._shape).document())
 
 
 def describe_failure(error: Exception, *, has_secrets: bool) -> str:

@@ -13,6 +13,7 @@ from kvstore.documents.layers import typed_value
 from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.properties import dotted_name
+from kvstore.documents.values import encode_json
 from kvstore.util.text_encoding import decode_text
 
 _KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
@@ -37,7 +38,7 @@ class Leaf(NamedTuple):
         """Return the leaf of a value in the form that ``with_digits`` returns."""
         if isinstance(value, str):
             return cls(path, value.encode(), Hint("string", slashes=slashes_of(path)))
-        text = msgspec.json.format(msgspec.json.encode(value), indent=0)
+        text = msgspec.json.format(encode_json(value), indent=0)
         kind = _KINDS.get(text[:1], "number")
         return cls(path, text, Hint(kind, slashes=slashes_of(path)))
 

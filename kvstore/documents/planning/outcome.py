@@ -9,7 +9,6 @@ from typing import Final
 from kvstore.documents.keys import is_lock_key
 from kvstore.documents.layers import Layer
 from kvstore.documents.lookalikes import lookalike_warnings
-from kvstore.documents.lost_digits import digit_warnings, may_have_float
 from kvstore.documents.output import COMMON_FORMATS
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import KeyPolicies, Listing
@@ -56,13 +55,7 @@ def check_outcome(
         ConfigError: A file repeats a property, so that a readable format would fail.
     """
     before, after = _layer(prefix, listing, ()), _layer(prefix, listing, changes)
-    is_typed = is_file or before.hints or after.hints
-    # Without types or a schema, a folder's files are probably delivered as they are.
-    has_numbers = any(
-        may_have_float(each.value or b"") and (is_typed or policies.match(each.key).schema)
-        for each in changes
-    )
-    if not changes or not (is_typed or has_numbers):
+    if not changes or not (is_file or before.hints or after.hints):
         return []
     steps = iter(range(STEPS_MAX))
 
@@ -75,9 +68,7 @@ def check_outcome(
     written = {name: after.values[name] for name in names if name in after.values}
     converted: defaultdict[str, list[str]] = defaultdict(list)
     try:
-        misread = lookalike_warnings(before, after, shape, tick, quoted) if is_typed else []
-        if has_numbers:
-            misread += digit_warnings(before, after, shape, tick, policies.is_secret)
+        misread = lookalike_warnings(before, after, shape, tick, quoted)
         if not (is_file or before.hints):
             return misread
         document = layer_document(after, shape, tick)

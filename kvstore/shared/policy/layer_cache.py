@@ -113,38 +113,27 @@ class CachedStacks(NamedTuple):
         below: LayerStack,
         parse: Callable[[], TypedLayer],
         *,
-        is_flat: bool,
         is_last: bool,
     ) -> LayerStack:
-        """Return the stack of some layers, which all formats share if they parse it alike."""
+        """Return the stack of some layers, which all formats share."""
         prefix = layers[-1].prefix
         name = self.schemas, *(layer.prefix for layer in layers)
-        stack = self._get(prefix, _STACK, layers, name, is_flat=is_flat)
+        stack = self.cache.get(prefix, _STACK, layers, name)
         if stack is not None:
             return stack
         source = below.outline(self.tick), layers[-1]
-        if cached := self._get(prefix, _TYPED, source, name, is_flat=is_flat):
+        if cached := self.cache.get(prefix, _TYPED, source, name):
             top, size_bytes = cached
         else:
             top = parse()
             size_bytes = _layer_bytes(layers[-1], top, self.tick)
-            variant = is_flat if top.depends_on_format else None
-            self.cache.put(
-                prefix, _TYPED, source, _SizedLayer(top, size_bytes), size_bytes, (name, variant)
-            )
+            self.cache.put(prefix, _TYPED, source, _SizedLayer(top, size_bytes), size_bytes, name)
         stack = LayerStack(below, top)
         # A stack keeps the earlier layers alive, even after the cache has dropped them.
         stack.size_bytes = below.size_bytes + size_bytes
         if not is_last:
-            variant = is_flat if any(each.depends_on_format for each in stack.layers) else None
-            self.cache.put(prefix, _STACK, layers, stack, stack.size_bytes, (name, variant))
+            self.cache.put(prefix, _STACK, layers, stack, stack.size_bytes, name)
         return stack
-
-    def _get(
-        self, prefix: bytes, kind: ResultKind[T], source: object, name: Hashable, *, is_flat: bool
-    ) -> T | None:
-        get = self.cache.get
-        return get(prefix, kind, source, (name, None)) or get(prefix, kind, source, (name, is_flat))
 
 
 def _layer_bytes(layer: Layer, typed: TypedLayer, tick: Callable[[], None]) -> int:

@@ -21,7 +21,6 @@ from kvstore.documents.values import (
     DEPTH_MAX,
     WrittenFloat,
     parse_document,
-    parse_exact_scalar,
     parse_json,
     without_newline,
 )
@@ -67,9 +66,7 @@ def _merged(layers: Sequence[Layer], format_name: str) -> dict[bytes, bytes]:
             kind = hints.get(key, NO_HINT).kind
             value: Any = without_newline(data.decode(errors="surrogateescape"))
             with suppress(ValueError):
-                value = (
-                    typed_value(data.decode(), kind, scalar=parse_exact_scalar) if kind else value
-                )
+                value = typed_value(data.decode(), kind) if kind else value
             settings[-1].append(Setting(_path(key), value, (key,), is_untyped=not kind))
             originals[key] = value, _text(data, kind)
     try:
@@ -93,7 +90,7 @@ def _expanded(layer: Layer) -> Layer:
     """Replace a file that is stored whole, in the key that equals the prefix, with its values."""
     try:
         whole = layer.values.get(b"")
-        document = parse_document(whole.decode(), scalar=parse_exact_scalar) if whole else None
+        document = parse_document(whole.decode()) if whole else None
         if not isinstance(document, dict):
             return layer
         values = {key.encode(): text.encode() for key, text in variable_values(document)}
@@ -116,7 +113,7 @@ def _text(value: bytes, kind: str) -> bytes:
             parse_json(value.decode(), lambda: None)
         except ValueError:
             with suppress(ValueError):
-                parsed = typed_value(value.decode(), kind, scalar=parse_exact_scalar)
+                parsed = typed_value(value.decode(), kind)
                 return _json_text(parsed).encode()
     return b"" if (kind, value) == ("null", b"null") else value
 

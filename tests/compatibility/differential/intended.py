@@ -21,6 +21,10 @@ CORRECTED_STEPS: Final[dict[str, str]] = {}
 """The steps of ``test_lifecycles.py`` that the release got wrong, and their correct results."""
 
 INTENDED: Final[list[Intended]] = [
+    Intended(
+        r"^GET /v1/config\?(prefix=layers/yaml/|.*&prefix=layers/yaml/).*&format=(json|yaml)$",
+        "The number 1.10 keeps its digits.",
+    ),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
     Intended(
         r"^kvstore export \S+ -( |$)",

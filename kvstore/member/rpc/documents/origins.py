@@ -11,13 +11,12 @@ from kvstore.documents.merging import Setting
 from kvstore.documents.output import DOCUMENT_BYTES_MAX
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.schema_shape import type_name
-from kvstore.documents.values import encode_written
+from kvstore.documents.values import encode_json, encode_written
 
 EXPLANATION_BYTES_MAX: Final = 2 * DOCUMENT_BYTES_MAX
 _ORIGIN_BYTES: Final = 200
 """An estimate of the size of an origin without its strings."""
 
-_in_order: Final = msgspec.json.Encoder(enc_hook=encode_written).encode
 _canonical: Final = msgspec.json.Encoder(enc_hook=encode_written, order="sorted").encode
 
 
@@ -87,7 +86,7 @@ def _difference(first: Setting | None, against: Setting | None) -> str:
     return "" if is_equal else "value"
 
 
-def _encoded(value: object, encode: Callable[[object], bytes] = _in_order) -> bytes:
+def _encoded(value: object, encode: Callable[[object], bytes] = encode_json) -> bytes:
     try:
         return encode(value)
     except UnicodeEncodeError:

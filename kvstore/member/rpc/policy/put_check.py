@@ -166,7 +166,6 @@ class PutCheck:
         is_typed: bool,
     ) -> list[str]:
         # Imported lazily for startup time.
-        from kvstore.documents.lost_digits import digit_warnings
         from kvstore.documents.output import COMMON_FORMATS, FORMATS
         from kvstore.documents.readability import breakages
         from kvstore.shared.policy.document import document_shape
@@ -192,11 +191,8 @@ class PutCheck:
             formats = [name for name in FORMATS if name in COMMON_FORMATS or name in read_formats]
             broken = breakages(layer(before), document, shape, limit.tick, formats)
         if not broken:
-            old = layer(before)
-            warnings = [] if is_typed else lookalike_warnings(old, document, shape, limit.tick)
-            if key:
-                is_secret = any(each.secret for each in policies)
-                warnings += digit_warnings(old, document, shape, limit.tick, lambda _: is_secret)
-            return warnings
+            return (
+                [] if is_typed else lookalike_warnings(layer(before), document, shape, limit.tick)
+            )
         problem = broken[0].describe(key_text(prefix) or "the document")
         return [f"{key_text(key)}: with this key, {problem}" if key else problem]
