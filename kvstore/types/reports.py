@@ -218,6 +218,7 @@ class ConfigReportRequest(Record):
         file_access: Its program's access to its files.
         worker_access: The same for each user of the workers of a main process that stays root.
             Members store ``WORKER_USERS_MAX``.
+        stopping: Whether an instance that takes turns has begun to exit, and so counts as down.
     """
 
     reporter: Reporter | None = None
@@ -237,6 +238,7 @@ class ConfigReportRequest(Record):
     kept_files: list[str] = []
     file_access: FileAccess | None = None
     worker_access: list[FileAccess] = []
+    stopping: bool = False
 
     def __repr__(self) -> str:
         return masked(self, "error", "unready")

@@ -55,6 +55,7 @@ class Turns:
         self._turn = ""
         self._must_release = False
         """Whether the cluster may still know the previous turn, which the next must not inherit."""
+        self._is_stopping = False
         self._round = 0
         self._sent_at = math.inf
         self._fallback_round = random.Random().randint(1, OUTAGE_ROUNDS)
@@ -90,6 +91,12 @@ class Turns:
         with self._lock:
             self._set(t.TURN_DOWN)
 
+    def leave(self) -> None:
+        """Count as down from now on, because the instance is about to drain and exit."""
+        self._is_stopping = True
+        if self._wake is not None:
+            self._wake()
+
     def release(self) -> None:
         """End the turn or the wait for it, if there is one."""
         with self._lock:
@@ -112,6 +119,7 @@ class Turns:
         self._sent_at = self._clock()
         report.reload, report.program = t.RELOAD_RESTART, self._program
         report.hold_seconds, report.max_down = self._hold_seconds, self._max_down
+        report.stopping = self._is_stopping
         with self._lock:
             report.turn = "" if self._must_release or report.remove else self._turn
 

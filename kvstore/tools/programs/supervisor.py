@@ -371,6 +371,8 @@ class Supervisor:
         is_probed = self._probes is not None and self._is_in_service
         drained_at = self._clock() + self._options.min_drain
         self._leave_service()
+        if self._child.is_ending:
+            self._feed.turns.leave()
         if self._registrar is not None:
             self._registrar.drain()
         if is_probed:

@@ -56,6 +56,7 @@ class Instance:
         self.value = ""
         self.is_registered = self.is_stopped = self.is_ending = self.has_had_change = False
         self.is_retired = False
+        self.start_seconds = START_SECONDS
         self._is_broken = is_broken
         self._since = 0.0
         self._wakeup: asyncio.Future[None] | None = None
@@ -75,7 +76,7 @@ class Instance:
 
     def probe(self) -> str:
         """Return the result of ``--ready``."""
-        is_up = self.is_running and self.world.loop.now >= self._since + START_SECONDS
+        is_up = self.is_running and self.world.loop.now >= self._since + self.start_seconds
         if not is_up or self._is_broken or self.suffers("never-ready"):
             return "connection refused"
         return "status 503" if self.suffers("unready", ONSET_SECONDS) else ""

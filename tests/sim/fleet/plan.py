@@ -135,10 +135,22 @@ def render_plan(rng: random.Random) -> Plan:
     )
 
 
+def restart_plan(rng: random.Random) -> Plan:
+    """Choose a harmless change, during which a canary is restarted, and starts slowly."""
+    return Plan(
+        (Service("shop", rng.choice((2, 2, 3, 4))),),
+        driver=rng.choice(("command", "leader")),
+        steps=("1", "100%"),
+        bake_seconds=10,
+        disturbances=((rng.uniform(2, 6), "restarted-canary"),),
+    )
+
+
 PLANS = {
     "any": any_plan,
     "good": good_plan,
     "bad": bad_plan,
     "retry": retry_plan,
     "render": render_plan,
+    "restart": restart_plan,
 }

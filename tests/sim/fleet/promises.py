@@ -49,7 +49,9 @@ class Promises:
         """Promise 3: restarts leave enough of a service up."""
         service = instance.service
         own = [each for each in self._world.instances.values() if each.service is service]
-        down = sum(each.is_stopped for each in own)
+        # Only this plan's service manager is known to bring back what it has stopped, and in time.
+        counts_absent = self._plan.has("restarted-canary")
+        down = sum(e.is_stopped or (counts_absent and not e.is_registered) for e in own)
         is_within = down <= t.down_max(service.max_down, len(own))
         self._require(is_within, "max down", f"{down} of {len(own)} in {service.name} are down")
 

@@ -63,6 +63,13 @@ def test_promises_hold_when_registrations_disappear(seeds: range) -> None:
     assert {seed: broken for seed in seeds if (broken := run(seed, "render").violations)} == {}
 
 
+@pytest.mark.parametrize(
+    "seeds", [(1,), *only_long([range(2, 9)]), *only_search([range(9, 30)])], ids=str
+)
+def test_promises_hold_when_a_canary_is_restarted(seeds: Iterable[int]) -> None:
+    assert {seed: broken for seed in seeds if (broken := run(seed, "restart").violations)} == {}
+
+
 def test_reason_gives_the_figures() -> None:
     _, ended, violations = run(1, "bad")
     assert ended is not None
@@ -138,3 +145,15 @@ def every_departure_is_a_crash(*_: Any) -> str:
 def test_planted_bug_about_registrations_is_found(bug: Mutant) -> None:
     with bug.planted():
         assert any(bug.checker in run(seed, "render").violations for seed in range(1, 30))
+
+
+@mutant("max down", TurnKeeper.stop)
+async def stopped_instance_is_forgotten(*_: Any) -> list[Any]:
+    """A member counts only the instances that report."""
+    return []
+
+
+@pytest.mark.search
+def test_planted_bug_about_stopped_instances_is_found() -> None:
+    with stopped_instance_is_forgotten.planted():
+        assert any("max down" in run(seed, "restart").violations for seed in range(1, 10))

@@ -304,6 +304,8 @@ class World:
             await through_outage(api, lambda: api.update(abort), _ignore)
         elif name == "stopped-canary":
             await self._stop_canary()
+        elif name == "restarted-canary":
+            await self._restart_canary()
         elif name == "expired-registrations":
             await self._expire_registrations()
         elif name == "deployment":
@@ -330,6 +332,17 @@ class World:
         await self._write_registration(canary, draining(REGISTRATION), 60)
         canary.is_retired = True
         canary.deregister()
+
+    async def _restart_canary(self) -> None:
+        """Stop a canary, and start it again after a pause, as a service manager does."""
+        await self._until(
+            lambda: any(e.has_had_change and e.is_registered for e in self.everyone), 60
+        )
+        canary = next(each for each in self.everyone if each.has_had_change)
+        canary.terminate()
+        await asyncio.wait([canary.task])
+        await asyncio.sleep(self.rng.uniform(0, 8))
+        self.start_instance(canary.service, canary.name).start_seconds = self.rng.uniform(1, 3.5)
 
     async def _expire_registrations(self) -> None:
         """Let all registrations expire in an outage, and return well after the reports."""

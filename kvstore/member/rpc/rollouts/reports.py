@@ -236,11 +236,12 @@ class Reports:
         def build(lease_now: int) -> t.TxnRequest:
             is_same = lease_now == lease != 0 and report == previous
             own = [] if is_same else [put(key, encode(report), lease_now)]
-            turns = self._turns.operations(report, request, lease_now)
+            turns = self._turns.operations(report, request, lease_now, previous)
             return t.TxnRequest(conditions, [*own, *turns, *more])
 
         if record is not None and previous is not None:
-            is_alone = not (conditions or more or self._turns.operations(report, request, lease))
+            has_turns = self._turns.operations(report, request, lease, previous)
+            is_alone = not (conditions or more or has_turns)
             if is_alone and (report == previous or await self._replace(record, previous, report)):
                 return True
         return await self._write(report.user, build, lease, request.ttl)
@@ -281,9 +282,12 @@ class Reports:
             if previous.error and not previous.rollout:
                 report.revision = previous.applied_revision
 
-        def build(lease_now: int) -> t.TxnRequest:
+        # A removal does not name the service, in whose pool the instance has keys too.
+        leaving = replace(report, registration=previous.registration) if previous else report
+
+        def build(stopped: list[t.RequestOp], lease_now: int) -> t.TxnRequest:
             operations = [put(EXITS + report.processes[0].encode(), encode(report), lease_now)]
-            operations += self._turns.operations(report, request, lease_now)
+            operations += [*self._turns.operations(leaving, request, lease_now, previous), *stopped]
             if record is None:
                 return t.TxnRequest([], operations)
             # A new process with this name may have replaced the report in the meantime.
@@ -294,7 +298,8 @@ class Reports:
         try:
             if lease:
                 await self._access.renew(lease, request.ttl)
-            await self._write(report.user, build, lease, request.ttl)
+            stopped = await self._turns.stop(previous, request)
+            await self._write(report.user, partial(build, stopped), lease, request.ttl)
         except KvError as error:
             if error.code is not Code.RESOURCE_EXHAUSTED or not lease:
                 raise

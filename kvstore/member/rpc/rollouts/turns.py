@@ -11,7 +11,12 @@ counting them takes logarithmic time::
     __kvstore/turns/<pool>/all/<id>       an instance that restarts, under its report's lease
     __kvstore/turns/<pool>/failing/<id>   one that waits and goes first, likewise
     __kvstore/turns/<pool>/down/<id>      one that has a turn, likewise
+    __kvstore/turns/<pool>/stopped/<id>   one that is exiting, and then for ``STOPPED_SECONDS``
     __kvstore/turns/timers/<id>           the time limit of a turn, under a lease never renewed
+
+A stopped instance counts as down, because its service manager may be about to start it again. A new
+instance has a turn while it starts, and then takes the place of a stopped one. The pool for the
+prefixes has no stopped instances, or a periodic job would hold back the programs beside it.
 
 A turn can outlast the report of an instance that is killed; see ``killed_turns.py``.
 """
@@ -29,6 +34,8 @@ from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.service_health import DRAINING, registered_status
 
+STOPPED_SECONDS: Final = 30
+"""Long enough for systemd or Kubernetes to start an instance again."""
 SWEEP_SECONDS: Final = 10.0
 SWEEP_KEYS_MAX: Final = 1024
 
@@ -69,14 +76,19 @@ class TurnKeeper:
         await write([], [])
 
     def operations(
-        self, report: t.InstanceReport, request: t.ConfigReportRequest, lease: int
+        self,
+        report: t.InstanceReport,
+        request: t.ConfigReportRequest,
+        lease: int,
+        previous: t.InstanceReport | None,
     ) -> list[t.RequestOp]:
         """Return the operations that make an instance's keys match its report."""
         if report.reload != t.RELOAD_RESTART:
             return []
         store, name = self._access.store, report.id.encode()
+        is_stopping = request.stopping and not request.remove and _has_served(report)
         is_wanted = {
-            b"all/": not request.remove,
+            b"all/": not (request.remove or is_stopping),
             b"failing/": report.turn == t.TURN_WAITING and request.turn == t.TURN_FAILING,
             b"down/": report.turn == t.TURN_DOWN,
         }
@@ -93,8 +105,31 @@ class TurnKeeper:
                     operations.append(put(key, lease=lease))
                 elif not wanted and record is not None:
                     operations.append(delete(key))
+        if is_stopping and report.turn != t.TURN_DOWN:
+            operations += _stopped(report, pools, lease)
+        elif _has_served(report) and not (request.remove or _has_served(previous)):
+            operations += self._replace_stopped(pools)
         if not report.turn and store.get(TIMERS + name) is not None:
             operations.append(delete(TIMERS + name))
+        return operations
+
+    async def stop(
+        self, previous: t.InstanceReport | None, request: t.ConfigReportRequest
+    ) -> list[t.RequestOp]:
+        """Return the operations that keep an exited instance down, given its last report."""
+        # Otherwise an instance in a crash loop would hold back the others forever.
+        if previous is None or previous.reload != t.RELOAD_RESTART or not _has_served(previous):
+            return []
+        lease = await self._access.grant(STOPPED_SECONDS)
+        return _stopped(previous, pools_of(previous, request), lease)
+
+    def _replace_stopped(self, pools: list[bytes]) -> list[t.RequestOp]:
+        """Return the operations that remove one stopped instance from each pool."""
+        operations = []
+        for stopped in (pool + b"stopped/" for pool in pools):
+            first = t.RangeRequest(stopped, prefix_end(stopped), limit=1)
+            if self._count(stopped) and (response := self._access.store.range_now(first)):
+                operations += [delete(each.key) for each in response.kvs]
         return operations
 
     def is_drained(self, report: t.InstanceReport) -> bool:
@@ -152,9 +187,12 @@ class TurnKeeper:
         self, pools: list[bytes], request: t.ConfigReportRequest, killed: dict[bytes, int]
     ) -> bool:
         for pool in pools:
+            size, down = self._count(pool + b"all/"), self._count(pool + b"down/")
             missing = killed.get(pool, 0)
-            limit = t.down_max(request.max_down, self._count(pool + b"all/") + missing)
-            if self._count(pool + b"down/") + missing >= limit:
+            # A rollback waits for stopped instances only if no other one would be left to serve.
+            if request.turn != t.TURN_FAILING and not (request.rollout and size - down > 1):
+                missing += self._count(pool + b"stopped/")
+            if down + missing >= t.down_max(request.max_down, size + missing):
                 return False
             if request.turn != t.TURN_FAILING and self._count(pool + b"failing/"):
                 return False
@@ -197,6 +235,17 @@ class TurnKeeper:
                 await access.propose(Kind.TXN, t.TxnRequest([unchanged(timer, 0)], [delete(key)]))
         for start in range(0, len(copies), SWEEP_KEYS_MAX):
             await access.propose(Kind.TXN, t.TxnRequest([], copies[start : start + SWEEP_KEYS_MAX]))
+
+
+def _has_served(report: t.InstanceReport | None) -> bool:
+    """Return whether an instance's first start has ended, if only with its cached values."""
+    if report is None:
+        return False
+    return bool(report.applied_revision or (report.revision and not report.turn))
+
+
+def _stopped(report: t.InstanceReport, pools: list[bytes], lease: int) -> list[t.RequestOp]:
+    return [put(pool + b"stopped/" + report.id.encode(), lease=lease) for pool in pools[1:]]
 
 
 def _no_turn_since(revision: int, pool: bytes) -> t.Compare:

@@ -122,6 +122,9 @@ class Scene:
         self.has_turn = True
         self.log.append("take")
 
+    def leave(self):
+        self.has_left = True
+
     def release(self):
         self.log += ["release"] * self.has_turn
         self.has_turn = False
@@ -353,3 +356,11 @@ def test_systemd_is_notified_of_readiness_without_a_service(
     monkeypatch.setattr("kvstore.shared.runtime.sd_notify.notify", sent.append)
     scene.run(value, has_readiness=True)
     assert sent == notifications
+
+
+def test_instance_counts_as_stopped_before_it_drains_to_exit(scene):
+    seen = []
+    scene.has_left = False
+    scene.drain = lambda *_: seen.append(scene.has_left)
+    scene.run("a", "b", is_service=True)
+    assert seen[:3] == [False, False, True], "its first start, its restart and its exit"

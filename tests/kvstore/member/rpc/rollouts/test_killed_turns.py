@@ -7,6 +7,7 @@ from typing import Any
 
 from kvstore import types as t
 from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS
+from kvstore.member.rpc.rollouts.turns import STOPPED_SECONDS
 from kvstore.store.mvcc.keyrange import prefix_end
 from tests.kvstore.member.rpc.rollouts.restarts import gets_turn, send
 from tests.kvstore.member.rpc.rollouts.support import (
@@ -134,6 +135,7 @@ async def test_planned_stop_leaves_nothing(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     assert await gets_turn(host, "a")
     await send(host, "a", remove=True)
+    await asyncio.sleep(STOPPED_SECONDS + 2)
     assert (await host.range(TURNS, prefix_end(TURNS))).kvs == []
 
 

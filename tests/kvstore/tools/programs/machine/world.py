@@ -468,6 +468,9 @@ class Turns:
         self.is_granted |= self._world.now % 3 == 0
         return self.is_granted
 
+    def leave(self) -> None:
+        pass
+
     def take(self) -> None:
         self.is_held = True
 
