@@ -32,8 +32,8 @@ ALL = RangeRequest(b"k", b"l")
 READS = {"range": ALL, "txn": TxnRequest(success=[RequestOp(request_range=ALL)])}
 
 
-async def fill(host: Host, lease: int = 0) -> None:
-    for start in range(0, KEYS, KEYS_A_TXN):
+async def fill(host: Host, lease: int = 0, keys: int = KEYS) -> None:
+    for start in range(0, keys, KEYS_A_TXN):
         puts = [
             RequestOp(request_put=PutRequest(b"k%07d" % number, b"v", lease))
             for number in range(start, start + KEYS_A_TXN)
@@ -113,15 +113,16 @@ async def test_huge_range_is_read_in_slices_at_one_revision(cluster: Cluster) ->
 @pytest.mark.parametrize("how", READS)
 def test_list_then_watch_misses_no_write_between_slices(how: str) -> None:
     """A list returns the revision that it was read at, so a watch can start after it."""
+    keys = 3 * KEYS  # enough slices for several writes, whatever the timing
 
     async def work(cluster: Cluster) -> None:
         leader = await cluster.wait_leader()
-        await fill(leader)
+        await fill(leader, keys=keys)
         cluster.loop.clock_cost_seconds = SLOW_CLOCK_SECONDS
         reading = leader.begin(how, READS[how])
         written: list[int] = []
         while not reading.done():
-            key = b"k%07d" % (KEYS + len(written))
+            key = b"k%07d" % (keys + len(written))
             header = (await leader.put(key, b"later")).header
             assert header is not None
             written.append(header.revision)
@@ -133,7 +134,7 @@ def test_list_then_watch_misses_no_write_between_slices(how: str) -> None:
         await cluster.wait(lambda: watching.revisions[-1:] == written[-1:])
         watched = [event.kv.key for event in watching.events if event.kv is not None]
         assert [kv.key for kv in listed.kvs] + watched == [
-            b"k%07d" % number for number in range(KEYS + len(written))
+            b"k%07d" % number for number in range(keys + len(written))
         ]
         assert read_at < written[-2], "nothing was written between the slices"
 
