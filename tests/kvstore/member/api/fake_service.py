@@ -14,6 +14,7 @@ from kvstore.types import (
     AlarmResponse,
     AlarmType,
     CampaignResponse,
+    ChangeResponse,
     CompactionResponse,
     CompareResult,
     CompareTarget,
@@ -131,7 +132,12 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.now = lambda: 0.0
         self.issuers = SimpleNamespace(sessions=SimpleNamespace(use=bool, end=bool))
         self.authorizer = None
-        self.types = SimpleNamespace(may_have_type=bool, check=lambda _, __, reply: reply([]))
+        self.types = SimpleNamespace(
+            is_checked=lambda _: False,
+            has_type=lambda _: False,
+            may_have_type=bool,
+            check=lambda _, __, reply: reply([]),
+        )
 
     @property
     def intake(self):
@@ -180,6 +186,15 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
             return self._headed(response)
 
         self._reply("txn", request, caller, reply, work)
+
+    def change(self, request, caller, reply):
+        def done(outcome):
+            reply(outcome if isinstance(outcome, KvError) else ChangeResponse(result=outcome))
+
+        if request.batch is None:
+            self._simple("change", request, caller, reply, ChangeResponse())
+        else:
+            self.txn(request.batch, caller, done)
 
     def compact(self, request, caller, reply):
         self._simple("compact", request, caller, reply, CompactionResponse())

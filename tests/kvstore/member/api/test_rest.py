@@ -452,7 +452,7 @@ def test_a_put_may_attach_a_lease():
     ("method", "query", "text"),
     [
         ("GET", "prefx", "unknown parameter 'prefx'; supported: prefix, from"),
-        ("DELETE", "lease=1", "unknown parameter 'lease'; supported: prefix"),
+        ("DELETE", "lease=1", "unknown parameter 'lease'; supported: all, force, prefix"),
         ("GET", "limit=5", "requires 'prefix'"),
         ("GET", "prefix&limit=-1", "'limit' must be a decimal number"),
         ("GET", "prefix&limit=0x5", "'limit' must be a decimal number"),
