@@ -21,11 +21,13 @@ from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
     DEPTH_MAX,
     ParseError,
+    Unquoted,
     WrittenFloat,
     WrittenInt,
     parse_document,
     parse_scalar,
     parse_spelled,
+    unquoted_kind,
     without_newline,
 )
 
@@ -165,9 +167,9 @@ class LayerStack:
 
     def parse(self, layer: Layer, shape: Shape, tick: Callable[[], None]) -> TypedLayer:
         """Parse a further layer."""
-        layer = self.hints(tick).applied(layer, tick)
+        inherited = self.hints(tick).applied(layer, tick).hints
         earlier = [each.document for each in reversed(self.layers)]
-        return _parse_layer(layer, earlier, shape, tick)
+        return _parse_layer(layer, inherited, earlier, shape, tick)
 
     def outline(self, tick: Callable[[], None]) -> bytes:
         """Return a hash of the names, types and hints. ``parse`` depends on no other value."""
@@ -403,6 +405,11 @@ def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -
     raise ValueError(f"the value is not of type {kind}")
 
 
+def is_unquoted(kind: str, value: bytes) -> bool:
+    """Check whether a key's hint marks its value as a YAML file's unquoted ``no`` or ``010``."""
+    return kind in ("boolean", "number") and unquoted_kind(value.decode(errors="replace")) == kind
+
+
 def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: None) -> str:
     """Return a warning if a value does not have its key's type. It never quotes the value."""
     try:
@@ -417,13 +424,18 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
 
 
 def _parse_layer(
-    layer: Layer, earlier: Sequence[Any], shape: Shape, tick: Callable[[], None]
+    layer: Layer,
+    hints: Mapping[bytes, Hint],
+    earlier: Sequence[Any],
+    shape: Shape,
+    tick: Callable[[], None],
 ) -> TypedLayer:
-    tree = Tree()
+    """Parse a layer, whose ``hints`` include the inherited ones."""
+    tree, hints = Tree(), dict(hints)
     sources: dict[Path, list[tuple[_Entry, Any]]] = {}
     folder: list[str] = []
     above = [shape]
-    for entry in _ordered_entries(layer, shape, tick):
+    for entry in _ordered_entries(layer._replace(hints=hints), shape, tick):
         tick()
         path, key, data, hint = entry
         try:
@@ -435,12 +447,20 @@ def _parse_layer(
             kind = hint.kind or _kind_at(path, tree.holder[""], *earlier)
             own = above[-1].child(path[-1]) if path else shape
             value = read_value(data, kind, own, tick)
+            if isinstance(value, Unquoted):
+                name = key[len(layer.prefix) :]
+                if not layer.hints.get(name, NO_HINT).kind:
+                    # Only the key's own file can have left it unquoted.
+                    value = str(value)
+                elif kind == "number":
+                    # An override of the postal code 01234 is no number either.
+                    hints[name] = hint._replace(kind="string")
         except ValueError as error:
             raise ValueError(f"{_quoted(key)}: {error}") from None
         if not tree.add(path, value, above):
             raise NestingError(key)
         sources.setdefault(tuple(path), []).append((entry, value))
-    return TypedLayer(tree.holder[""], sources, layer.hints)
+    return TypedLayer(tree.holder[""], sources, hints)
 
 
 def _quoted(key: bytes) -> str:
@@ -517,6 +537,10 @@ def read_value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -
     """Read a value as the type of its schema, or else of its hint. Raises ``ValueError``."""
     # The value may have been replaced by one of another type.
     with suppress(ValueError):
+        if is_unquoted(kind, data):
+            if not shape.names_type:
+                return Unquoted(data.decode())
+            kind = "string"
         if kind and not shape.names_type:
             return typed_value(data.decode(), kind, tick)
         # Where a schema allows both, "007" stays a string.

@@ -42,6 +42,17 @@ _FLOAT: Final = re.compile(
 )
 _NUMBER_PARTS: Final = re.compile(r"(?:\+|(-))?0*([0-9]*)(\.[0-9]*)?(.*)")
 BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
+_TYPED_IN_YAML_1_1: Final = re.compile(
+    r"""(?P<boolean>yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF)
+    | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{4}-[0-9]{1,2}-[0-9]{1,2}[Tt\ ]+[0-9]+:[0-9]+:[0-9]+
+      (?:\.[0-9]*)?(?:\ *(?:Z|[-+][0-9]{1,2}(?::?[0-9]{2})?))?
+    | [-+]?(?:
+        0[0-9]+(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)? | 0b[01_]+ | 0x[0-9a-fA-F_]+
+        | (?=.*_)[0-9][0-9_]*(?:\.[0-9_]*(?:[eE][-+][0-9]+)?)?
+        | [0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?
+    )""",
+    re.VERBOSE,
+)
 _LOOKS_LIKE_JSON: Final = re.compile(r'(?:\s*+[\[{]){1,64}\s*+"')
 _STRING_TAGS: Final = ("!", TAG + "str")
 _CORE_TAGS: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null", "map", "seq"))
@@ -66,9 +77,27 @@ class WrittenInt(int):
     spelling: str
 
 
-def encode_written(value: WrittenFloat | WrittenInt) -> object:
-    """Encode a number with its digits. This is an ``enc_hook`` for msgspec."""
-    return msgspec.Raw(value.text) if isinstance(value, WrittenFloat) else int(value)
+class Unquoted(str):
+    """A string such as ``no``, which YAML output leaves unquoted because its file did."""
+
+    __slots__ = ()
+
+
+def unquoted_kind(text: str) -> str:
+    """Return the hint for a plain scalar on which YAML versions disagree, or an empty string.
+
+    It is ``boolean`` for ``no``, and ``number`` for ``010`` or a date. The text does not fit that
+    type, so JSON has a string.
+    """
+    match = _TYPED_IN_YAML_1_1.fullmatch(text)
+    return "" if match is None else "boolean" if match["boolean"] else "number"
+
+
+def encode_written(value: WrittenFloat | WrittenInt | Unquoted) -> object:
+    """Encode a value that remembers its spelling. This is an ``enc_hook`` for msgspec."""
+    if isinstance(value, WrittenFloat):
+        return msgspec.Raw(value.text)
+    return int(value) if isinstance(value, WrittenInt) else str(value)
 
 
 encode_json: Final = msgspec.json.Encoder(enc_hook=encode_written).encode
@@ -236,4 +265,7 @@ def _value(node: Node, tick: Callable[[], None]) -> Any:
 def _plain_scalar(text: str) -> Any:
     if text in ("", "~"):
         return None
-    return int(text, 0) if BASED_INTEGER.fullmatch(text) else parse_spelled(text)
+    if BASED_INTEGER.fullmatch(text):
+        return int(text, 0)
+    value = parse_spelled(text)
+    return Unquoted(text) if isinstance(value, str) and unquoted_kind(text) else value

@@ -1,6 +1,7 @@
 """The YAML writer. Its output looks handwritten, and reads the same in YAML 1.1 and 1.2.
 
-Strings are quoted only where a parser needs it. Stored keys and values are given as bytes, and
+Strings are quoted only where a parser needs it, and never if they are ``Unquoted``.
+Stored keys and values are given as bytes, and
 quoted unless they are ASCII words, so that an export shows invisible characters.
 """
 
@@ -11,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.documents.values import WrittenFloat, WrittenInt
+from kvstore.documents.values import Unquoted, WrittenFloat, WrittenInt
 
 _KEY_BYTES_MAX: Final = 1000
 """A key without ``?`` must end within 1,024 characters (YAML 1.2.2 §7.4.2)."""
@@ -110,7 +111,7 @@ def _literal(value: object) -> str:
 
 
 def _string(text: str, indent: str) -> str:
-    if _is_plain(text):
+    if isinstance(text, Unquoted) or _is_plain(text):
         return text
     if "\n" not in text:
         return _quoted(text)

@@ -12,8 +12,11 @@ from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.document import plan_write
 from kvstore.client import Item
+from kvstore.documents.building import DocumentShape, assemble
 from kvstore.documents.editing.body import parse_body
 from kvstore.documents.editing.stored import document_keys, stored_text, stored_tree
+from kvstore.documents.layers import Layer
+from kvstore.documents.output import encode_document
 from kvstore.documents.planning.listing import Listing
 from kvstore.types import ChangeRequest, DocumentSource
 
@@ -51,6 +54,14 @@ class Prefix:
     def text(self, name: str = "json") -> str:
         tree = stored_tree(PREFIX, document_keys(PREFIX, self.listing()))
         return stored_text(PREFIX, tree, Policies(), name).decode()
+
+    def read(self, name: str, *earlier: Layer) -> str:
+        """Return the merged document."""
+        values = {key.removeprefix(PREFIX): value for key, value in self.values.items()}
+        hints = {key.removeprefix(PREFIX): hint for key, hint in self.hints.items() if hint}
+        layers = [*earlier, Layer.of(PREFIX, values, hints)]
+        document = assemble(layers, DocumentShape.of(), name, lambda: None)
+        return encode_document(document, name).decode()
 
     def equals(self, document: Any) -> bool:
         return json.dumps(json.loads(self.text())) == json.dumps(document)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from kvstore.documents.editing.stored import Tree, leaves_of, tree_of
 from kvstore.documents.editing.whole_values import holds_object, patched_value, unpatchable
 from kvstore.documents.hints import Hint, slashes_of
-from kvstore.documents.layers import type_warning
+from kvstore.documents.layers import is_unquoted, type_warning
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import DEPTH_MAX, NamePath
 from kvstore.documents.planning.respelling import respelled
@@ -165,7 +165,9 @@ def edited_properties(stored: Tree, saved: Sequence[Leaf]) -> list[Leaf]:
         elif leaf.value == original.value:
             result.append(original._replace(line=leaf.line))
         else:
-            kind = "" if type_warning(original.hint.kind, leaf.value) else original.hint.kind
+            kind = original.hint.kind
+            if type_warning(kind, leaf.value) and not is_unquoted(kind, leaf.value):
+                kind = ""
             result.append(_replacing(original, leaf, kind or leaf.hint.kind))
     return list(leaves_of(tree_of(result)))
 

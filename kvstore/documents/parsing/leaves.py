@@ -9,11 +9,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kvstore.documents.hints import Hint, slashes_of
-from kvstore.documents.layers import typed_value
+from kvstore.documents.layers import is_unquoted, typed_value
 from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.properties import dotted_name
-from kvstore.documents.values import encode_json
+from kvstore.documents.values import Unquoted, encode_json, unquoted_kind
 from kvstore.util.text_encoding import decode_text
 
 _KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
@@ -37,7 +37,8 @@ class Leaf(NamedTuple):
     def of_value(cls, path: NamePath, value: Any) -> Leaf:
         """Return the leaf of a value in the form that ``with_digits`` returns."""
         if isinstance(value, str):
-            return cls(path, value.encode(), Hint("string", slashes=slashes_of(path)))
+            kind = unquoted_kind(value) if isinstance(value, Unquoted) else "string"
+            return cls(path, value.encode(), Hint(kind, slashes=slashes_of(path)))
         text = msgspec.json.format(encode_json(value), indent=0)
         kind = _KINDS.get(text[:1], "number")
         return cls(path, text, Hint(kind, slashes=slashes_of(path)))
@@ -63,7 +64,7 @@ def typed(text: str, kind: str) -> Any:
     try:
         value = typed_value(text, kind or "string")
     except ValueError:
-        return text
+        return Unquoted(text) if is_unquoted(kind, text.encode()) else text
     if kind == "json":
         with suppress(FormatError):
             return with_digits(parse_file(text.encode(), "json", lambda _: None))

@@ -14,6 +14,11 @@ KEY_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum total size of a file's keys, each of which repeats the names of its parents."""
 
 NOT_FINITE: Final = "infinity and NaN read back as strings: quote them, or use a finite number"
+AMBIGUOUS: Final = (
+    "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which in a list read "
+    "back as strings: quote them, or write true, false or a plain number"
+)
+"""The caveat of such a value. It applies only in a list that is stored as JSON."""
 
 _JSON_LITERAL: Final = re.compile(r"true|false|null|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from kvstore.documents.layers import EXTENSIONS, typed_value
-from kvstore.documents.parsing.nested import Entry, Node, Scalar, Table
-from kvstore.documents.values import parse_scalar, without_newline
+from kvstore.documents.parsing.nested import AMBIGUOUS, Entry, Node, Scalar, Table
+from kvstore.documents.values import parse_scalar, unquoted_kind, without_newline
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -45,6 +45,9 @@ def file_types(
             if isinstance(node, Table) and node.entries:
                 pending.append((key + b"/", node))
                 continue
+            if isinstance(node, Scalar) and node.caveat == AMBIGUOUS:
+                kinds[key] = unquoted_kind(node.text.decode())
+                continue
             for caveat in caveats_of(node):
                 problems[caveat][key] = None
             try:
@@ -69,7 +72,7 @@ def _kind(key: bytes, node: Node, *, is_flat: bool) -> str:
         return {"true": "boolean", "false": "boolean", "null": "null"}.get(node.literal, "number")
     text = node.text.decode()
     is_altered = text != without_newline(text) or key.decode().lower().endswith(EXTENSIONS)
-    looks_typed = parse_scalar(text) != text or _LIKE_DOCUMENT.search(text)
+    looks_typed = parse_scalar(text) != text or unquoted_kind(text) or _LIKE_DOCUMENT.search(text)
     return "string" if is_altered or (looks_typed and not is_flat) else ""
 
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from kvstore.documents.parsing.key_file import scalar_bytes
 from kvstore.documents.parsing.nested import (
+    AMBIGUOUS,
     NOT_FINITE,
     Entry,
     FormatError,
@@ -16,7 +17,7 @@ from kvstore.documents.parsing.nested import (
     unquoted,
 )
 from kvstore.documents.parsing.profiles import FileDocument
-from kvstore.documents.values import BASED_INTEGER
+from kvstore.documents.values import BASED_INTEGER, unquoted_kind
 from kvstore.util import yaml_reader
 from kvstore.util.yaml_reader import TAG, YamlError
 
@@ -28,20 +29,6 @@ _DECIMAL: Final = re.compile(
     r"(?:\+|(-))?(?=\.?[0-9])(0|[1-9][0-9]*)?(\.[0-9]*)?([eE][-+]?[0-9]+)?"
 )
 """It excludes leading zeros, which are octal in YAML 1.1 and decimal in YAML 1.2."""
-_TYPED_IN_YAML_1_1: Final = re.compile(
-    r"""yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF
-    | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{4}-[0-9]{1,2}-[0-9]{1,2}[Tt\ ]+[0-9]+:[0-9]+:[0-9].*
-    | [-+]?(?:
-        0[0-9]+(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)? | 0b[01_]+ | 0x[0-9a-fA-F_]+
-        | (?=.*_)[0-9][0-9_]*(?:\.[0-9_]*(?:[eE][-+][0-9]+)?)?
-        | [1-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?
-    )""",
-    re.VERBOSE,
-)
-_AMBIGUOUS: Final = (
-    "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which read back as "
-    "strings: quote them, or write true, false or a plain number"
-)
 _NEW_NUMBER: Final = "1e3 and 0o17 read back as numbers, unlike in YAML 1.1: quote or respell them"
 _TYPED_NAME: Final = "names such as 404, true and on read back as strings: quote them"
 
@@ -86,8 +73,8 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
         return unquoted(str(int(text, 0)))._replace(caveat=_NEW_NUMBER if "o" in text else "")
     if _NOT_FINITE.fullmatch(text):
         return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
-    if _TYPED_IN_YAML_1_1.fullmatch(text):
-        return Scalar(text.encode(), caveat=_AMBIGUOUS)
+    if unquoted_kind(text):
+        return Scalar(text.encode(), caveat=AMBIGUOUS)
     if number := _DECIMAL.fullmatch(text):
         sign, whole, fraction, exponent = number.groups("")
         literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.documents.file_names import printable
 from kvstore.documents.hints import NO_HINT, Hint
-from kvstore.documents.layers import Layer, type_warning
+from kvstore.documents.layers import Layer, is_unquoted, type_warning
 from kvstore.documents.parsing.key_file import Document
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
@@ -189,7 +189,7 @@ def _type_warnings(
     problems: dict[str, list[str]] = {}
     for key, value in written.items():
         old, new = hints.stored.get(key, NO_HINT).kind, hints.wanted[key].kind or "string"
-        problem = "" if new == "string" else type_warning(new, value)
+        problem = "" if new == "string" or is_unquoted(new, value) else type_warning(new, value)
         if not problem and key in stored and key in hints.stored and (old or "string") != new:
             problem = f"the type changes from {old or 'string'} to {new}"
         if problem:

@@ -85,7 +85,9 @@ def _values_by_path(leaves: Iterable[Leaf]) -> dict[NamePath, tuple[str, object]
     values: dict[NamePath, tuple[str, object]] = {}
     for leaf in leaves:
         kind, text = leaf.hint.kind or "string", leaf.value.decode()
-        values[leaf.path] = kind, text if kind == "string" else parse_document(text)
+        value = text if kind == "string" else parse_document(text)
+        # JSON shows an unquoted ``no`` in quotes.
+        values[leaf.path] = "string" if isinstance(value, str) else kind, value
     return values
 
 
