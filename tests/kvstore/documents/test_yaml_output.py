@@ -41,7 +41,7 @@ def test_output_is_imported_without_warnings(document: dict[str, Any]) -> None:
     [
         *("localhost", "größe 😀", "10.0.0.1", "1.2.3", "http://a:80/b?c=d#e", "${HOME}/x", "5s"),
         *("--flag", "-Xmx1g", "it's", 'say "hi"', "C:\\a", "a,b [c] {d}", "/a/*", "0.0.0.0:80"),
-        *("none", "yesterday", "100%", "a@b", "<a>", "2026-01", "12:60", "1,2"),
+        *("none", "yesterday", "100%", "a@b", "<a>", "2026-01", "12:60", "1,a"),
     ],
 )
 def test_ordinary_text_is_not_quoted(text: str) -> None:
@@ -86,3 +86,8 @@ def test_document_looks_handwritten() -> None:
         "  \\  and another one\\r\\n\\",
         '  \\  and another one\\r\\n"',
     ]
+
+
+@pytest.mark.parametrize("text", ["8080,8443", "1,2,3", "0,15,30", "-1,5", "1,5.5", "0x1,f"])
+def test_digits_with_commas_are_quoted_for_ruby(text):
+    assert written({"a": text, "b": "eu,us"}) == f'a: "{text}"\nb: eu,us\n'
