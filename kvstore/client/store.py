@@ -341,7 +341,7 @@ class Store(BlockingScope):
         Args:
             prefix: The prefix of the document's keys.
             document: A mapping, or the content of a file.
-            format: ``yaml``, ``json``, ``toml``, ``env``, ``properties`` or ``ini``.
+            format: ``yaml``, ``json``, ``toml``, ``env``, ``dotenv``, ``properties`` or ``ini``.
             profile: The Spring profile to read from a file with several documents.
             patch: Treat the document as a JSON Merge Patch: other keys stay, and None deletes one.
             dry_run: Only check the write.

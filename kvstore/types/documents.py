@@ -5,7 +5,7 @@ from typing import Final
 from kvstore.types.base import Int64, Record, ResponseHeader, masked
 from kvstore.types.rollout import Rollout
 
-FILE_FORMATS: Final = ("yaml", "json", "toml", "env", "properties", "ini")
+FILE_FORMATS: Final = ("yaml", "json", "toml", "env", "dotenv", "properties", "ini")
 
 
 class ConfigApplyRequest(Record):

@@ -375,8 +375,7 @@ def _format_of(file: str) -> str:
             f"the extension of {file} names no format that --file can write; {USE_DIR}, or add "
             f"--format with one of {', '.join(FORMATS)}"
         )
-    # Programs read a .env file with a dotenv library, whose quoting differs from the shell's.
-    return "dotenv" if name == "env" else name
+    return name
 
 
 def _registrar(

@@ -27,10 +27,14 @@ _SEPARATOR: Final = re.compile(r"[#!]---[ \t\f]*\n")
 _QUOTED: Final = re.compile(r'"[^"]*"')
 _VARIABLE: Final = re.compile(r"\$\{\w")
 _BARE_VARIABLE: Final = re.compile(r"\$[A-Za-z_]")
+_ESCAPE: Final = re.compile(r"\\([$`])|(\\.)", re.DOTALL)
+_SHELL_ESCAPE: Final = re.compile(r'\\[\\"$`]')
 
 
-def read_env(text: str, warn: Callable[[str], None]) -> Table:
-    """Parse a ``.env`` file, without expanding variables.
+def read_env(text: str, warn: Callable[[str], None], *, is_shell: bool) -> Table:
+    """Parse a ``.env`` file, without expanding variables. The last of equal names wins.
+
+    With ``is_shell``, a backslash in double quotes also escapes ``$`` and a backtick.
 
     Raises:
         FormatError: A line is invalid.
@@ -38,19 +42,26 @@ def read_env(text: str, warn: Callable[[str], None]) -> Table:
     if spaces := _MANY_SPACES.search(text):
         line = text.count("\n", 0, spaces.start()) + 1
         raise FormatError(f"more than {SPACES_MAX} consecutive spaces", line)
-    entries = []
+    entries: dict[str, Entry] = {}
     warnings: defaultdict[str, list[str]] = defaultdict(list)
     for name, value, (written, first_line), is_invalid in parse_stream(io.StringIO(text)):
         line = first_line + written.removesuffix(written.lstrip()).count("\n")
         if is_invalid or (name is not None and value is None):
             raise FormatError("expected NAME=value, with any quotes closed", line)
-        if name is not None and value is not None:
-            entries.append(Entry(name.encode(), Scalar(value.encode()), line))
-            for warning in _env_warnings(name, value, written.partition("=")[2].lstrip()):
-                warnings[warning].append(escape_text(name))
+        if name is None or value is None:
+            continue
+        source, literal = written.partition("=")[2].lstrip(), value
+        if is_shell and source.startswith('"'):
+            value = next(parse_stream(io.StringIO(_ESCAPE.sub(r"\1\2", f"A={source}")))).value or ""
+            # Every shell reads these escapes alike, so they need no warning.
+            source = _SHELL_ESCAPE.sub("", source)
+            literal = next(parse_stream(io.StringIO(f"A={source}"))).value or ""
+        entries[name] = Entry(name.encode(), Scalar(value.encode()), line)
+        for warning in _env_warnings(name, literal, source):
+            warnings[warning].append(escape_text(name))
     for warning, names in warnings.items():
         warn(f"{warning.format(some_of(names))}; {KEEP_UNCHANGED}")
-    return Table(entries)
+    return Table(list(entries.values()))
 
 
 def _env_warnings(name: str, value: str, written: str) -> Iterator[str]:
@@ -79,6 +90,8 @@ def _env_warnings(name: str, value: str, written: str) -> Iterator[str]:
 def read_properties(text: str, warn: Callable[[str], None]) -> list[FileDocument]:
     """Parse a Java ``.properties`` file, whose documents are separated by Spring's ``#---``.
 
+    In each, the last of equal names wins.
+
     Raises:
         FormatError: An escape sequence is invalid.
     """
@@ -87,27 +100,33 @@ def read_properties(text: str, warn: Callable[[str], None]) -> list[FileDocument
         continued = continued + 1 if content.endswith("\\") else 0
         if continued > CONTINUED_LINES_MAX:
             raise FormatError(f"a value continues for over {CONTINUED_LINES_MAX:,} lines", number)
-    entries: list[Entry] = []
-    documents = [FileDocument(Table(entries), 1)]
+    documents: list[tuple[dict[str, Entry], int]] = [({}, 1)]
     quoted = []
-    separator = 0
+    separator, comment = 0, ""
     line = 1
     try:
         for element in javaproperties.parse(text):
+            previous, comment = comment, ""
             if isinstance(element, javaproperties.KeyValue):
                 if separator:
-                    entries = []
-                    documents.append(FileDocument(Table(entries), separator))
+                    documents.append(({}, separator))
                     separator = 0
-                value = Scalar(utf8(element.value, line))
-                entries.append(Entry(utf8(element.key, line), value, line))
+                # A line of equal signs has an empty name, which no program binds.
+                if element.key:
+                    value = Scalar(utf8(element.value, line))
+                    documents[-1][0][element.key] = Entry(utf8(element.key, line), value, line)
                 if _QUOTED.fullmatch(element.value):
                     quoted.append(escape_text(element.key))
-            elif entries and _SEPARATOR.fullmatch(element.source):
-                separator = line
+            elif isinstance(element, javaproperties.Comment):
+                # As in Spring's OriginTrackedPropertiesLoader, a comment beside it cancels it.
+                mark = element.source.lstrip()[0]
+                if mark != previous and _SEPARATOR.fullmatch(element.source):
+                    separator = line if documents[-1][0] else 0
+                else:
+                    separator, comment = 0, mark
             line += element.source.count("\n")
     except javaproperties.InvalidUEscapeError:
         raise FormatError(r"invalid \u escape sequence: write a backslash as \\", line) from None
     if quoted:
         warn(f"the quotes are part of the value, as in Java, in {some_of(quoted)}")
-    return documents
+    return [FileDocument(Table(list(each.values())), start) for each, start in documents]

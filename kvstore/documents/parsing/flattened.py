@@ -13,7 +13,7 @@ _JOINED_YAML: Final = re.compile(rb"\A---\S|(?:\A|\s)#.*:\s|#\s.*:\s")
 """A document marker without its line break, or a name and its value inside a comment."""
 _COMMENTED_ASSIGNMENT: Final = re.compile(rb"(?:(?:\A|[\s\]])[#;]|#\s).*=")
 _JOINED: Final = {
-    "env": re.compile(rb"(?:[\w/.]|\bexport )[A-Z][A-Z0-9_]*\Z"),
+    **dict.fromkeys(("env", "dotenv"), re.compile(rb"(?:[\w/.]|\bexport )[A-Z][A-Z0-9_]*\Z")),
     "properties": re.compile(rb"(?:[0-9]|true|false)[A-Za-z][\w.-]*\s*\Z|\w\.[A-Za-z][\w-]*\s*\Z"),
     "ini": re.compile(rb"(?:[0-9]|true|false)[A-Za-z][\w.-]*\s*\Z|\[[\w. -]+\]\w+\s*\Z"),
 }

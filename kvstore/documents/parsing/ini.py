@@ -17,6 +17,8 @@ _SECTION: Final = re.compile(r"\[([^]]++)\]\s*+(?:[;#].*)?")
 _DELIMITER: Final = re.compile(r"=|:(?:\s|\Z)")
 """Preferred to any other colon, which may be part of a name, as in ``Logging:Level=Debug``."""
 _FLAG: Final = re.compile(r"[\w.-]+")
+_COMMENT: Final = re.compile(r"""(?<!\w)(?:"[^"]*+"|'[^']*+')|(\s;\s)""")
+"""A semicolon between spaces, unless it is in quotes."""
 _DIALECT_WARNINGS: Final = {
     re.compile(r"""\A(["']).*\1\Z"""): "the quotes are part of the value",
     re.compile(r"(?:\A|\s)[;#]"): "the text after ; or # is part of the value, not a comment,",
@@ -85,7 +87,7 @@ def _statements(text: str) -> Iterator[tuple[int, list[str]]]:
     lines: list[str] = []
     start = start_indent = empty_lines = 0
     for number, line in enumerate(text.split("\n"), start=1):
-        content = line.strip()
+        content = _without_comment(line.strip())
         if not content:
             empty_lines += 1
         elif not content.startswith((";", "#")):
@@ -99,6 +101,11 @@ def _statements(text: str) -> Iterator[tuple[int, list[str]]]:
             empty_lines = 0
     if lines:
         yield start, lines
+
+
+def _without_comment(content: str) -> str:
+    matches = _COMMENT.finditer(content) if ";" in content else ()
+    return next((content[: each.start()].rstrip() for each in matches if each[1]), content)
 
 
 def _assignment(content: str, line: int) -> tuple[str, str | None]:

@@ -33,8 +33,12 @@ SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 SLASHES_MAX: Final = 2 * DEPTH_MAX
 """The slashes in one key of a file. It keeps hints within their length limit."""
 
-_SUFFIXES: Final = {name: name for name in FORMATS} | {"yml": "yaml", "jsonc": "json"}
-FLAT_FORMATS: Final = ("env", "properties", "ini")
+_SUFFIXES: Final = {name: name for name in FORMATS} | {
+    "yml": "yaml",
+    "jsonc": "json",
+    "env": "dotenv",
+}
+FLAT_FORMATS: Final = ("env", "dotenv", "properties", "ini")
 """The formats whose values have no types."""
 _JSON_START: Final = re.compile(r"\s*+(?://.*+\s*+|(?>/\*[\s\S]*?\*/)\s*+)*+[{\[]")
 _CONFLICT: Final = re.compile(r"^<{7} ", re.MULTILINE)
@@ -105,7 +109,7 @@ def read_file(
     if problem := placeholder_problem(data):
         raise ConfigError(f"{source}: {problem}")
     try:
-        text = _decode(data, source)
+        text = _decode(data, source, chosen)
         if not chosen and _JSON_START.match(text):
             chosen = "json"
         if chosen == "json":
@@ -166,7 +170,7 @@ def parse_file(
     if problem := placeholder_problem(data):
         raise FormatError(problem)
     try:
-        text = _decode(data, "the file")
+        text = _decode(data, "the file", file_format)
         documents = _parse(
             standard_json(text) if file_format == "json" else text, file_format, warn
         )
@@ -183,8 +187,12 @@ def format_of(name: str) -> str:
     return next((_SUFFIXES[suffix] for suffix in reversed(suffixes) if suffix in _SUFFIXES), "")
 
 
-def _decode(data: bytes, source: str) -> str:
-    return decode_text(data, source).replace("\r\n", "\n").replace("\r", "\n")
+def _decode(data: bytes, source: str, file_format: str) -> str:
+    text = decode_text(data, source)
+    if file_format == "env" and text.endswith(("'\n", '"\n')):
+        # Its lines end with LF, so a carriage return is part of a value, as for a shell.
+        return text
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def _is_key_file(text: str, *, has_target: bool) -> bool:
@@ -232,7 +240,9 @@ def _parse(text: str, file_format: str, warn: Callable[[str], None]) -> list[Fil
         return [FileDocument(read_toml(text))]
     if file_format == "properties":
         return read_properties(text, warn)
-    return [FileDocument(read_env(text, warn) if file_format == "env" else read_ini(text, warn))]
+    if file_format == "ini":
+        return [FileDocument(read_ini(text, warn))]
+    return [FileDocument(read_env(text, warn, is_shell=file_format == "env"))]
 
 
 def _mapping(root: Node) -> Table:

@@ -146,7 +146,7 @@ def test_json_comments_and_trailing_commas_do_not_change_strings(items, comment)
     assert json.loads(keys_in("settings", f'{comment}{{"k":{comment}[{members}],}}')["k"]) == items
 
 
-@given(st.dictionaries(st.text("ab.", min_size=1), st.text("a =:;#%[]'\n"), min_size=1))
+@given(st.dictionaries(st.text("ab.", min_size=1), st.text("a =:#%[]'\n"), min_size=1))
 def test_ini_values_match_configparser(values):
     writer, reader = configparser.RawConfigParser(), configparser.RawConfigParser()
     writer["s"] = values
@@ -201,7 +201,7 @@ def test_key_files_keep_their_meaning():
         ("a.env", b"Db__Host=a", "upper case"),
         ("a.env", b"A=a'b\"c#d", "cannot quote the value of A"),
         ("a.ini", b'[a]\nb = "c"', "quotes are part of the value in a/b"),
-        ("a.ini", b"a = 1 ; note", "not a comment, in a"),
+        ("a.ini", b"a = 1 ;note", "not a comment, in a"),
         ("a.ini", b"a = %(here)s", "not expanded, in a"),
         ("a.ini", b"a = 1\n b = 2", "continues the previous value in a"),
         ("a.ini", b"skip-networking", "empty string in skip-networking"),
@@ -253,11 +253,9 @@ REJECTED = [
     ("a.toml", "a = 1\na = 2\n", "duplicate key .*line 2"),
     ("a.toml", "a." * 100_000 + "a = 1", "more than 64 levels"),
     ("a.toml", "#" * (SMALL_FILE_BYTES_MAX + 1), "at most 4 MiB"),
-    ("a.env", "A=1\n\n\nA=2", "line 4: duplicate key A, first defined on line 1"),
     ("a.env", "A=1\n\nB", "line 3: expected NAME=value"),
     ("a.env", 'A="1\nB=2', "line 1: .*quotes closed"),
     ("a.env", f"A=a{' ' * (SPACES_MAX + 1)}b", "consecutive spaces"),
-    ("a.properties", "a=1\\\n 2\na=2", "line 3: duplicate key a"),
     ("a.properties", "\na=C:\\users", r"line 2: invalid \\u escape"),
     ("a.properties", "a=" + "x\\\n" * (CONTINUED_LINES_MAX + 1), "continues for over 1,000"),
     ("a.properties", "a=1\n<<<<<<< HEAD\nb=1\n=======", "line 2: unresolved merge conflict"),
@@ -300,3 +298,31 @@ def test_key_file_with_escaped_surrogates_is_recognized(prefix: bytes | None) ->
     data = rb'{"prefix": "x/", "keys": {"a": "\ud83d\ude00"}}'
     document = read_file(data, "keys.json", prefix=prefix).document
     assert (document.prefix, document.values) == (b"x/", {b"a": "😀".encode()})
+
+
+@pytest.mark.parametrize("name", ["a.env", "a.properties"])
+def test_last_of_equal_names_wins(name):
+    assert keys_in(name, "A=1\nB=2\n# Production\nA=3\n") == {"A": "3", "B": "2"}
+
+
+@pytest.mark.parametrize("rule", ["#---\n# Mail\n#---", "# Mail\n#---", "#---\n\n# Mail", "====="])
+def test_decoration_in_properties_is_ignored(rule):
+    assert keys_in("a.properties", f"a=1\n{rule}\nb=2\n") == {"a": "1", "b": "2"}
+
+
+def test_only_the_shell_format_reads_an_escaped_dollar():
+    data = b'A="k9\'x\\$a\\`\\\\\\$"\n'
+    file = read_file(data, "a", prefix=b"", file_format="env")
+    assert (file.document.values, file.warnings) == ({b"A": b"k9'x$a`\\$"}, [])
+    assert keys_in(".env", data) == {"A": "k9'x\\$a\\`\\\\$"}
+
+
+@pytest.mark.parametrize(
+    ("written", "value"),
+    [
+        *(("1 ; it's one", "1"), ("; none", ""), ("it's\t;\tit's", "it's")),
+        *(('"a ; b" ; c', '"a ; b"'), ("a; b", "a; b"), ("a ;b", "a ;b"), ("a # b", "a # b")),
+    ],
+)
+def test_ini_comment_needs_whitespace_on_both_sides(written, value):
+    assert keys_in("a.ini", f"a = {written}\n") == {"a": value}

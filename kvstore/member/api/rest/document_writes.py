@@ -32,7 +32,7 @@ from kvstore.member.rpc.document_errors import InvalidBodyError
 from kvstore.types import calls
 
 _PUT, _PATCH = calls.CONFIG_APPLY.rest
-_ALIASES: Final = {"dotenv": "env", "yml": "yaml"}
+_ALIASES: Final = {"yml": "yaml"}
 _FORMAT_OF: Final = {
     "application/json": "json",
     "application/toml": "toml",

@@ -19,7 +19,7 @@ import { planForm } from "../plan_form.js";
 import { tally } from "../plan_view.js";
 import { previewForm } from "./preview.js";
 
-const FORMATS = { "": "Detect", yaml: "Nested YAML", json: "Nested JSON", toml: "TOML", ini: "INI", env: ".env", properties: "Java properties", value: "One value" };
+const FORMATS = { "": "Detect", yaml: "Nested YAML", json: "Nested JSON", toml: "TOML", ini: "INI", dotenv: ".env", env: "Shell variables", properties: "Java properties", value: "One value" };
 
 export async function importKeys({ view, prefix, signal }) {
   const preview = h("div", { "aria-live": "polite" });
