@@ -15,7 +15,13 @@ from typing import Any, Final, NamedTuple, Protocol
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
-from kvstore.documents.properties import PROPERTY_OF, Path, dotted_key, spellings_in
+from kvstore.documents.properties import (
+    PROPERTY_OF,
+    Path,
+    dotted_key,
+    is_spring_condition,
+    spellings_in,
+)
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
@@ -115,12 +121,20 @@ class TypedLayer:
         self.hints = hints
         self.valid_stack: list[weakref.ref[TypedLayer]] = []
         self._settings: list[Setting] | None = None
+        self._has_condition: bool | None = None
 
     def settings(self, tick: Callable[[], None]) -> list[Setting]:
         """Return its leaves."""
         if self._settings is None:
             self._settings = _settings_of(self, tick)
         return self._settings
+
+    def has_condition(self, tick: Callable[[], None]) -> bool:
+        """Check whether it has one of Spring's conditions."""
+        if self._has_condition is None:
+            paths = (each.path for each in self.settings(tick))
+            self._has_condition = any(map(is_spring_condition, paths))
+        return self._has_condition
 
 
 class LayerStack:
@@ -265,7 +279,12 @@ class ParsedLayers:
             return self._parsed[-1].document
         below, tick = self.stack.below, self._tick
         layers = self.stack.settings(tick)
-        if below is None or format_name in PROPERTY_OF or has_dotted(layers):
+        if (
+            below is None
+            or format_name in PROPERTY_OF
+            or has_dotted(layers)
+            or self._omits_conditions()
+        ):
             return document_of(self.settings(format_name), tick)
         layers[-1] = _with_whole_objects(self._parsed[-1], below.roots(tick), tick)
         return document_of(self._merged(layers, format_name).settings(), tick)
@@ -273,6 +292,8 @@ class ParsedLayers:
     def settings(self, format_name: str) -> list[Setting]:
         """Return the leaves of the merged object."""
         settings = self.merge(format_name).settings()
+        if self._omits_conditions():
+            settings = [each for each in settings if not is_spring_condition(each.path)]
         return [self._retyped(each) if each.is_dotted else each for each in settings]
 
     def merge(self, format_name: str) -> Merge:
@@ -280,6 +301,10 @@ class ParsedLayers:
         if (rules := PROPERTY_OF.get(format_name)) not in self._merges:
             self._merges[rules] = self._merged(self.stack.settings(self._tick), format_name)
         return self._merges[rules]
+
+    def _omits_conditions(self) -> bool:
+        """Check for one layer's Spring condition, which must not govern the other layers."""
+        return len(self._parsed) > 1 and any(it.has_condition(self._tick) for it in self._parsed)
 
     def _merged(self, layers: list[list[Setting]], format_name: str) -> Merge:
         below = self.stack.below

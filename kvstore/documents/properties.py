@@ -75,6 +75,12 @@ def spring_property(name: str) -> str:
     return _relaxed(list_name(name))
 
 
+def is_spring_condition(path: Path) -> bool:
+    """Check whether a leaf decides if Spring uses its whole file, as ``on-profile`` does."""
+    is_spring = path[0].startswith("spring")
+    return is_spring and spring_property(".".join(path)).startswith("spring.config.activate.")
+
+
 def variable_of(path: Sequence[str | int], separator: str = SEPARATOR) -> str:
     """Return the variable that a leaf sets."""
     return variable_name(dotted_name(path).encode(), separator).decode()

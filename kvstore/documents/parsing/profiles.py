@@ -1,7 +1,8 @@
 """Selects a profile from a Spring file with several documents.
 
 A document applies if it has no ``spring.config.activate.on-profile``, or if that expression matches
-the chosen profiles. Later documents override the properties that they set.
+the chosen profiles, or those that they include. Later documents override the properties that they
+set.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.documents.merging import Merge, Setting, document_of
 from kvstore.documents.parsing.nested import Entry, FormatError, Node, Scalar, Table, flatten
-from kvstore.documents.properties import Path, spring_property
+from kvstore.documents.properties import Path, list_name, spring_property
 from kvstore.util.quoting import escape_text
 
 DOCUMENTS_MAX: Final = 64
@@ -24,7 +25,8 @@ DEFAULT: Final = "default"
 _CONDITIONS: Final = ("spring.config.activate.onprofile", "spring.profiles")
 """The second is the spelling before Spring Boot 2.4."""
 _PLATFORM: Final = "spring.config.activate.oncloudplatform"
-_INCLUDES: Final = ("spring.profiles.include", "spring.profiles.group.")
+_INCLUDE: Final = "spring.profiles.include"
+_GROUP: Final = "spring.profiles.group."
 _NAME: Final = re.compile(r"[^\s,|&!()]+")
 _TOKEN: Final = re.compile(rf"{_NAME.pattern}|\S")
 
@@ -62,24 +64,67 @@ def select_profile(
         raise FormatError(problem, documents[DOCUMENTS_MAX].line)
     tables = [_checked(document) for document in documents]
     conditions = [_condition(table) for table in tables]
-    known = list(dict.fromkeys([DEFAULT, *_NAME.findall(",".join(conditions))]))
+    groups = [name for table in tables for name in _members(table) if name]
+    known = list(dict.fromkeys([DEFAULT, *_NAME.findall(",".join(conditions)), *groups]))
     if not profile:
         raise ProfileError("multiple documents", known, documents[1].line)
     active = {name.strip() for name in profile.split(",")}
     if unknown := active.difference(known):
         raise ProfileError(f'unknown profile "{escape_text(min(unknown))}"', known)
     applied = []
-    for (_, line), table, condition in zip(documents, tables, conditions, strict=True):
+    lines = [document.line for document in documents]
+    active = _with_members(active, list(zip(tables, conditions, lines, strict=True)))
+    for table, condition, line in zip(tables, conditions, lines, strict=True):
         if condition and not _Expression(condition, active, line).matches():
             continue
-        names = {name for name, _, _ in _properties(table)}
-        if _PLATFORM in names:
+        if _needs_platform(table):
             warn(f"the document on line {line} is skipped, because it depends on a cloud platform")
-            continue
-        if any(name.startswith(_INCLUDES) for name in names):
-            warn("profile groups and includes are not followed: list each profile, as in prod,db")
-        applied.append(table)
+        else:
+            applied.append(table)
     return _merged(applied)
+
+
+def _with_members(chosen: set[str], documents: Sequence[tuple[Table, str, int]]) -> set[str]:
+    """Add the included profiles, and the members of each active group.
+
+    Spring reads both from the documents without a condition. Before Spring Boot 2.4, a profile's
+    own document could include others too.
+    """
+    members: dict[str, list[str]] = {}
+    included: list[str] = []
+    conditional = []
+    for table, condition, line in documents:
+        own = {} if _needs_platform(table) else _members(table)
+        if condition:
+            conditional.append((condition, line, own.get("", [])))
+        else:
+            included += own.pop("", [])
+            members |= own
+    # An included profile is active, so the default one is not.
+    pending = [*included, *(chosen - {DEFAULT} if included else chosen)]
+    active: set[str] = set()
+    while pending:
+        while pending:
+            active.add(name := pending.pop())
+            pending += members.pop(name, [])
+        for condition, line, names in conditional:
+            if names and _Expression(condition, active, line).matches():
+                pending += set(names) - active
+    return active
+
+
+def _members(table: Table) -> dict[str, list[str]]:
+    """Return the profiles in each of a document's groups. The included ones have the name ""."""
+    members: dict[str, list[str]] = {}
+    for name, path, entry in _properties(table):
+        if name == _INCLUDE or name.startswith(_GROUP):
+            group = "".join(list_name(".".join(path)).split(".", 3)[3:])
+            members.setdefault(group, []).extend(_NAME.findall(",".join(_texts(entry))))
+    return members
+
+
+def _needs_platform(table: Table) -> bool:
+    return any(name == _PLATFORM for name, _, _ in _properties(table))
 
 
 def _checked(document: FileDocument) -> Table:
@@ -106,13 +151,13 @@ def _properties(table: Table) -> Iterator[tuple[str, Path, Entry]]:
 
 def _condition(table: Table) -> str:
     """Return a document's profile expressions, separated by commas."""
-    return ",".join(
-        item.text.decode(errors="replace")
-        for name, _, entry in _properties(table)
-        if name in _CONDITIONS
-        for item in (entry.value if isinstance(entry.value, list) else [entry.value])
-        if isinstance(item, Scalar)
-    )
+    entries = (entry for name, _, entry in _properties(table) if name in _CONDITIONS)
+    return ",".join(text for entry in entries for text in _texts(entry))
+
+
+def _texts(entry: Entry) -> list[str]:
+    items = entry.value if isinstance(entry.value, list) else [entry.value]
+    return [item.text.decode(errors="replace") for item in items if isinstance(item, Scalar)]
 
 
 def _merged(tables: Sequence[Table]) -> Table:

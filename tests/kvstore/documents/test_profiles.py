@@ -2,9 +2,11 @@
 
 import pytest
 
+from kvstore.documents.layers import Layer
 from kvstore.documents.parsing.profiles import DOCUMENTS_MAX, EXPRESSION_TOKENS_MAX
 from kvstore.documents.parsing.reader import FileSyntaxError, read_file
 from tests.kvstore.documents.support import keys_in
+from tests.support.write_plans import Prefix
 
 APPLICATION = """\
 server: {port: 80, max-threads: 4}
@@ -83,8 +85,37 @@ def test_invalid_document_is_rejected(document, message):
         keys_in("a.yml", f"x: 1\n---\n{document}", profile="default")
 
 
-def test_unsupported_activation_is_reported():
-    data = b"spring.profiles.include: db\n---\nspring.config.activate.on-cloud-platform: kubernetes"
-    includes, platform = read_file(data, "a.yml", prefix=b"", profile="default").warnings
-    assert "not followed" in includes
-    assert "line 3 is skipped" in platform
+def test_document_for_a_platform_is_reported():
+    data = b"a: 1\n---\nspring.config.activate.on-cloud-platform: kubernetes"
+    (warning,) = read_file(data, "a.yml", prefix=b"", profile="default").warnings
+    assert "line 3 is skipped" in warning
+
+
+@pytest.mark.parametrize(
+    ("shared", "profile", "url"),
+    [
+        ("spring.profiles.group.prod: [mq, prod-db]", "prod", "prod"),
+        (
+            "spring.profiles.group: {live-eu: 'mq,prod', prod: 'live-eu, prod-db'}",
+            "live-eu",
+            "prod",
+        ),
+        ("spring.profiles.group.prod[0]: prod-db", "prod", "prod"),
+        ("spring.profiles.group.prod: prod-db", "default", "dev"),
+        ("spring.profiles.include: prod-db", "default", "prod"),
+        ("---\nspring.profiles: prod\nspring.profiles.include: prod-db", "prod", "prod"),
+    ],
+)
+def test_groups_and_includes_are_followed(shared, profile, url):
+    text = f"url: dev\n{shared}\n---\nspring.config.activate.on-profile: prod-db\nurl: prod"
+    assert keys_in("a.yml", text, profile=profile)["url"] == url
+
+
+@pytest.mark.parametrize("whole", [False, True])
+@pytest.mark.parametrize("condition", ["on-profile", "on-cloud-platform"])
+def test_condition_of_one_layer_does_not_govern_the_others(condition, whole):
+    base, prod = Layer(b"base/", {b"pool": b"5"}, {}), Prefix()
+    prod.write({"spring": {"config": {"activate": {condition: "x"}}}, "host": "a"}, whole=whole)
+    assert prod.read("properties") == f"spring.config.activate.{condition}=x\nhost=a\n"
+    assert prod.read("properties", base) == "pool=5\nhost=a\n"
+    assert prod.read("yaml", base) == 'pool: "5"\nhost: a\n'
