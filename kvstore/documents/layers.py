@@ -546,7 +546,10 @@ class Tree:
         """
         parent, name = self.holder, ""
         for depth, following in enumerate(path):
-            child = parent.get(name, {})
+            child = parent.get(name)
+            if child is None:
+                # An empty ``db:`` is only the heading of the keys below it.
+                child = {}
             if not isinstance(child, dict) and (not shapes or shapes[depth].types is not None):
                 return child is UNCHECKED
             if id(child) not in self._own:

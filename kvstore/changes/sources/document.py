@@ -133,13 +133,14 @@ def plan_write(
     managed = document_keys(prefix, base or listing) if is_edit else base or listing
     leaves, notes = requested_document(write, body, managed, policies)
     # An empty upload is usually an accident, but a patch or an editor's {} is deliberate.
-    if not (leaves or write.patch or (write.stored and b"{}" in write.document)):
+    is_blank = not any(leaf.name or leaf.value for leaf in leaves) if write.stored else not leaves
+    if is_blank and not (write.patch or (write.stored and b"{}" in write.document)):
         raise FormatError(
             "the document would have no values; to empty the layer, set its properties to null "
             "with PATCH, or replace its text with {} in an editor"
         )
-    if write.stored and prefix in managed.items:
-        # The stored text shows a whole file under the empty name.
+    if write.whole or (write.stored and prefix in managed.items):
+        # A whole file keeps an empty name, and the stored text shows the file under it.
         notes = [note for note in notes if note is not EMPTY_NAME]
     first_hints = FirstHints.NEVER if is_edit else FirstHints.IF_DIFFERENT
     options = PlanOptions(not write.keep, first_hints, is_forbidden=is_forbidden)

@@ -13,7 +13,16 @@ from kvstore.documents.hints import Hint, slashes_of
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.parsing.json_tree import read_json, standard_json
 from kvstore.documents.parsing.key_file import FIELDS, Document, read_key_file
-from kvstore.documents.parsing.nested import DEPTH_MAX, FormatError, Node, Table, flatten, leaves
+from kvstore.documents.parsing.nested import (
+    DEPTH_MAX,
+    Entry,
+    FormatError,
+    Node,
+    Scalar,
+    Table,
+    flatten,
+    leaves,
+)
 from kvstore.documents.parsing.placeholders import placeholder_problem
 from kvstore.documents.parsing.profiles import FileDocument, ProfileError, select_profile
 from kvstore.documents.parsing.round_trip import file_types
@@ -41,6 +50,9 @@ _SUFFIXES: Final = {name: name for name in FORMATS} | {
 FLAT_FORMATS: Final = ("env", "dotenv", "properties", "ini")
 """The formats whose values have no types."""
 _JSON_START: Final = re.compile(r"\s*+(?://.*+\s*+|(?>/\*[\s\S]*?\*/)\s*+)*+[{\[]")
+_COMMENTS: Final = {"json": r"//.*|/\*[\s\S]*?\*/", "ini": "[#;].*", "properties": "[#!].*"}
+_ONLY_COMMENTS: Final = Table([Entry(b"", Scalar(b""))])
+"""A file with only comments is the key that marks an empty layer. The planner deletes nothing."""
 _CONFLICT: Final = re.compile(r"^<{7} ", re.MULTILINE)
 
 
@@ -110,6 +122,7 @@ def read_file(
         raise ConfigError(f"{source}: {problem}")
     try:
         text = _decode(data, source, chosen)
+        is_empty = _has_only_comments(text, chosen)
         if not chosen and _JSON_START.match(text):
             chosen = "json"
         if chosen == "json":
@@ -119,7 +132,9 @@ def read_file(
             document, quoted = read_key_file(data, source)
             document = document if prefix is None else document._replace(prefix=prefix)
             return ConvertedFile(document, quoted=quoted)
-        root = select_profile(_parse(text, chosen, warnings.append), profile, warnings.append)
+        root: Node = _ONLY_COMMENTS
+        if not is_empty:
+            root = select_profile(_parse(text, chosen, warnings.append), profile, warnings.append)
         export = read_export(root, warnings.append)
         if export is not None:
             return _place_export(flatten(export), prefix, warnings)
@@ -171,6 +186,8 @@ def parse_file(
         raise FormatError(problem)
     try:
         text = _decode(data, "the file", file_format)
+        if _has_only_comments(text, file_format):
+            return _ONLY_COMMENTS
         documents = _parse(
             standard_json(text) if file_format == "json" else text, file_format, warn
         )
@@ -193,6 +210,12 @@ def _decode(data: bytes, source: str, file_format: str) -> str:
         # Its lines end with LF, so a carriage return is part of a value, as for a shell.
         return text
     return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def _has_only_comments(text: str, file_format: str) -> bool:
+    comment = _COMMENTS.get(file_format, "#.*")
+    comments = rf"(?:(?:\s*+---$)?\s*+(?>{comment}))++(?:\s*+---)?\s*+"
+    return len(text) <= SMALL_FILE_BYTES_MAX and bool(re.fullmatch(comments, text, re.MULTILINE))
 
 
 def _is_key_file(text: str, *, has_target: bool) -> bool:

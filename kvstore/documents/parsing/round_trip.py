@@ -58,7 +58,7 @@ def file_types(
                 problems[_BINARY][key] = None
             except ValueError:
                 problems[_TOO_LARGE][key] = None
-    if b"" in values:
+    if values.get(b""):
         warn(EMPTY_NAME)
     for problem, keys in problems.items():
         warn(f"{some_of(list(map(escape_bytes, keys)))}: {problem}; {KEEP_UNCHANGED}")

@@ -17,6 +17,7 @@ from kvstore.documents.layers import Layer, is_unquoted, type_warning
 from kvstore.documents.parsing.key_file import Document
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import FirstHints, HintPlanner, KeyHints, PlanOptions
@@ -31,7 +32,7 @@ from kvstore.documents.planning.safeguards import (
     protected_keys,
 )
 from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
-from kvstore.documents.whole_file import may_have_comments
+from kvstore.documents.whole_file import may_have_comments, whole_file_problem
 from kvstore.errors import ConfigError
 from kvstore.types import MASK, SYSTEM_PREFIX, Notice, NoticeKind
 from kvstore.util.quoting import escape_bytes, noun_with_names, some_of
@@ -86,7 +87,12 @@ def plan_changes(
     """
     prune = options.prune
     replaced: Collection[bytes] = ()
-    if source.has_types:
+    is_blank = source.has_types and source.values == {b"": b""}
+    if is_blank:
+        # A file with only comments creates its layer, but changes no key.
+        names = [key.removeprefix(source.prefix) for key in listing.items]
+        source = source._replace(values={} if names else source.values, hints={}, untouched=names)
+    elif source.has_types:
         source, replaced = _as_stored(source, listing, options)
     values = Layer.of(source.prefix, source.values, {}).values
     wanted = values_by_key(Document(source.prefix, values))
@@ -110,6 +116,7 @@ def plan_changes(
     hints = KeyHints.of(source, listing, present, set(masked), types=options.types)
     if source.has_types:
         _check_inner_masks(written, stored, hints, policies)
+        _check_empty_name(source, written)
     if options.stores_hints:
         changes, warnings = HintPlanner(hints, listing, changes, policies, options).plan()
     else:
@@ -126,7 +133,7 @@ def plan_changes(
     return ChangeSet(
         changes,
         kept_keys,
-        is_emptying=prune and len(wanted) == len(reserved) and bool(stored),
+        is_emptying=prune and not is_blank and len(wanted) == len(reserved) and bool(stored),
         is_filling=not stored,
         notices=notices,
         wanted=frozenset(wanted.keys() - omitted),
@@ -145,9 +152,10 @@ def _as_stored(
     written = [Leaf.of_key(name, value, hints.get(name, NO_HINT)) for name, value in values.items()]
     written.sort(key=lambda leaf: leaf.hint.position)
     stored = stored_leaves(prefix, listing)
+    own = written if options.prune else _without_headings(written, stored)
     try:
         leaves, removed, warnings = (
-            (written, [], []) if options.prune else respelled_keys(stored, written)
+            (written, [], []) if options.prune else respelled_keys(stored, own)
         )
     except FormatError as error:
         raise ConfigError(str(error)) from None
@@ -160,6 +168,22 @@ def _as_stored(
             warnings=[*source.warnings, *warnings],
         )
     return source, {prefix + leaf.name for leaf in removed}
+
+
+def _without_headings(written: Sequence[Leaf], stored: Sequence[Leaf]) -> list[Leaf]:
+    """Omit each empty value, such as that of ``db:``, which has stored keys below it."""
+    empty = {leaf.path for leaf in written if leaf.hint.kind == "null" and not leaf.value}
+    parents = {leaf.path[:end] for leaf in stored if empty for end in range(1, len(leaf.path))}
+    headings = empty & parents
+    return [leaf for leaf in written if leaf.path not in headings]
+
+
+def _check_empty_name(source: SourceKeys, written: Mapping[bytes, bytes]) -> None:
+    """Reject a value in the key that equals the prefix, unless readers can expand it."""
+    if value := written.get(source.prefix):
+        kind = Hint.decode(source.hints.get(b"", "")).kind
+        if kind not in ("", "json") or whole_file_problem(value):
+            raise ConfigError(EMPTY_NAME)
 
 
 def _may_be_file(value: bytes, hint: Hint) -> bool:

@@ -228,7 +228,7 @@ REJECTED = [
     ("a.yaml", "a: [!!binary /w==]", "cannot contain binary data"),
     ("a.yaml", "<<: 1", "must refer to a mapping"),
     ("a.yaml", "a:\n\tb: 1", "line 2: .*spaces instead of tabs"),
-    ("a.yaml", "# nothing", "the file is empty"),
+    ("a.yaml", "\n", "the file is empty"),
     ("a.yaml", "a: " + "[" * 100_000, "more than 64 levels"),
     ("a.properties", b"a=caf\xe9", "save the file as UTF-8"),
     ("a.yaml", "a: 1".encode("utf-32"), "save the file as UTF-8"),
