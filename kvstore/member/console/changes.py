@@ -36,7 +36,7 @@ class _Host(ClientHost):
 
 
 async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.Raw:
-    """Plan, check and commit a change. A dry run also says who gains or loses a route.
+    """Plan, check and commit a change. A dry run also reports who gains or loses a route.
 
     Raises:
         KvError: The change is malformed or rejected.

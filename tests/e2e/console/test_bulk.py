@@ -452,7 +452,7 @@ def test_prune_is_labeled_and_keeps_the_keys_of_skipped_files(
     open_action(page, "import")
     files = {"a": "1", ".env": "2", ".d/x": "2", "b.bak": "2", ".gitignore": "*.log"}
     choose_folder(page, tmp_path, files)
-    skipped = page.get_by_role("list", name="Left out").get_by_role("listitem")
+    skipped = page.get_by_role("list", name="Omitted").get_by_role("listitem")
     expect(skipped).to_contain_text(
         [".env (hidden)", "b.bak (backup or system file)", ".d/ (hidden)"]
     )

@@ -2,7 +2,7 @@
 
 ``compute`` runs a function there. ``drive`` runs a coroutine of ``kvstore/changes``: its steps on
 the thread, and the calls between them on the event loop. The thread thus never waits for a call,
-and serves other clients meanwhile.
+and serves other clients in the meantime.
 """
 
 import sys
