@@ -29,7 +29,7 @@ GRANT_FOLDERS = _callers("token create, init client")
 COVER_NEIGHBORS = _callers(
     "role grant-permission, del, txn, apply, rollout start",
     "",
-    "users, bulk",
+    "users, bulk, past",
 )
 RENAME_KEYS = _callers("cp, mv", screens="bulk")
 CHANGE_ROUTES = _callers(

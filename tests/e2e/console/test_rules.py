@@ -151,8 +151,14 @@ def with_neighbor(db: Store) -> int:
 
 
 @pytest.mark.parametrize("screen", callers.COVER_NEIGHBORS.screens)
-def test_screen_names_a_neighbor(page, db, screen):
-    with_neighbor(db)
+def test_screen_names_a_neighbor_or_leaves_it_alone(page, db, screen):
+    revision = with_neighbor(db)
+    if screen == "past":
+        db.put("config/shop/a", "2")
+        go(page, f"past/config/shop?revision={revision}")
+        planned = page.get_by_role("list", name="Planned changes").get_by_role("link")
+        expect(planned).to_have_text(["config/shop/a"])
+        return
     if screen == "users":
         go(page, "users/")
         page.get_by_role("button", name="Add a role…").click()
@@ -163,14 +169,6 @@ def test_screen_names_a_neighbor(page, db, screen):
         go(page, "bulk/config/shop?do=delete")
         page.get_by_role("button", name="Delete 2 keys").click()
     expect(page.get_by_text(NEIGHBOR)).to_be_visible()
-
-
-def test_past_state_of_a_prefix_is_that_of_its_folder(page, db):
-    revision = with_neighbor(db)
-    db.put("config/shop/a", "2")
-    go(page, f"past/config/shop?revision={revision}")
-    planned = page.get_by_role("list", name="Planned changes").get_by_role("link")
-    expect(planned).to_have_text(["config/shop/a"])
 
 
 @pytest.mark.parametrize("screen", callers.RENAME_KEYS.screens)
