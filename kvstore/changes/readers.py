@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 
 from kvstore import types as t
 from kvstore.changes.consequences import KeyChanges, Reader
@@ -16,14 +16,23 @@ from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 
-async def reader_notices(host: Host, writes: KeyChanges) -> list[t.Notice]:
-    """Describe what writes do to readers. A reader that cannot be checked is only a warning."""
+async def reader_notices(
+    host: Host, writes: KeyChanges, on_hint: Callable[[t.KeyHint], None] = lambda _: None
+) -> list[t.Notice]:
+    """Describe what writes do to readers. A reader that cannot be checked is only a warning.
+
+    ``on_hint`` receives each type that a plain put should record, which the notices assume.
+    """
     if not (writes.puts or writes.deletes):
         return []
-    return await checked(NoticeKind.READER, "whether this breaks a reader", _effects(host, writes))
+    return await checked(
+        NoticeKind.READER, "whether this breaks a reader", _effects(host, writes, on_hint)
+    )
 
 
-async def _effects(host: Host, writes: KeyChanges) -> AsyncIterator[str | t.Notice]:
+async def _effects(
+    host: Host, writes: KeyChanges, on_hint: Callable[[t.KeyHint], None]
+) -> AsyncIterator[str | t.Notice]:
     reader = Reader(host.send)
     request = t.PolicyValidateRequest(
         [t.PutRequest(put.key, put.value) for put in writes.puts],
@@ -40,6 +49,10 @@ async def _effects(host: Host, writes: KeyChanges) -> AsyncIterator[str | t.Noti
         if not is_too_large(error) or await _readers(reader, request.common_prefix):
             raise
         return
+    for hint in response.hints:
+        on_hint(hint)
+    for text in response.mistyped:
+        yield t.Notice.warning(NoticeKind.WRONG_TYPE, escape_text(text))
     for text in response.broken:
         yield t.Notice.warning(NoticeKind.BROKEN_READER, escape_text(text))
     for text in response.warnings:
@@ -68,6 +81,16 @@ def check_unbroken(response: t.ChangeResponse) -> None:
         more = f", and {len(broken) - 1} more would break" if broken[1:] else ""
         detail = f"{broken[0].text}. Nothing was written{more}; to write it anyway, {FORCE}"
         raise conflict(ErrorKind.BREAKS_READER, detail)
+
+
+def check_types(response: t.ChangeResponse) -> None:
+    """Turn the notices about puts that do not fit the types of their keys into a rejection."""
+    mistyped = [each for each in response.notices if each.kind == NoticeKind.WRONG_TYPE]
+    if mistyped:
+        response.notices = [each for each in response.notices if each not in mistyped]
+        more = ", and other values do not fit either" if mistyped[1:] else ""
+        detail = f"{mistyped[0].text}. Nothing was written{more}; to write it anyway, {FORCE}"
+        raise conflict(ErrorKind.WRONG_TYPE, detail)
 
 
 async def check_atomic(host: Host, keys: Sequence[bytes], transactions: int) -> None:

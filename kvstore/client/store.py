@@ -121,7 +121,7 @@ class Store(BlockingScope):
             lease: Attach the key to this lease, so that it is deleted when the lease ends.
             ttl: Delete the key after this many seconds, unless it is written again.
             message: The reason for the change.
-            force: Change a key that has a type even if that breaks a reader.
+            force: Change a key that has a type even if the value does not fit, or breaks a reader.
 
         Raises:
             ConflictError: ``if_revision`` does not match. The error's ``item`` is the current item.

@@ -1,7 +1,7 @@
 """Messages for the call that plans, checks and commits a change (``kvstore/changes/engine.py``)."""
 
 from kvstore.types.base import Int64, Record, ResponseHeader, masked
-from kvstore.types.batch import BatchRequest
+from kvstore.types.batch import BatchRequest, KeyHint
 from kvstore.types.browsing import KeyVersion
 from kvstore.types.kv import TxnResponse
 from kvstore.types.notices import Notice
@@ -136,7 +136,8 @@ class ChangeRequest(Record):
         batch: Writes that name their keys. They are checked, and then made as they are.
         all_keys: The empty prefix means all keys. Otherwise, a prune, revert or copy rejects it.
         prune: Delete the keys that ``keys`` lacks, or more than half of them for ``document``.
-        force: Make a change that breaks a reader, or that readers would see in parts.
+        force: Make a change that breaks a reader, that readers would see in parts, or a put that
+            does not fit its key's type.
         if_match: Change the prefix only if it has one of these entity tags; ``*`` is any.
         if_none_match: Change it only if it has none of these.
         planned: If set, change only these keys of a dry run, and only if they are unchanged.
@@ -240,6 +241,7 @@ class ChangeResponse(Record):
         transactions: How many the changes need. A member never uses more than one.
         skipped: The keys that a restore of all keys left alone, because they had just changed.
         result: The response to a ``batch``.
+        hints: The types that are recorded for a ``batch``, in addition to its own hints.
         rejection: With ``returns_rejection``, why nothing was written.
     """
 
@@ -262,6 +264,7 @@ class ChangeResponse(Record):
     skipped: list[bytes] = []
     result: TxnResponse | None = None
     rejection: Rejection | None = None
+    hints: list[KeyHint] = []
 
     @property
     def warnings(self) -> list[str]:

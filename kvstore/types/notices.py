@@ -18,6 +18,7 @@ class NoticeKind:
     """A file or a key that the plan leaves out."""
     ABORTS_ROLLOUT: Final = "aborts_rollout"
     BROKEN_READER: Final = "broken_reader"
+    WRONG_TYPE: Final = "wrong_type"
     """A reader's document becomes unreadable. The engine rejects that, unless it is forced."""
     MISSED_FILE: Final = "missed_file"
     MESSAGE_REQUIRED: Final = "message_required"

@@ -253,6 +253,8 @@ class PolicyValidateResponse(Record):
     Attributes:
         more: Whether there are more violations than listed.
         broken: With ``lists_broken``, a line for each document that a reader can no longer read.
+        mistyped: With ``lists_broken``, a line for each put that would make a typed key a string.
+        hints: With ``lists_broken``, the types that the puts should record for their keys.
     """
 
     header: ResponseHeader | None = None
@@ -260,3 +262,5 @@ class PolicyValidateResponse(Record):
     more: bool = False
     warnings: list[str] = []
     broken: list[str] = []
+    mistyped: list[str] = []
+    hints: list[KeyHint] = []

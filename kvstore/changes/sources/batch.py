@@ -5,19 +5,25 @@ They need no plan, and so no read permission, and never conflict with another wr
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.host import Host
-from kvstore.changes.readers import check_unbroken, reader_notices
+from kvstore.changes.readers import check_types, check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
 from kvstore.changes.send import Send, send_batch
 from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import ErrorKind
 from kvstore.types import NoticeKind, calls
 from kvstore.types.prefixes import check_all_keys
+
+_HARMS: Final = (NoticeKind.WRONG_TYPE, NoticeKind.BROKEN_READER)
 
 
 async def run_batch(
@@ -37,20 +43,32 @@ async def run_batch(
         hints=batch.hints,
     )
     response.notices = await notices_for(Reader(host.send), writes)
-    response.notices += await reader_notices(host, writes)
+    hints: list[t.KeyHint] = []
+    response.notices += await reader_notices(host, writes, hints.append)
+    response.hints = _attachable(hints, batch)
+    batch = replace(batch, hints=[*batch.hints, *response.hints])
     if not request.for_rollout:
         rollouts = write_warnings(host.send, writes)
         response.notices += await checked(
             NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
         )
-    if not request.force and any(it.kind == NoticeKind.BROKEN_READER for it in response.notices):
+    if not request.force and any(it.kind in _HARMS for it in response.notices):
         await _check_allowed(host, puts, batch.hints)
+        check_types(response)
         check_unbroken(response)
     response.transactions = 1
     if not request.dry_run:
         response.result = await _write(host.send, batch)
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
+
+
+def _attachable(hints: list[t.KeyHint], batch: t.BatchRequest) -> list[t.KeyHint]:
+    """Keep the hints of the keys that one outer put writes. A hint applies to both branches."""
+    outer = [*batch.success, *batch.failure]
+    counts = Counter(op.request_put.key for op in _operations(outer) if op.request_put)
+    keys = {op.request_put.key for op in outer if op.request_put}
+    return [each for each in hints if each.key in keys and counts[each.key] == 1]
 
 
 async def _check_allowed(host: Host, puts: list[t.PutRequest], hints: list[t.KeyHint]) -> None:

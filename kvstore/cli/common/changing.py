@@ -15,7 +15,9 @@ if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
 
 force_option: Final = click.option(
-    "--force", is_flag=True, help="Write even if a reader's document becomes unreadable."
+    "--force",
+    is_flag=True,
+    help="Write even if this breaks a reader, or does not fit the key's type.",
 )
 force_deletion_option: Final = click.option(
     "--force",

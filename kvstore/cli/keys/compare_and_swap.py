@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from kvstore.changes.send import send_batch
 from kvstore.client import Item, Store, op
-from kvstore.types import PutRequest, RequestOp
+from kvstore.client.lowlevel import run
+from kvstore.client.models import item_of
+from kvstore.types import BatchRequest, KeyHint, PutRequest, RequestOp
 
 
 class Saved(NamedTuple):
@@ -20,13 +24,17 @@ class Saved(NamedTuple):
     newer: Item | None
 
 
-def save(store: Store, key: bytes, value: bytes, old: Item | None) -> Saved:
+def save(
+    store: Store, key: bytes, value: bytes, old: Item | None, hints: Sequence[KeyHint] = ()
+) -> Saved:
     """Store a value and keep the key's lease, if the key still matches ``old`` (None: absent)."""
     # The API rejects ignore_lease for a key that does not exist.
     put = PutRequest(key=key, value=value, ignore_lease=old is not None)
-    done = store.txn(
-        when=[op.at_revision(key, old.revision if old is not None else 0)],
-        then=[RequestOp(request_put=put)],
-        otherwise=[op.get(key)],
-    )
-    return Saved(done.revision, None) if done else Saved(0, done.items[0])
+    when = [op.at_revision(key, old.revision if old is not None else 0)]
+    batch = BatchRequest(when, [RequestOp(request_put=put)], [op.get(key)], list(hints))
+    done = run(send_batch(store.transport.invoke, batch))
+    assert done.header is not None, "response has no header"
+    if done.succeeded:
+        return Saved(done.header.revision, None)
+    read = done.responses[0].response_range
+    return Saved(0, item_of(read.kvs[0]) if read and read.kvs else None)

@@ -31,10 +31,10 @@ from kvstore.cli.keys.editor import Draft
 from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import BatchRequest
+from kvstore.types import BatchRequest, KeyHint
 
 _HEX_LINE_BYTES: Final = 16
-_CORRECTABLE: Final = (ErrorKind.POLICY_VIOLATION, ErrorKind.BREAKS_READER)
+_CORRECTABLE: Final = (ErrorKind.POLICY_VIOLATION, ErrorKind.BREAKS_READER, ErrorKind.WRONG_TYPE)
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
@@ -118,8 +118,9 @@ class Editing:
             return True
         batch = BatchRequest(success=[op.put(self._key, value)])
         try:
-            make_change(self._store.transport, batch_change(batch, force=self._force, dry_run=True))
-            revision, newer = self._session.with_message(partial(self._save, value))
+            check = batch_change(batch, force=self._force, dry_run=True)
+            hints = make_change(self._store.transport, check).hints
+            revision, newer = self._session.with_message(partial(self._save, value, hints))
         except KvError as error:
             if not any(kind.matches(error) for kind in _CORRECTABLE):
                 raise
@@ -139,10 +140,10 @@ class Editing:
         self._item = newer
         return False
 
-    def _save(self, value: bytes) -> Saved:
+    def _save(self, value: bytes, hints: list[KeyHint]) -> Saved:
         """Store a value, unless the key's value changed during the edit."""
         while True:
-            saved = save(self._store, self._key, value, self._item)
+            saved = save(self._store, self._key, value, self._item, hints)
             old, newer = self._item, saved.newer
             if newer is None or old is None or newer.value != old.value:
                 return saved

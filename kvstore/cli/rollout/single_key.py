@@ -79,8 +79,8 @@ def roll_out_key(
         return
     batch = t.BatchRequest(success=[op.put(key, value)])
     check = t.ChangeRequest(batch=batch, dry_run=True, for_rollout=True, force=options["force"])
-    make_change(client.transport, check)
-    folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value)]
+    hint = next((each.hint for each in make_change(client.transport, check).hints), None)
+    folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value, hint)]
     plan = Plan(folder, 0, changes, [], is_emptying=False, notices=[])
     roll_out(client, plan, options)
 

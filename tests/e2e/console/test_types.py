@@ -44,12 +44,13 @@ def test_hints_survive_import_rename_restore_and_export(page: Page, db: Store) -
     assert json.loads(document(page, "past/json/"))["port"] == 80
 
 
-def test_key_shows_its_type_warns_and_is_restored_with_it(page: Page, db: Store) -> None:
+def test_key_shows_its_type_needs_force_and_is_restored_with_it(page: Page, db: Store) -> None:
     import_file(page, "bulk/", "shop.json", SHOP.encode(), "Import 3 keys")
     go(page, "key/bulk/port")
     expect(page.locator(".key-facts")).to_contain_text("Typenumber")
     dialog = save(page, "eighty")
     expect(dialog).to_contain_text("the value is not a number")
+    dialog.get_by_label("Force this change").check()
     button(dialog, "Save").click()
     expect(page.get_by_text("Saved as revision")).to_be_visible()
     db.delete("bulk/port")
@@ -91,17 +92,17 @@ def test_new_key_that_makes_a_document_unreadable_warns(page: Page, db: Store) -
     assert values(db, "bulk/hosts[") == {b"0]": b"b"}
 
 
-def test_new_key_warns_about_a_false_string_and_offers_types(page: Page, db: Store) -> None:
+def test_new_key_warns_about_a_numeric_string_and_offers_types(page: Page, db: Store) -> None:
     import_file(page, "bulk/", "shop.json", SHOP.encode(), "Import 3 keys")
-    go(page, "key/bulk/maintenance?new")
-    page.locator("textarea").fill("false")
+    go(page, "key/bulk/retries?new")
+    page.locator("textarea").fill("3")
     button(page, "Create").click()
     dialog, kind = page.get_by_role("dialog"), page.get_by_role("combobox", name="Type")
-    expect(dialog).to_contain_text("looks like a Boolean")
+    expect(dialog).to_contain_text("looks like a number")
     button(dialog, "Cancel").click()
-    kind.select_option("boolean")
+    kind.select_option("number")
     button(page, "Create").click()
-    expect(page.locator(".key-facts")).to_contain_text("Typeboolean")
+    expect(page.locator(".key-facts")).to_contain_text("Typenumber")
 
     go(page, "key/bulk/port")
     expect(page.locator(".key-facts")).to_contain_text("Typenumber")
@@ -112,5 +113,5 @@ def test_new_key_warns_about_a_false_string_and_offers_types(page: Page, db: Sto
     expect(dialog).to_contain_text("type: number → string")
     button(dialog, "Save").click()
     expect(page.locator(".key-facts")).to_contain_text("Typestring")
-    expected = json.loads(SHOP) | {"port": "80", "maintenance": False}
+    expected = json.loads(SHOP) | {"port": "80", "retries": 3}
     assert document(page, "bulk/") == json.dumps(expected)

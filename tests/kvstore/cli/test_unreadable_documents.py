@@ -238,4 +238,4 @@ def test_override_of_a_typed_value_is_not_taken_for_a_string(add_reader, db, run
     db.apply("prod/", "port: 1")
     add_reader("json", "base/", "prod/")
     assert run("put", "prod/debug", "false")[2] == ""
-    assert "looks like a Boolean" in run("put", "prod/new", "false")[2]
+    assert "looks like a number" in run("put", "prod/new", "30")[2]

@@ -30,7 +30,8 @@ def write_checked(
         write = first.request_put or first.request_delete_range
     if not isinstance(write, t.PutRequest | t.DeleteRangeRequest):
         return plain(request, caller, reply)
-    if not service.types.is_checked(write.key):
+    value = write.value if isinstance(write, t.PutRequest) else b""
+    if not service.types.is_checked(write.key, value):
         return plain(request, caller, reply)
 
     def done(outcome: t.ChangeResponse | KvError) -> None:

@@ -55,11 +55,23 @@ def _as_replaced(reply: Reply, outcome: Outcome) -> None:
 
 
 async def check_readers(
-    service: Service, batch: t.BatchRequest, caller: CallContext, *, all_keys: bool = False
-) -> None:
-    """Raise the engine's rejection of some writes, which the route then makes in its own way."""
-    request = t.ChangeRequest(batch=batch, all_keys=all_keys, dry_run=True, for_rollout=True)
-    await response_to(service.change, request, caller)
+    service: Service,
+    batch: t.BatchRequest,
+    caller: CallContext,
+    *,
+    all_keys: bool = False,
+    force: bool = False,
+) -> list[t.KeyHint]:
+    """Raise the engine's rejection of some writes, which the route then makes in its own way.
+
+    Returns:
+        The hints to add to them.
+    """
+    request = t.ChangeRequest(
+        batch=batch, all_keys=all_keys, force=force, dry_run=True, for_rollout=True
+    )
+    response: t.ChangeResponse = await response_to(service.change, request, caller)
+    return response.hints
 
 
 def warned(response: HttpResponse, change: t.ChangeResponse) -> HttpResponse:

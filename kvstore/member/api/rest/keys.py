@@ -243,7 +243,7 @@ def put(
     if condition is None:
         return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
     finish = partial(_conditional_response, request)
-    if service.types.is_checked(plain.key):
+    if service.types.is_checked(plain.key, request.body):
         return checked_call(service, condition, caller, finish, force=force)
     return PendingCall(partial(service.txn, condition, caller), finish)
 
@@ -270,7 +270,8 @@ class ValueWrite:
     def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
-        if self._is_checked or self._service.types.has_type(self.key):
+        types, key = self._service.types, self.key
+        if self._is_checked or types.has_type(key) or types.may_add_boolean(key, body):
             txn = TxnRequest(success=[RequestOp(request_put=write)])
             begin_checked(self._service, txn, caller, reply, force=self._force)
             return None

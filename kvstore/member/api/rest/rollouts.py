@@ -301,8 +301,11 @@ class RestRollouts(Handlers):
     ) -> Response:
         """Start a rollout that the leader drives."""
         rollout = parse_rollout(decode_key(request.path), request.body)
-        if not query.force:
-            await check_readers(self._service, _commit_of(rollout), caller)
+        added = await check_readers(self._service, _commit_of(rollout), caller, force=query.force)
+        hints = {each.key: each.hint for each in added}
+        for change in rollout.changes:
+            if change.key in hints:
+                change.hint, change.sets_hint = hints[change.key], True
         start = t.RolloutStartRequest(rollout, query.dry_run)
         response = await response_to(self._service.rollout_start, start, caller)
         assert response.rollout is not None

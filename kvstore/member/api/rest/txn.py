@@ -138,10 +138,17 @@ class RestTxn(Handlers):
         await check_deletions(service, ranges, query, caller)
         batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
         writes = (op.request_put or op.request_delete_range for op in (*txn.success, *txn.failure))
-        is_checked = hints or any(service.types.is_checked(each.key) for each in writes if each)
-        if is_checked and not query.force:
-            await check_readers(service, batch, caller, all_keys=query.all_)
-        if query.batch or hints:
+        is_checked = hints or any(
+            service.types.is_checked(each.key, each.value if isinstance(each, PutRequest) else b"")
+            for each in writes
+            if each
+        )
+        if is_checked:
+            added = await check_readers(
+                service, batch, caller, all_keys=query.all_, force=query.force
+            )
+            batch.hints = [*hints, *added]
+        if query.batch or batch.hints:
             response = await response_to(service.batch, batch, caller)
         else:
             response = await response_to(service.txn, txn, caller)

@@ -4,10 +4,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
+from itertools import chain
 from typing import Any, Final, Protocol
+
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.documents.hints import HINT_LENGTH_MAX
+from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
@@ -23,7 +27,7 @@ from kvstore.member.rpc.policy.spanning_rules import (
     range_of,
     reported_layers,
 )
-from kvstore.member.rpc.policy.type_check import TypeCheck
+from kvstore.member.rpc.policy.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.policy.write_guard import stored_file
 from kvstore.member.rpc.records.rollouts import overlaps
 from kvstore.member.rpc.waiter import Tasks
@@ -251,8 +255,14 @@ class PolicyHandlers:
         puts = request.puts
         if request.types_only and request.lists_broken:
             puts = [put for put in puts if not changes_nothing(put)]
+            untyped = [put for put in puts if put.value in BOOLEANS and put.key not in hints]
+            response.hints = self._boolean_hints(untyped, readers, may_read)
+            hints |= {each.key: each.hint for each in response.hints}
+            request = replace(request, hints=[*request.hints, *response.hints])
         if request.types_only:
-            warnings += await self.types.warnings(request.puts, caller, hints)
+            misfits = await self.types.misfits(request.puts, caller, hints)
+            response.mistyped = misfits.mistyped if request.lists_broken else []
+            warnings += misfits.warnings if request.lists_broken else chain(*misfits)
             warnings += await self._puts.warnings(puts, caller.address, may_read, readers, hints)
         if readers:
             check = self._readers.check
@@ -262,6 +272,20 @@ class PolicyHandlers:
         warnings += await secret_write_warnings(self._backend, puts, identity)
         response.warnings = warnings
         return response
+
+    def _boolean_hints(
+        self,
+        puts: Sequence[t.PutRequest],
+        readers: Sequence[t.ConfigReader],
+        may_read: Callable[[bytes], bool],
+    ) -> list[t.KeyHint]:
+        """Return the hints for new Booleans. An override keeps the type of the value below it."""
+        return [
+            t.KeyHint(put.key, hint)
+            for put in puts[:CHECKED_PUTS_MAX]
+            if (hint := self.types.boolean_hint(put.key, may_read))
+            and not self._puts.inherits_type(put.key, readers, may_read)
+        ]
 
     async def _delete(
         self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity

@@ -79,7 +79,7 @@ class PutCheck:
                 comparison = comparison._replace(
                     hints={**comparison.hints, put.key: hints[put.key]}
                 )
-            is_typed = not apparent_type(put.value) or self._inherits_type(
+            is_typed = not apparent_type(put.value) or self.inherits_type(
                 put.key, readers, may_read
             )
             policies = dict.fromkeys(filter(None, map(store.policies.match, comparison.after)))
@@ -96,7 +96,7 @@ class PutCheck:
             warnings.append(f"only the first {CHECKED_PUTS_MAX} of {len(puts)} puts were checked")
         return warnings
 
-    def _inherits_type(
+    def inherits_type(
         self, key: bytes, readers: Sequence[t.ConfigReader], may_read: Callable[[bytes], bool]
     ) -> bool:
         """Check whether a key has a type, or overrides a typed key for a known reader."""
@@ -108,7 +108,8 @@ class PutCheck:
             for earlier in layers[:position]
         }
         store = self._applier.machine.store
-        return any(current_type(store, each) for each in filter(may_read, {key, *overridden}))
+        kinds = (current_type(store, each) for each in filter(may_read, {key, *overridden}))
+        return any(kind not in ("", "null") for kind in kinds)
 
     def _of_put(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:
         key, records = put.key, files.around(put.key)

@@ -1,9 +1,9 @@
-"""Warnings about puts whose text does not have the type of their key. Such puts succeed.
+"""Finds the puts whose text does not have the type of their key, and those that add a Boolean.
 
 A key that ends with a slash is a file that is stored whole, so its type is a JSON or YAML object.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -15,13 +15,17 @@ from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.policy.stored_files import StoredFiles
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.store.mvcc.value_types import current_type
+from kvstore.store.mvcc.value_types import current_hint, current_type
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
+BOOLEANS: Final = frozenset({b"true", b"false", b"true\n", b"false\n"})
+_SAMPLED_KEYS_MAX: Final = 64
+"""How many of a file's keys are read to learn whether it has types."""
 
 
 def is_always_checked(key: bytes) -> bool:
@@ -29,10 +33,25 @@ def is_always_checked(key: bytes) -> bool:
     return key.startswith(b"gateway/") or key.endswith(b"/")
 
 
+class Misfits(NamedTuple):
+    """A line about each put that does not fit.
+
+    Attributes:
+        mistyped: The puts that replace a value of the key's type with a string.
+        warnings: The others, such as YAML's ``yes`` over ``no``, which JSON has as strings too.
+    """
+
+    mistyped: list[str]
+    warnings: list[str]
+
+
 class _Suspect(NamedTuple):
+    """A put that may not fit. ``replaced`` is the stored value, if the put inherits its type."""
+
     put: t.PutRequest
     kind: str
     policy: t.Policy | None
+    replaced: bytes | None
 
 
 class TypeCheck:
@@ -43,9 +62,30 @@ class TypeCheck:
         self._checker = checker
         self._tasks = tasks
 
-    def is_checked(self, key: bytes) -> bool:
+    def is_checked(self, key: bytes, value: bytes = b"") -> bool:
         """Return whether REST and Python write a key through the engine."""
-        return is_always_checked(key) or self.has_type(key)
+        return is_always_checked(key) or self.has_type(key) or self.may_add_boolean(key, value)
+
+    def may_add_boolean(self, key: bytes, value: bytes) -> bool:
+        """Return whether ``boolean_hint`` has a result for some caller. This is a hot path."""
+        return value in BOOLEANS and bool(self.boolean_hint(key, lambda _: True))
+
+    def boolean_hint(self, key: bytes, may_read: Callable[[bytes], bool]) -> str:
+        """Return the hint for a Boolean in a key that is null, or is new in a typed file."""
+        store = self._applier.machine.store
+        if store.get(key) is not None:
+            hint = Hint.decode(current_hint(store, key))
+            return hint._replace(kind="boolean").encode() if hint.kind == "null" else ""
+        files = StoredFiles(store, may_read)
+        if not (prefix := files.prefix_of(key)):
+            return ""
+        for each in files.under(prefix, _SAMPLED_KEYS_MAX).values():
+            hint = Hint.decode(store.hints.of(each))
+            # The readers of a flat file, such as a properties file, expect text.
+            is_typed = hint.kind not in ("", "string") and not hint.dotted
+            if is_typed or is_whole_file(each.key, each.value):
+                return Hint("boolean").encode()
+        return ""
 
     def has_type(self, key: bytes) -> bool:
         """Return whether a key has a recorded type. This is a hot path."""
@@ -68,17 +108,22 @@ class TypeCheck:
             reply([])
             return
 
-        def done(result: list[str] | KvError) -> None:
-            reply([_unchecked(result.message)] if isinstance(result, KvError) else result)
+        def done(result: Misfits | KvError) -> None:
+            if isinstance(result, KvError):
+                reply([_unchecked(result.message)])
+            else:
+                reply(result.mistyped + result.warnings)
 
         self._tasks.start(self._check_on_thread(suspects, caller.address), done)
 
-    async def warnings(
+    async def misfits(
         self, puts: Sequence[t.PutRequest], caller: CallContext, hints: Mapping[bytes, str] = {}
-    ) -> list[str]:
-        """Return the warnings, given the puts' own hints. Unlike ``check``, this needs a task."""
+    ) -> Misfits:
+        """Check puts, given their own hints. Unlike ``check``, this needs a task."""
         suspects = self._suspects(puts, hints)
-        return await self._check_on_thread(suspects, caller.address) if suspects else []
+        return (
+            await self._check_on_thread(suspects, caller.address) if suspects else Misfits([], [])
+        )
 
     def _suspects(self, puts: Sequence[t.PutRequest], hints: Mapping[bytes, str]) -> list[_Suspect]:
         store, suspects = self._applier.machine.store, []
@@ -86,35 +131,39 @@ class TypeCheck:
             kind = "" if put.ignore_value else current_type(store, put.key)
             if put.key in hints:
                 kind = Hint.decode(hints[put.key]).kind
+            elif kind == "null":
+                continue  # Null stands for a value that is not set, and says nothing of its type.
             # Lists and objects are slow to parse, so they are left to the validation threads.
             if is_whole_file(put.key, put.value) or kind == "json" or type_warning(kind, put.value):
-                suspects.append(_Suspect(put, kind, store.policies.match(put.key)))
+                record = None if put.key in hints else store.get(put.key)
+                replaced = None if record is None else record.value
+                suspects.append(_Suspect(put, kind, store.policies.match(put.key), replaced))
         return suspects
 
-    async def _check_on_thread(self, suspects: list[_Suspect], client: str) -> list[str]:
+    async def _check_on_thread(self, suspects: list[_Suspect], client: str) -> Misfits:
         try:
-            return await self._checker.run(
-                client, partial(self._warnings, suspects), PREFIX_SECONDS
-            )
+            return await self._checker.run(client, partial(self._misfits, suspects), PREFIX_SECONDS)
         except TimeLimitExceeded:
-            return [_unchecked(f"parsing took more than {PREFIX_SECONDS:g} s")]
+            return Misfits([], [_unchecked(f"parsing took more than {PREFIX_SECONDS:g} s")])
 
-    def _warnings(self, suspects: list[_Suspect], limit: TimeLimit) -> list[str]:
-        warnings = []
-        for put, kind, policy in suspects:
+    def _misfits(self, suspects: list[_Suspect], limit: TimeLimit) -> Misfits:
+        result = Misfits([], [])
+        for put, kind, policy, replaced in suspects:
             limit.tick()
             if policy and self._checker.validator(policy, limit).shape_at(put.key).names_type:
                 continue
             if is_whole_file(put.key, put.value):
-                warning = whole_file_warning(put.value, limit.tick)
+                problem, had_type = whole_file_warning(put.value, limit.tick), False
             else:
-                warning = type_warning(kind, put.value, limit.tick)
-            if warning:
-                warnings.append(f"{key_text(put.key)}: {warning}")
-        if len(warnings) > WARNINGS_MAX:
-            more = len(warnings) - WARNINGS_MAX + 1
-            warnings[-more:] = [f"{more} more values do not have the type of their key"]
-        return warnings
+                problem = type_warning(kind, put.value, limit.tick)
+                had_type = replaced is not None and not type_warning(kind, replaced, limit.tick)
+            if problem:
+                lines = result.mistyped if had_type else result.warnings
+                lines.append(f"{key_text(put.key)}: {problem}")
+        for lines in result:
+            if (more := len(lines) - WARNINGS_MAX + 1) > 1:
+                lines[-more:] = [f"{more} more values do not have the type of their key"]
+        return result
 
 
 def _unchecked(reason: str) -> str:

@@ -22,7 +22,8 @@ def put(db, value, hint, *operations):
 def test_put_warns_only_if_the_text_has_another_type(run, db):
     put(db, "1", "number")
     assert run("put", "app/a", "2") == (0, b"OK\n", "")
-    code, _, err = run("put", "app/a", "two")
+    assert run("put", "app/a", "two")[0] == 1
+    code, _, err = run("put", "app/a", "two", "--force")
     assert (code, "warning: app/a: the value is not a number" in err) == (0, True)
 
 

@@ -68,12 +68,12 @@ def test_markers_win_over_hints() -> None:
         assert b"a=number" not in (await client("GET", "/v1/config?prefix=shop/")).body
         history = await client("GET", "/v1/kv/shop/b?history")
         assert history.json["versions"][0]["type"] == "number"
-        assert WARNING in (await client("PUT", "/v1/kv/shop/b", b"two")).headers
+        assert (await client("PUT", "/v1/kv/shop/b", b"two")).status == 409
 
     run_scenario(work, 1)
 
 
-def test_each_kind_of_write_warns_about_text_of_another_type() -> None:
+def test_each_kind_of_forced_write_warns_about_text_of_another_type() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
         await write(client, FILE)
@@ -81,16 +81,18 @@ def test_each_kind_of_write_warns_about_text_of_another_type() -> None:
             txn = {"then": [{"put": "shop/regions", "value": value}]}
             rollout = {"changes": [{"key": "shop/regions", "value": value}], "steps": ["none"]}
             for response in (
-                await client("PUT", "/v1/kv/shop/regions", value.encode()),
-                await client("PUT", "/v1/kv/shop/regions?ttl=1h", value.encode()),
-                await client("PUT", "/v1/kv/shop/regions", value.encode(), if_match="*"),
-                await client("POST", "/v1/txn", json.dumps(txn).encode()),
-                await client("POST", "/v1/rollouts/shop/?dry_run", json.dumps(rollout).encode()),
+                await client("PUT", "/v1/kv/shop/regions?force", value.encode()),
+                await client("PUT", "/v1/kv/shop/regions?ttl=1h&force", value.encode()),
+                await client("PUT", "/v1/kv/shop/regions?force", value.encode(), if_match="*"),
+                await client("POST", "/v1/txn?force", json.dumps(txn).encode()),
+                await client(
+                    "POST", "/v1/rollouts/shop/?dry_run&force", json.dumps(rollout).encode()
+                ),
             ):
                 warning = response.headers.get(WARNING, "")
                 assert (response.status, "not a list" in warning) == (200, not fits)
                 assert value not in warning
-        keys = dict.fromkeys([f"é\n{each}" for each in range(WARNINGS_MAX + 1)], ("x", "null"))
+        keys = dict.fromkeys([f"é\n{each}" for each in range(WARNINGS_MAX + 1)], ("x", "number"))
         assert (await write(client, keys)).headers[WARNING].isascii()
         puts = [t.PutRequest(f"shop/{key}".encode(), b"x") for key in keys]
         checked = await host.call("policy_validate", t.PolicyValidateRequest(puts, types_only=True))

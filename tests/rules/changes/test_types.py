@@ -1,0 +1,121 @@
+"""The rules for the type of a key that a put writes."""
+
+import json
+from functools import partial
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.cli.keys.editor import Draft
+from kvstore.client import op
+from tests.rules.changes.site import RejectedError, Site
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+SHOP = {"debug": True, "port": 80, "name": "shop", "proxy": None}
+
+
+def with_documents(site: Site) -> None:
+    site.db.apply("shop/", SHOP)
+    site.db.apply("flat/", "A=1", format="env")
+
+
+def reads_as(key: str, expected: object, site: Site, _: object) -> None:
+    prefix, _, name = key.partition("/")
+    value = site.rest("GET", f"/v1/config?prefix={prefix}/&format=json")[name]
+    assert json.dumps(value) == json.dumps(expected)
+
+
+def stored(name: str, key: str, text: str, expected: object, force: str = "") -> Done:
+    return Done(name, (key, text, force), {key: text}, check=partial(reads_as, key, expected))
+
+
+def flag(force: str) -> str:
+    return force and "--force"
+
+
+def edit(site: Site, key: str, text: str, force: str) -> object:
+    with mock.patch.object(Draft, "edit", lambda draft: draft.write(text.encode()) or 10):
+        return site.cli(f"edit {key} {flag(force)}")
+
+
+def transact(site: Site, key: str, text: str, force: str) -> object:
+    return site.rest("POST", f"/v1/txn?{force}", {"then": [{"put": key, "value": text}]})
+
+
+def console_put(site: Site, key: str, text: str, force: str) -> object:
+    batch = t.BatchRequest(success=[op.put(key, text)])
+    return site.change(t.ChangeRequest(batch=batch, force=bool(force)))
+
+
+TYPE = Rule(
+    name="type of a put",
+    prepare=with_documents,
+    ways={
+        "rest": lambda site, it: site.rest("PUT", f"/v1/kv/{it[0]}?{it[2]}", it[1]),
+        "rest: ttl": lambda site, it: site.rest("PUT", f"/v1/kv/{it[0]}?ttl=1h&{it[2]}", it[1]),
+        "rest: txn": lambda site, it: transact(site, *it),
+        "cli": lambda site, it: site.cli(f"put {it[0]} {it[1]} {flag(it[2])}"),
+        "cli: edit": lambda site, it: edit(site, *it),
+        "python": lambda site, it: site.python(lambda db: db.put(*it[:2], force=bool(it[2]))),
+        "console": lambda site, it: console_put(site, *it),
+    },
+    outcomes=[
+        Rejected("off over a Boolean", ("shop/debug", "off", ""), "not true or false.*--force"),
+        Rejected("text over a number", ("shop/port", "auto", ""), "not a number.*--force"),
+        stored("fitting", "shop/debug", "false", expected=False),
+        stored("forced", "shop/debug", "off", "off", "force"),
+        stored("text over null", "shop/proxy", "squid", "squid"),
+        stored("Boolean over null", "shop/proxy", "false", expected=False),
+        stored("new Boolean", "shop/maintenance", "false", expected=False),
+        stored("over a string", "shop/name", "false", "false"),
+        stored("in a flat file", "flat/B", "false", "false"),
+        stored("outside a file", "plain/a", "false", "false"),
+    ],
+)
+
+
+@rows(TYPE)
+def test_rule(row, site):
+    row.check(site)
+
+
+def roll_out_over_rest(site: Site, key: str, text: str) -> Any:
+    body = {"changes": [{"key": key, "value": text}], "steps": ["none"]}
+    site.rest("POST", "/v1/rollouts/shop/", body)
+    site.server.advance(5)
+
+
+def roll_out_with_put(site: Site, key: str, text: str) -> Any:
+    site.cli(f"put {key} {text} --rollout --steps none")
+
+
+@pytest.mark.parametrize("roll_out", [roll_out_over_rest, roll_out_with_put])
+def test_rollout_of_a_key_follows_the_same_rules(site, roll_out):
+    with_documents(site)
+    with pytest.raises(RejectedError, match="does not fit"):
+        roll_out(site, "shop/debug", "off")
+    roll_out(site, "shop/maintenance", "false")
+    reads_as("shop/maintenance", False, site, None)
+
+
+def test_patch_changes_a_type(site):
+    with_documents(site)
+    site.rest("PATCH", "/v1/config?prefix=shop/", {"port": "auto"})
+    site.cli("put shop/port manual")
+    reads_as("shop/port", "manual", site, None)
+
+
+def test_key_whose_value_does_not_fit_accepts_another(site):
+    with_documents(site)
+    site.cli("put shop/debug off --force")
+    site.cli("put shop/debug on")
+    reads_as("shop/debug", "on", site, None)
+
+
+def test_schema_decides_the_type_of_a_new_key(site):
+    site.db.apply("shop/", SHOP)
+    site.client.policy_set(t.Policy(b"shop/", schema='{"properties": {"a": {"type": "string"}}}'))
+    site.cli("put shop/a false")
+    reads_as("shop/a", "false", site, None)
