@@ -66,8 +66,8 @@ class KeysSource(Record):
         has_masks: Whether the source has the mask in place of secret values.
         has_types: Whether it decides the types of its keys, even of those without a hint.
         split_file: The path of the single configuration file that the keys come from, if any.
-        types: When unchanged keys get the types that they lack: ``if_different``, ``always``, or
-            by default only along with other changes. ``none`` removes the types.
+        types: By default, unchanged keys get the types that they lack. ``always`` also records
+            their positions, and ``none`` removes the types.
         may_empty: Allow a prune to delete every key.
         compare_only: Plan as if the caller could write every key, and do not check for a message
             or for rollouts, which depend on how and when the change is made.

@@ -27,9 +27,8 @@ from kvstore.types.prefixes import check_all_keys
 
 _WHOLE: Final = "write it to that key, or import its folder"
 _FIRST_HINTS: Final = {
-    "": FirstHints.WITH_CHANGES,
-    "none": FirstHints.WITH_CHANGES,
-    "if_different": FirstHints.IF_DIFFERENT,
+    "": FirstHints.IF_DIFFERENT,
+    "none": FirstHints.IF_DIFFERENT,
     "always": FirstHints.ALWAYS,
 }
 
@@ -42,7 +41,7 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     """
     prefix, prune = request.prefix, request.prune
     if keys.types not in _FIRST_HINTS:
-        raise KvError(Code.INVALID_ARGUMENT, "'types' must be if_different, always, none or empty")
+        raise KvError(Code.INVALID_ARGUMENT, "'types' must be always, none or empty")
     if prune and not (keys.compare_only or keys.is_prefix_inferred):
         check_all_keys(prefix, all_keys=request.all_keys, spelling="'all_keys'")
     source = _source_keys(prefix, keys)

@@ -28,7 +28,7 @@ from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, changes_of
-from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.hint_plan import PlanOptions
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvstoreError
@@ -111,8 +111,7 @@ def _compare_with_past(
     prefix, prune = source.prefix, options["prune"] and not source.is_prefix_inferred
     past = read_listing(store, prefix, at)
     policies = run(Policies.read(store.transport.invoke, prefix))
-    first_hints = FirstHints.IF_DIFFERENT if source.baseline else FirstHints.WITH_CHANGES
-    plan_options = PlanOptions(prune, first_hints, not options["no_types"], bool(past.hints))
+    plan_options = PlanOptions(prune, types=not options["no_types"], stores_hints=bool(past.hints))
     result = plan_changes(with_ignored(source, past.items), past, policies, plan_options)
     return Plan.of(prefix, past.revision, result, policies, PrefixActivity(), prune=prune)
 

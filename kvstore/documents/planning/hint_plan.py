@@ -21,15 +21,14 @@ from kvstore.documents.planning.order_plan import (
     reordered,
     with_new_keys,
 )
-from kvstore.documents.type_markers import RETYPED_MAX, is_marker, obsolete_markers
+from kvstore.documents.type_markers import is_marker, obsolete_markers
 from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
-    from kvstore.documents.planning.listing import KeyPolicies, Listing
+    from kvstore.documents.planning.listing import Listing
     from kvstore.documents.planning.source import SourceKeys
 
 USE_FORCE: Final = "run 'kvstore apply --force' to record them"
-NOT_PERMITTED: Final = "recording them needs write permission on more keys"
 
 
 class FirstHints(enum.Enum):
@@ -37,8 +36,6 @@ class FirstHints(enum.Enum):
 
     NEVER = enum.auto()
     """For a patch or an edit, whose source has the stored hint of each key that it leaves alone."""
-    WITH_CHANGES = enum.auto()
-    """For ``apply``: a pipeline with an unchanged file must not start to write after an upgrade."""
     IF_DIFFERENT = enum.auto()
     """Whenever the source gives a key another type than an export would."""
     ALWAYS = enum.auto()
@@ -56,7 +53,7 @@ class PlanOptions(NamedTuple):
     """
 
     prune: bool = False
-    first_hints: FirstHints = FirstHints.WITH_CHANGES
+    first_hints: FirstHints = FirstHints.IF_DIFFERENT
     types: bool = True
     stores_hints: bool = True
     is_forbidden: Callable[[bytes], bool] = lambda _: False
@@ -103,10 +100,13 @@ class KeyHints(NamedTuple):
         return cls(prefix, stored, wanted, order, source.has_types)
 
 
-def unrecorded(keys: Iterable[bytes], fix: str) -> str:
-    """Return the warning about keys whose types or positions are not written."""
+def unrecorded(keys: Iterable[bytes]) -> str:
+    """Return the warning about keys whose types or positions the user may not write."""
     names = some_of(list(map(escape_bytes, dict.fromkeys(keys))))
-    return f"{names}: not recording types and order, so documents may differ from the file; {fix}"
+    return (
+        f"{names}: not recording types and order, so documents may differ from the file; "
+        "recording them needs write permission on more keys"
+    )
 
 
 class HintPlanner:
@@ -117,13 +117,11 @@ class HintPlanner:
         hints: KeyHints,
         listing: Listing,
         changes: Sequence[PlannedChange],
-        policies: KeyPolicies,
         options: PlanOptions,
     ) -> None:
         self._hints = hints
         self._listing = listing
         self._changes = {change.key: change for change in changes}
-        self._policies = policies
         self._options = options
         self._ranks = {key: self._stored(key).rank for key in listing.items}
         self._markers = [key for key, item in listing.items.items() if is_marker(key, item.value)]
@@ -133,7 +131,7 @@ class HintPlanner:
         wanted, is_forbidden = self._hints.wanted, self._options.is_forbidden
         unwritten = [key for key in wanted if key not in self._changes]
         named = [key for key in unwritten if wanted[key] != self._stored(key)]
-        skipped = {*self._deferred(named), *filter(is_forbidden, named)}
+        skipped = set(filter(is_forbidden, named))
         written = {*self._changes, *named} - skipped
         targets = self._placed(written, may_move=True)
         moved = [key for key in unwritten if targets[key].rank != self._ranks[key]]
@@ -145,7 +143,8 @@ class HintPlanner:
         if self._options.first_hints is FirstHints.ALWAYS:
             written.update(key for key in unwritten if not is_forbidden(key))
         skipped.update(blocked)
-        warnings = list(self._warnings([key for key in unwritten if key in skipped]))
+        forbidden = [key for key in unwritten if key in skipped]
+        warnings = [unrecorded(forbidden)] if forbidden else []
         targets = {key: hint for key, hint in targets.items() if key in written}
         warnings = warnings or self._order_warnings(targets)
         changes = list(self._hinted(targets))
@@ -153,7 +152,7 @@ class HintPlanner:
             if not self._options.is_forbidden(marker.key):
                 changes.append(marker)
             elif marker.subject in targets and self._is_retyped(marker.subject):
-                warnings.append(unrecorded([marker.subject], NOT_PERMITTED))
+                warnings.append(unrecorded([marker.subject]))
         return changes, warnings
 
     def _stored(self, key: bytes) -> Hint:
@@ -192,29 +191,6 @@ class HintPlanner:
             if may_move and has_moves(others, self._hints.stored):
                 return hints
         return self._ranked({})
-
-    def _deferred(self, named: Sequence[bytes]) -> list[bytes]:
-        """Return the unchanged keys that do not get their first types now."""
-        if self._options.first_hints is not FirstHints.WITH_CHANGES or not self._hints.is_file:
-            return []
-        first = [key for key in named if not self._is_recorded(key)]
-        has_changes = bool(self._changes) or len(first) < len(named)
-        if not has_changes or len(first) > RETYPED_MAX:
-            return first
-        # A rollout needs a canary for each key that requires one, and these may have none.
-        return list(filter(self._policies.rollout_policy, first))
-
-    def _is_recorded(self, key: bytes) -> bool:
-        """Check whether a new hint replaces something that an earlier file has recorded."""
-        stored = self._stored(key)
-        return bool(stored.rank or (stored.kind and self._is_retyped(key)))
-
-    def _warnings(self, keys: Sequence[bytes]) -> Iterator[str]:
-        is_forbidden = self._options.is_forbidden
-        if forbidden := list(filter(is_forbidden, keys)):
-            yield unrecorded(forbidden, NOT_PERMITTED)
-        if deferred := [key for key in keys if not is_forbidden(key)]:
-            yield unrecorded(deferred, USE_FORCE)
 
     def _order_warnings(self, targets: Mapping[bytes, Hint]) -> list[str]:
         """Warn if readers will not get a file's order, as after a plain put of one of its keys."""

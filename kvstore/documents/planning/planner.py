@@ -118,7 +118,7 @@ def plan_changes(
         _check_inner_masks(written, stored, hints, policies)
         _check_empty_name(source, written)
     if options.stores_hints:
-        changes, warnings = HintPlanner(hints, listing, changes, policies, options).plan()
+        changes, warnings = HintPlanner(hints, listing, changes, options).plan()
     else:
         warnings = _text_only_warnings(changes, hints) if options.types else []
     warnings += _type_warnings(written, stored, hints)

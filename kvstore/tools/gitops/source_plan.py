@@ -150,9 +150,7 @@ def _request(source: SourceKeys, settings: t.ChangeRequest) -> t.ChangeRequest:
         settings.prune and not (given.compare_only or source.is_prefix_inferred)
     ):
         check_all_keys(source.prefix, all_keys=all_keys, spelling="--all")
-    # An export had the stored types, so any other type in it is an edit.
-    first_types = "if_different" if source.baseline else ""
-    types = given.types or ("always" if settings.force else first_types)
+    types = given.types or ("always" if settings.force else "")
     keys = replace(
         keys_source(source), types=types, may_empty=given.may_empty, compare_only=given.compare_only
     )

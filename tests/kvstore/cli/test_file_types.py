@@ -259,20 +259,10 @@ def numbered(count: int, value: object) -> str:
     return "".join(f"k{number}: {value}\n" for number in range(count))
 
 
-@pytest.mark.parametrize("rules", [{}, {"require_message": True}, {"require_rollout": True}])
-def test_unchanged_file_of_an_earlier_version_writes_nothing(run, db, tmp_path, rules):
-    store_untyped(db, SHOP)
-    set_policy(db, secret=True, **rules)
-    (file := tmp_path / "app.yaml").write_text(SHOP)
-    before = stored(db)
-    for command in (("apply", "-y", "--prune"), ("rollout",), ("diff",)):
-        code, _, errors = run(*command, "--prefix=app/", str(file))
-        assert (code, "kvstore apply --force" in errors) == (0, True), errors
-    assert stored(db) == before
-
-
-@pytest.mark.parametrize(("addition", "options"), [("", ["--force"]), ("name: shop\n", [])])
-def test_missing_types_are_recorded_with_a_change_or_on_request(db, apply, addition, options):
+@pytest.mark.parametrize(
+    ("addition", "options"), [("", []), ("", ["--force"]), ("name: shop\n", [])]
+)
+def test_missing_types_are_recorded_even_without_a_change(db, apply, addition, options):
     store_untyped(db, SHOP)
     # The quoted pin already reads as the file specifies.
     assert f"{5 if options else 4} retyped" in apply(SHOP + addition, *options)
@@ -280,10 +270,10 @@ def test_missing_types_are_recorded_with_a_change_or_on_request(db, apply, addit
 
 
 @pytest.mark.long
-def test_one_change_to_a_large_untyped_file_stays_small(db, apply):
+def test_large_untyped_file_gets_all_its_types(db, apply):
     store_untyped(db, text := numbered(RETYPED_MAX + 1, 1))
-    assert "1 added, revision" in apply(text + "port: 80\n")
-    assert (document(db)["port"], document(db)["k0"]) == (80, "1")
+    assert f"1 added, {RETYPED_MAX + 1} retyped" in apply(text + "port: 80\n")
+    assert (document(db)["port"], document(db)["k0"]) == (80, 1)
 
 
 def test_markers_do_not_count_toward_the_operation_limit(run, db):

@@ -21,7 +21,6 @@ export function importRequest(read, target, { prunes }) {
     has_masks: read.hasMasks,
     has_types: read.hasTypes,
     split_file: toBase64(bytesOf(read.splitFile ?? "")),
-    types: "if_different",
   };
   return { prefix: toBase64(target), keys, prune: prunes, all_keys: prunes && !target.length };
 }
