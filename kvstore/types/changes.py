@@ -33,7 +33,7 @@ class SourceKey(Record):
         name: The key, without the prefix.
         hint: Its type and position, if the source has them.
         is_quoted: Whether the value is in quotes, and so meant as a string.
-        is_normalized: Whether the value differs from its file's bytes.
+        content: The bytes of its file, if normalization has made the value differ from them.
         mode: The permissions of its file, or 0 if they are unknown.
     """
 
@@ -41,11 +41,11 @@ class SourceKey(Record):
     value: bytes = b""
     hint: str = ""
     is_quoted: bool = False
-    is_normalized: bool = False
+    content: bytes = b""
     mode: Int64 = 0
 
     def __repr__(self) -> str:
-        return masked(self, "value")
+        return masked(self, "value", "content")
 
 
 class SkippedPath(Record):

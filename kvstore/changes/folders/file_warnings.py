@@ -17,26 +17,15 @@ from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.util.private_keys import contains_private_key
-from kvstore.util.quoting import escape_bytes, some_of
+from kvstore.util.quoting import escape_bytes
 
 
 def folder_warnings(
-    source: SourceKeys,
-    changes: Sequence[PlannedChange],
-    policies: Policies,
-    file_layers: tuple[bytes, ...],
+    source: SourceKeys, changes: Sequence[PlannedChange], policies: Policies
 ) -> Iterator[str]:
-    """Name the files of a folder that lose their privacy, or some of their bytes."""
+    """Name the files of a folder that lose their privacy."""
     private = _private_files(source, changes)
     yield from unmasked_warnings(private, "has a file more private than its neighbors", policies)
-    names = [name for name in source.normalized if (source.prefix + name).startswith(file_layers)]
-    if names:
-        yield (
-            "instances read these files, whose final newline, line endings or encoding are "
-            f"normalized: {some_of(list(map(escape_bytes, sorted(names))))}; to keep every byte, "
-            f"give the folder a {SETTINGS} with 'prefix: {escape_bytes(source.prefix)}' and "
-            "'exact: true'"
-        )
 
 
 def _private_files(source: SourceKeys, changes: Sequence[PlannedChange]) -> Iterator[bytes]:

@@ -50,15 +50,17 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     listing, stores_hints = await read_listing(host, prefix)
     await check_tags(host, request, prefix, listing)
     policies = await Policies.read(host.send, prefix)
-    options = PlanOptions(prune, _FIRST_HINTS[keys.types], keys.types != "none", stores_hints)
+    layers = await host.file_layers(prefix) if source.split_file or source.contents else ()
+    options = PlanOptions(
+        prune, _FIRST_HINTS[keys.types], keys.types != "none", stores_hints, file_layers=layers
+    )
     result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
     if optional and not keys.compare_only and (forbidden := await host.forbidden(optional)):
         options = options._replace(is_forbidden=forbidden.__contains__)
         result = plan_changes(source, listing, policies, options)
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
-    layers = await host.file_layers(prefix) if source.split_file or source.normalized else ()
-    warnings = folder_warnings(source, plan.changes, policies, layers)
+    warnings = folder_warnings(source, plan.changes, policies)
     notices = [*plan.notices, *(t.Notice.warning(t.NoticeKind.PLAN, each) for each in warnings)]
     if key := missed_file_key(source, listing.items, layers):
         notices.append(t.Notice.warning(t.NoticeKind.MISSED_FILE, missed_file_warning(key, _WHOLE)))
@@ -68,14 +70,14 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
 
 def keys_source(source: SourceKeys) -> t.KeysSource:
     """Return the message for a source's keys. Its commit and its baseline stay with the caller."""
-    quoted, normalized = set(source.quoted), set(source.normalized)
+    quoted = set(source.quoted)
     keys = [
         t.SourceKey(
             name,
             value,
             source.hints.get(name, ""),
             name in quoted,
-            name in normalized,
+            source.contents.get(name, b""),
             source.modes.get(name, 0),
         )
         for name, value in source.values.items()
@@ -104,7 +106,7 @@ def _source_keys(prefix: bytes, source: t.KeysSource) -> SourceKeys:
         hints={key.name: key.hint for key in source.keys if key.hint},
         quoted={key.name for key in source.keys if key.is_quoted},
         split_file=os.fsdecode(source.split_file),
-        normalized=[key.name for key in source.keys if key.is_normalized],
+        contents={key.name: key.content for key in source.keys if key.content},
         modes={key.name: key.mode for key in source.keys if key.mode},
         untouched=frozenset(source.untouched),
     )

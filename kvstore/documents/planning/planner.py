@@ -87,6 +87,8 @@ def plan_changes(
     """
     prune = options.prune
     replaced: Collection[bytes] = ()
+    if source.contents:
+        source = _with_exact_files(source, listing, options.file_layers)
     is_blank = source.has_types and source.values == {b"": b""}
     if is_blank:
         # A file with only comments creates its layer, but changes no key.
@@ -139,6 +141,22 @@ def plan_changes(
         wanted=frozenset(wanted.keys() - omitted),
         omitted=omitted,
     )
+
+
+def _with_exact_files(
+    source: SourceKeys, listing: Listing, file_layers: tuple[bytes, ...]
+) -> SourceKeys:
+    """Undo the normalization of the new and changed files that a program gets byte for byte.
+
+    A file that is stored exactly stays so, even while no instance is running.
+    """
+    values = dict(source.values)
+    for name, content in source.contents.items():
+        key = source.prefix + name
+        stored = listing.items[key].value if key in listing.items else None
+        if stored == content or (key.startswith(file_layers) and stored != values[name]):
+            values[name] = content
+    return source._replace(values=values)
 
 
 def _as_stored(

@@ -30,7 +30,7 @@ class SourceKeys(NamedTuple):
         subject: Reads the subject of that commit; empty if the files differ from it.
         baseline: The versions that the files were exported from, if they were.
         split_file: The path of the single configuration file whose values are the keys, if any.
-        normalized: The keys, without the prefix, whose values differ from their files' bytes.
+        contents: The bytes of each file that differs from its value, by key without the prefix.
         modes: The permissions of each key's file, by key without the prefix, if they are known.
         stamp: The stamp of an export to standard output, unless it is in Git.
         history: The commits that lead to the files, if they are in Git.
@@ -52,7 +52,7 @@ class SourceKeys(NamedTuple):
     baseline: Baseline | None = None
     quoted: Collection[bytes] = ()
     split_file: str = ""
-    normalized: Collection[bytes] = ()
+    contents: Mapping[bytes, bytes] = {}
     modes: Mapping[bytes, int] = {}
     stamp: Stamp | None = None
     history: SourceHistory | None = None

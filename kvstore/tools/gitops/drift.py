@@ -151,10 +151,13 @@ def _is_pending_fix(
         version = older.pop()
         replaced.append(_value(version))
     history, name = source.history, change.key.removeprefix(source.prefix)
+    # A file may be stored with its exact bytes, or normalized.
+    forms = (source.values[name], source.contents[name]) if name in source.contents else ()
+    restores = any(each in replaced for each in (change.value, *forms))
     if history is None:
-        return change.value in replaced
+        return restores
     since_seconds = fix.time // 1000
-    if change.value not in replaced:
+    if not restores:
         if not _is_emergency(version) or version.version == 1:
             return False
         # The replaced version is compacted, but Git shows whether the value predates the fix.

@@ -130,9 +130,11 @@ class _Snapshot(NamedTuple):
             [*self.work_tree.warnings, *_losses(scan)],
             has_masks=document.has_masks,
             hints=document.hints,
-            normalized=[
-                key for path, key in names.items() if document.values[key] != scan.files[path]
-            ],
+            contents={
+                key: scan.files[path]
+                for path, key in names.items()
+                if document.values[key] != scan.files[path]
+            },
             modes={key: scan.effective_mode(path) for path, key in names.items()},
         )
 

@@ -76,17 +76,20 @@ def test_uploaded_document_warns_only_for_readers_of_files(db, format_name):
     assert any("PUT /v1/kv/app/FILE" in each for each in warnings) == (format_name == "files")
 
 
-def test_normalization_is_named_only_for_readers_of_files(folder, db, run):
-    write(folder, {"crt-list": "a.pem\n", "map": "a\n", "main.cfg": "a\nb\n"})
+def test_new_or_changed_file_keeps_its_bytes_for_readers_of_files(folder, db, run):
+    def apply(files: dict[str, str]) -> dict[str, bytes]:
+        write(folder, files)
+        assert run("apply", str(folder), *TARGET)[::2] == (0, "")
+        return {item.key: item.value for item in db.items("app/")}
+
     report(db, b"app/", format_name="")
-    assert run("apply", str(folder), *TARGET)[2] == ""
+    assert apply({"list": "a.pem\n", "map": "a\n"}) == {"app/list": b"a.pem", "app/map": b"a"}
     report(db, b"app/")
-    (warning,) = run("apply", str(folder), *TARGET)[2].splitlines()
-    assert "normalized: crt-list, map;" in warning
-    assert db.get("app/crt-list").text == "a.pem"
-    write(folder, {".kvstore.yaml": "prefix: app/\nexact: true\n"})
-    assert run("apply", str(folder), "--yes")[2] == ""
-    assert db.get("app/crt-list").text == "a.pem\n"
+    expected = {"app/list": b"b.pem\n", "app/map": b"a", "app/new": b"a\r\nb\r\n"}
+    assert apply({"list": "b.pem\n", "new": "a\r\nb\r\n"}) == expected
+    # No instance reads files any more.
+    report(db, b"app/", format_name="")
+    assert apply({}) == expected
 
 
 @pytest.mark.parametrize("exact", ["true", "false"])

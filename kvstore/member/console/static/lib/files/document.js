@@ -160,7 +160,7 @@ export async function readTree(files, prefix) {
       if (other) problems.push(`${printable(bytesOf(path))}: ${other} defines the same key; remove one of them`);
       else if (!name.length && !settings.prefix.length) problems.push(`${printable(bytesOf(path))}: the key would be empty; rename the file`);
       places.set(nameOf(name), path);
-      items.push({ name, value, mode: modes.get(files.get(path)), isNormalized: !equal(value, files.get(path)) });
+      items.push({ name, value, mode: modes.get(files.get(path)), content: equal(value, files.get(path)) ? undefined : files.get(path) });
     }
   }
   if (problems.length) throw new FileError(problems);

@@ -8,12 +8,12 @@ export function importRequest(read, target, { prunes }) {
   const hints = new Map(read.hints?.map(({ name, hint }) => [nameOf(name), hint]));
   const quoted = new Set(read.quoted);
   const keys = {
-    keys: read.items.map(({ name, value, isNormalized, mode }) => ({
+    keys: read.items.map(({ name, value, content, mode }) => ({
       name: toBase64(name),
       value: toBase64(value),
       hint: hints.get(nameOf(name)),
       is_quoted: quoted.has(toBase64(name)) || undefined,
-      is_normalized: isNormalized || undefined,
+      content: content && toBase64(content),
       mode,
     })),
     skipped: read.skipped.map(({ path, reason }) => ({ path: toBase64(bytesOf(path.replace(/\/$/, ""))), reason, may_be_folder: path.endsWith("/") })),
