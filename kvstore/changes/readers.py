@@ -26,8 +26,8 @@ async def reader_notices(host: Host, writes: KeyChanges) -> list[t.Notice]:
 async def _effects(host: Host, writes: KeyChanges) -> AsyncIterator[str | t.Notice]:
     reader = Reader(host.send)
     request = t.PolicyValidateRequest(
-        [t.PutRequest(put.key, put.value) for put in writes.puts],
-        [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in writes.deletes],
+        writes.puts,
+        writes.deletes,
         hints=writes.hints,
         # The planner has checked the types of a plan.
         types_only=not writes.is_planned,

@@ -8,6 +8,7 @@ from kvstore import types as t
 from kvstore.changes.host import Host
 from kvstore.client import prefix_end
 from kvstore.client.lowlevel import is_unknown_call
+from kvstore.client.prefix_history import read_pages
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import KvError
 from kvstore.types import calls
@@ -17,14 +18,7 @@ _PAGE_KEYS = 1_000
 
 async def read_state(host: Host, request: t.PrefixStateRequest) -> t.PrefixStateResponse:
     """Return the first page of a prefix's state, with the keys of all pages."""
-    page = whole = await host.send(calls.PREFIX_STATE, request)
-    while True:
-        host.check_read(whole.keys)
-        if not page.next_key:
-            return whole
-        request = replace(request, revision=whole.revision, time=0, from_key=page.next_key)
-        page = await host.send(calls.PREFIX_STATE, request)
-        whole.keys += page.keys
+    return await read_pages(host.send, request, host.check_read)
 
 
 async def read_listing(host: Host, prefix: bytes) -> tuple[Listing, bool]:

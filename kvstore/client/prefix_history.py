@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
 from typing import Any, Final
 from urllib.parse import quote, urlencode
@@ -97,16 +97,20 @@ def state_request(prefix: Data, at: int | datetime, *, reveal: bool) -> t.Prefix
 
 
 async def read_pages(
-    transport: Failover[Any], request: t.PrefixStateRequest
+    send: Callable[..., Awaitable[t.PrefixStateResponse]],
+    request: t.PrefixStateRequest,
+    check: Callable[[Sequence[t.PastKey]], None] = lambda _: None,
 ) -> t.PrefixStateResponse:
-    """Return the first page of a past state, with the keys of all pages."""
-    page = whole = await transport.invoke(calls.PREFIX_STATE, request)
+    """Return the first page of a state, with the keys of all pages. ``check`` may limit them."""
+    page = whole = await send(calls.PREFIX_STATE, request)
+    check(whole.keys)
     while page.next_key:
         request = msgspec.structs.replace(
             request, revision=whole.revision, time=0, from_key=page.next_key
         )
-        page = await transport.invoke(calls.PREFIX_STATE, request)
+        page = await send(calls.PREFIX_STATE, request)
         whole.keys += page.keys
+        check(whole.keys)
     return whole
 
 
@@ -114,7 +118,7 @@ async def read_state(
     transport: Failover[Any], prefix: Data, at: int | datetime, *, reveal: bool = False
 ) -> PrefixState:
     """Implement ``Store.state_at``, without logging the warnings."""
-    state = await read_pages(transport, state_request(prefix, at, reveal=reveal))
+    state = await read_pages(transport.invoke, state_request(prefix, at, reveal=reveal))
     versions = [key_version_of(each.key, each.past) for each in state.keys if each.past]
     items = [version.item for version in versions if version.item]
     masked = [version.item.key_bytes for version in versions if version.item and version.masked]

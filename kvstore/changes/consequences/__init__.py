@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from kvstore import types as t
-from kvstore.changes.consequences.changes import Delete, KeyChanges, Put
+from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.keys import key_warnings, lease_warnings, leased_keys
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
@@ -19,9 +19,7 @@ from kvstore.util.quoting import escape_text
 
 __all__ = [
     "Action",
-    "Delete",
     "KeyChanges",
-    "Put",
     "Reader",
     "notes_for",
     "notices_for",

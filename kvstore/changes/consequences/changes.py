@@ -15,20 +15,6 @@ if TYPE_CHECKING:
     from kvstore.documents.planning.changes import PlannedChange
 
 
-class Put(msgspec.Struct, frozen=True):
-    """A write of a value."""
-
-    key: bytes
-    value: bytes = b""
-
-
-class Delete(msgspec.Struct, frozen=True):
-    """A deletion of a key or a range, as in ``DeleteRangeRequest``."""
-
-    key: bytes
-    range_end: bytes = b""
-
-
 class KeyChanges(msgspec.Struct, frozen=True):
     """Writes and deletions that take effect together. A rename is one of each.
 
@@ -38,8 +24,8 @@ class KeyChanges(msgspec.Struct, frozen=True):
         hints: The hints that the puts set.
     """
 
-    puts: list[Put] = []
-    deletes: list[Delete] = []
+    puts: list[t.PutRequest] = []
+    deletes: list[t.DeleteRangeRequest] = []
     is_planned: bool = False
     hints: list[t.KeyHint] = []
 
@@ -49,10 +35,23 @@ class KeyChanges(msgspec.Struct, frozen=True):
         changes = cls()
         for key, value in values:
             if value is None:
-                changes.deletes.append(Delete(key))
+                changes.deletes.append(t.DeleteRangeRequest(key))
             else:
-                changes.puts.append(Put(key, value))
+                changes.puts.append(t.PutRequest(key, value))
         return changes
+
+    @classmethod
+    def of_operations(
+        cls, operations: Sequence[t.RequestOp], hints: Sequence[t.KeyHint] = ()
+    ) -> KeyChanges:
+        """Return the changes that some operations make to values."""
+        puts = filter(None, (each.request_put for each in operations))
+        deletes = filter(None, (each.request_delete_range for each in operations))
+        return cls(
+            [t.PutRequest(each.key, each.value) for each in puts if not each.ignore_value],
+            [t.DeleteRangeRequest(each.key, each.range_end) for each in deletes],
+            hints=list(hints),
+        )
 
     @classmethod
     def of_plan(cls, changes: Sequence[PlannedChange]) -> KeyChanges:

@@ -95,11 +95,7 @@ async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     )
     if not any(policy.schema for policy in listed.policies):
         return
-    request = t.PolicyValidateRequest(
-        [t.PutRequest(put.key, put.value) for put in changes.puts],
-        [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in changes.deletes],
-        whole=True,
-    )
+    request = t.PolicyValidateRequest(changes.puts, changes.deletes, whole=True)
     for each in (await reader.read(request, t.PolicyValidateResponse)).violations:
         if each.rule in _PRESENCE_RULES:
             place = escape_bytes(each.key) + escape_text(each.location)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from kvstore import types as t
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.host import Host
 from kvstore.changes.readers import check_unbroken, reader_notices
@@ -29,13 +29,7 @@ async def run_batch(
     probe = t.BatchRequest(batch.compare)
     holds = not batch.compare or (await send_batch(host.send, probe, idempotent=True)).succeeded
     operations = list(_operations(batch.success if holds else batch.failure))
-    puts = [op.request_put for op in operations if op.request_put]
-    deletes = [op.request_delete_range for op in operations if op.request_delete_range]
-    writes = KeyChanges(
-        [Put(each.key, each.value) for each in puts if not each.ignore_value],
-        [Delete(each.key, each.range_end) for each in deletes],
-        hints=batch.hints,
-    )
+    writes = KeyChanges.of_operations(operations, batch.hints)
     response.notices = await notices_for(Reader(host.send), writes)
     response.notices += await reader_notices(host, writes)
     if not request.for_rollout:
@@ -44,7 +38,7 @@ async def run_batch(
             NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
         )
     if not request.force and any(it.kind == NoticeKind.BROKEN_READER for it in response.notices):
-        await _check_allowed(host, puts, batch.hints)
+        await _check_allowed(host, writes)
         check_unbroken(response)
     response.transactions = 1
     if not request.dry_run:
@@ -53,13 +47,14 @@ async def run_batch(
         response.revision = response.result.header.revision
 
 
-async def _check_allowed(host: Host, puts: list[t.PutRequest], hints: list[t.KeyHint]) -> None:
+async def _check_allowed(host: Host, writes: KeyChanges) -> None:
     """Raise the store's own errors first, because forcing the puts would not get past them."""
     from kvstore.shared.policy.checker import ViolationError
 
-    if await host.forbidden([put.key for put in puts]):
+    if await host.forbidden([put.key for put in writes.puts]):
         raise ErrorKind.PERMISSION_DENIED.error()
-    result = await host.send(calls.POLICY_VALIDATE, t.PolicyValidateRequest(puts, hints=hints))
+    request = t.PolicyValidateRequest(writes.puts, hints=writes.hints)
+    result = await host.send(calls.POLICY_VALIDATE, request)
     if result.violations:
         raise ViolationError(result.violations)
 

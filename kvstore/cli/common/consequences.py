@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
 
 
-def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -> None:
-    """Print an action's warnings and notes. The warnings about ``rollouts`` cost one request."""
+def warn_about(transport: Transport, action: Action) -> None:
+    """Print an action's warnings and notes."""
     write_lines(*map(str, run(notices_for(Reader.of(transport), action))), stream=sys.stderr)
-    if rollouts and isinstance(action, KeyChanges):
+    if isinstance(action, KeyChanges):
         warn_about_rollouts(transport, action)
 
 

@@ -9,9 +9,7 @@ from typing import Any, Final
 import click
 
 import kvstore.types as t
-from kvstore.cli.common.changing import (
-    make_change,
-)
+from kvstore.cli.common.changing import make_change
 from kvstore.cli.common.global_options import client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded

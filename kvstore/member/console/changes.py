@@ -12,7 +12,7 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.changes.client import ClientHost, change
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, summary_of
+from kvstore.changes.consequences import KeyChanges, Reader, summary_of
 from kvstore.changes.send import Send
 from kvstore.errors import ConfigError, KvError
 from kvstore.member.api.json.decode import decode
@@ -57,12 +57,7 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
 
 def _writes(request: t.ChangeRequest, response: t.ChangeResponse) -> KeyChanges:
     if request.batch is not None:
-        puts = (each.request_put for each in request.batch.success)
-        deletes = (each.request_delete_range for each in request.batch.success)
-        return KeyChanges(
-            [Put(each.key, each.value) for each in puts if each],
-            [Delete(each.key, each.range_end) for each in deletes if each],
-        )
+        return KeyChanges.of_operations(request.batch.success)
     return KeyChanges.of(
         (each.key, None if each.change == "deleted" else each.value) for each in response.changes
     )

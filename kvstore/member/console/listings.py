@@ -3,12 +3,14 @@
 Bytes are base64, and no response has a value.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
 from kvstore import types as t
 from kvstore.changes.send import Send
+from kvstore.client.prefix_history import read_pages
 from kvstore.documents.planning.listing import Listing, stored_hints
 from kvstore.errors import ConfigError
 from kvstore.health.rollout_checks import check_rejections
@@ -35,14 +37,13 @@ async def hints(body: bytes, send: Send) -> list[tuple[bytes, str]]:
     except ValueError as error:
         raise bad_request(str(error)) from None
     request = t.PrefixStateRequest(version.prefix, version.revision, reveal=True)
-    page = state = await send(calls.PREFIX_STATE, request)
-    while page.next_key:
-        if len(state.keys) >= KEYS_MAX:
-            raise ConfigError(f"more than {KEYS_MAX:,} keys are stored: choose a longer prefix")
-        request.revision, request.from_key = state.revision, page.next_key
-        page = await send(calls.PREFIX_STATE, request)
-        state.keys += page.keys
+    state = await read_pages(send, request, _check_count)
     return [(key, hint.encode()) for key, hint in stored_hints(Listing.of(state)).items()]
+
+
+def _check_count(keys: Sequence[t.PastKey]) -> None:
+    if len(keys) > KEYS_MAX:
+        raise ConfigError(f"more than {KEYS_MAX:,} keys are stored: choose a longer prefix")
 
 
 async def rejections(send: Send) -> object:

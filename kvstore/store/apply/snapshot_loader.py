@@ -2,7 +2,7 @@
 
 from itertools import accumulate, compress
 from operator import is_
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgpack import Unpacker
@@ -25,8 +25,6 @@ from kvstore.store.mvcc.revision_log import Attribution, version_bytes
 from kvstore.store.mvcc.store import Store
 from kvstore.types import AlarmMember, KeyValue, LeaseId, Member, MemberId
 from kvstore.util.time_slicing import Budget, Sliced
-
-_T = TypeVar("_T")
 
 
 class _Head(msgspec.Struct, array_like=True, forbid_unknown_fields=True):

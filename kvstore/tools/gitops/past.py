@@ -24,7 +24,7 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
         state_request(prefix, at, reveal=True) if at else PrefixStateRequest(prefix, reveal=True)
     )
     try:
-        return Listing.of(run(read_pages(store.transport, request)))
+        return Listing.of(run(read_pages(store.transport.invoke, request)))
     except KvError as error:
         if not is_unknown_call(error):
             raise

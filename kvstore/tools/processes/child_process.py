@@ -180,10 +180,6 @@ class ChildProcess:
         """Wait, and return False as soon as this process is asked to exit."""
         return not self.wait(lambda: self.is_ending, seconds)
 
-    def survives(self, seconds: float) -> bool:
-        """Wait, and return False as soon as the command exits or this process is asked to."""
-        return not self.wait(lambda: self.is_ending or not self.is_running, seconds)
-
     def wait(self, condition: Callable[[], bool], seconds: float = math.inf) -> bool:
         """Handle signals until a condition holds, and return False if the time runs out first."""
         deadline = time.monotonic() + seconds

@@ -1,11 +1,12 @@
 """``/v1/history``, ``/v1/state`` and ``/v1/revert``: the past of a prefix."""
 
-from typing import Annotated, Final
+from typing import Annotated
 
 import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
+from kvstore.client.prefix_history import rollout_settings
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
@@ -38,8 +39,6 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 from kvstore.types.rows import Rest
-
-_CONFIRM_MS: Final = 60_000
 
 
 class _HistoryQuery(Query, frozen=True):
@@ -198,7 +197,7 @@ class RestPrefixHistory(Handlers):
         self, request: RestRequest, query: _StateQuery, caller: CallContext
     ) -> Response:
         """Get the keys that a prefix had at a revision or time, even after compaction."""
-        read = _state_request(request, query)
+        read = t.PrefixStateRequest(decode_key(request.path), query.revision, query.time)
         read.changes, read.from_key, read.limit = query.changes, query.from_, query.limit
         read.for_revert = query.for_revert
         read.serializable, read.reveal = query.serializable, query.reveal
@@ -244,18 +243,13 @@ class RestPrefixHistory(Handlers):
 def _rollout(query: _RevertQuery) -> t.Rollout | None:
     if "steps" not in query.given:
         return None
-    return t.Rollout(
-        steps=query.steps.decode(errors="replace").split(","),
-        bake_ms=round(query.bake * 1000),
-        timeout_ms=_CONFIRM_MS,
+    return rollout_settings(
+        query.steps.decode(errors="replace").split(","),
+        query.bake,
+        query.ignore.decode(errors="replace").split(",") if query.ignore else [],
         no_health=query.no_health,
-        ignore=query.ignore.decode(errors="replace").split(",") if query.ignore else [],
         require_traffic=query.require_traffic,
     )
-
-
-def _state_request(request: RestRequest, query: _PointQuery) -> t.PrefixStateRequest:
-    return t.PrefixStateRequest(decode_key(request.path), query.revision, query.time)
 
 
 def _past_key(entry: t.PastKey, *, changes: bool) -> _PastKey:

@@ -12,7 +12,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.changes import consequences
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader
+from kvstore.changes.consequences import KeyChanges, Reader
 from kvstore.changes.consequences import reader as limits
 from kvstore.client import Client, UnreachableError, lowlevel, op
 from kvstore.errors import Code, ErrorKind, KvError
@@ -62,7 +62,7 @@ def responding(response):
 
 
 def rename(db, old, new):
-    changes = KeyChanges([Put(new.encode(), db.get(old).value)], [Delete(old.encode())])
+    changes = KeyChanges.of([(new.encode(), db.get(old).value), (old.encode(), None)])
     return warnings_for(Reader.of(db.transport), changes)
 
 
@@ -135,7 +135,7 @@ def test_commands_and_the_console_share_the_plan(db, run):
         "through a.test/invoices/*"
     )
     assert run("gateway", "delete", "invoices", "--dry-run")[2] == f"note: {line}\n"
-    deletion = KeyChanges(deletes=[Delete(ROUTE.encode())])
+    deletion = KeyChanges.of([(ROUTE.encode(), None)])
     assert lowlevel.run(consequences.summary_of(Reader.of(db.transport), deletion)) == [
         f"would change access: {line}"
     ]
@@ -156,16 +156,21 @@ def test_route_change_warns_only_if_it_leaves_no_instance(warned, db):
     assert warning.startswith("route invoices has no instance, so gateways respond with 503")
     assert "has version 2; they have 1" in warning
     assert warned(f"put {ROUTE} 'targets: [{two}] # unchanged'") == []
-    together = [Put(ROUTE.encode(), b"service: new"), Put(b"services/new/1", b"10.0.0.8:80")]
+    together = [
+        t.PutRequest(ROUTE.encode(), b"service: new"),
+        t.PutRequest(b"services/new/1", b"10.0.0.8:80"),
+    ]
     assert warnings_for(Reader.of(db.transport), KeyChanges(together)) == []
 
 
 def test_routes_that_lack_the_same_instances_share_a_warning(db):
     routes = [
-        Put(b"gateway/routes/r%03d" % number, b"{service: api, host: a.test, path: /%d}" % number)
+        t.PutRequest(
+            b"gateway/routes/r%03d" % number, b"{service: api, host: a.test, path: /%d}" % number
+        )
         for number in range(consequences.WARNINGS_MAX + 1)
     ]
-    typo = Put(b"gateway/routes/www", b"{service: wbe, host: www.test}")
+    typo = t.PutRequest(b"gateway/routes/www", b"{service: wbe, host: www.test}")
     many, one = warnings_for(Reader.of(db.transport), KeyChanges([*routes, typo]))
     assert "r009 and 91 more have no instance" in many
     assert one.startswith("route www has no instance")
@@ -487,7 +492,7 @@ def test_clearing_corrupt_warns(warned, db):
 
 
 def test_ordinary_keys_need_at_most_the_list_of_policies():
-    assert warnings_for(failing(AssertionError()), KeyChanges([Put(b"app/a", b"x")])) == []
+    assert warnings_for(failing(AssertionError()), KeyChanges([t.PutRequest(b"app/a", b"x")])) == []
     sent = []
 
     async def send(row, request, **_):
@@ -495,7 +500,8 @@ def test_ordinary_keys_need_at_most_the_list_of_policies():
         return row.response()
 
     reader = Reader(send)
-    assert warnings_for(reader, KeyChanges([], [Delete(b"app/b"), Delete(b"c/", b"c0")])) == []
+    deletes = [t.DeleteRangeRequest(b"app/b"), t.DeleteRangeRequest(b"c/", b"c0")]
+    assert warnings_for(reader, KeyChanges([], deletes)) == []
     assert sent == [t.PolicyListRequest(serializable=True)]
 
 
@@ -521,7 +527,7 @@ def test_failed_check_is_reported_unless_the_action_must_fail_too():
 
 def test_notices_have_a_level_and_a_kind(db):
     db.put("services/web/a", "a:80")
-    deletion = KeyChanges(deletes=[Delete(b"services/web/a")])
+    deletion = KeyChanges(deletes=[t.DeleteRangeRequest(b"services/web/a")])
     (lost,) = lowlevel.run(consequences.notices_for(Reader.of(db.transport), deletion))
     assert (lost.level, lost.kind) == ("warning", t.NoticeKind.LAST_INSTANCE)
     unchecked = lowlevel.run(

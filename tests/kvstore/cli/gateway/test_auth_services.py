@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kvstore.changes.consequences import KeyChanges, Put, Reader, summary_of
+from kvstore.changes.consequences import KeyChanges, Reader, summary_of
 from kvstore.client import lowlevel
 from kvstore.gateway.auth.auth_service import AuthServices
 from kvstore.tools.doctor.auth_service_checks import check_auth_services
@@ -92,7 +92,7 @@ def test_issuer_that_a_guard_needs_beside_another_warns(run, db, hosts, url):
 
 def test_plan_names_the_auth_service(db):
     def summary(key, value):
-        changes = KeyChanges([Put(key.encode(), value.encode())])
+        changes = KeyChanges.of([(key.encode(), value.encode())])
         return "".join(lowlevel.run(summary_of(Reader.of(db.transport), changes)))
 
     other = SITE.replace("a.test", "b.test") % "ops, staff"
