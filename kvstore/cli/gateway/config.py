@@ -44,6 +44,7 @@ from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types import Compare, RequestOp
 from kvstore.util.quoting import counted, escape_text
+from kvstore.util.text_encoding import decode_text
 
 SIMPLE: Final = ("simple",)
 
@@ -208,6 +209,8 @@ def read_files(paths: Iterable[Path]) -> dict[str, bytes]:
         sources[key] = path
         try:
             documents[key] = path.read_bytes()
+            # A file has fewer valid encodings than the stored documents that ``check`` reads.
+            decode_text(documents[key], str(path))
             check(key, documents[key], str(path))
         except OSError as error:
             problems.append(f"{path}: {error.strerror}")

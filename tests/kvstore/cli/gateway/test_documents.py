@@ -72,6 +72,20 @@ def test_directory_is_applied_atomically_and_changes_are_printed(run, db, folder
     assert run("gateway", "get")[1] == b"routes/api\nroutes/shop\nconsumers/ada\n"
 
 
+@pytest.mark.parametrize("command", ["apply", "diff"])
+def test_file_in_utf_32_is_rejected_but_a_stored_document_is_read(run, db, tmp_path, command):
+    text, file = "host: q.test\nservice: web\n", tmp_path / "wide.yaml"
+    file.write_text(text, encoding="utf-32")
+    code, _, err = run("gateway", command, "-f", str(file))
+    assert code == 2
+    assert f"{file}: line 1 contains a NUL byte; save the file as UTF-8" in err
+    assert list(db.items("gateway/")) == []
+    db.put("gateway/routes/wide", file.read_bytes())
+    assert b"wide: matches" in run("gateway", "explain", "GET", "http://q.test/")[1]
+    file.write_text(text, encoding="utf-16")
+    assert run("gateway", "apply", "-f", str(file))[0] == 0
+
+
 def test_invalid_documents_are_all_reported_and_nothing_is_stored(run, db, folder):
     (folder / "shop.yaml").write_text("path: /a\nservise: shop\n")
     (folder / "consumers" / "ada.yml").write_text("groups: [staff]\ngroup: x\n")
