@@ -150,9 +150,12 @@ def parse(body: bytes) -> TxnRequest:
         RejectedBodyError: The body is invalid. Each problem gives its location.
     """
     try:
-        msgspec.json.decode(text := decode_text(body, "the body"))
-        # Parse the valid JSON again, because msgspec silently drops duplicate fields.
-        value = json.loads(text, object_pairs_hook=_unique_fields)
+        # msgspec would silently drop duplicate fields.
+        value = json.loads(decode_text(body, "the body"), object_pairs_hook=_unique_fields)
+        msgspec.json.encode(value)  # Fails on the unpaired surrogates that ``json`` accepts.
+    except UnicodeEncodeError:
+        problem = 'unpaired surrogate in an escape sequence; write binary data as {"base64": "…"}'
+        raise RejectedBodyError(Txn, [problem], _SUBJECT) from None
     except (ValueError, RecursionError) as error:
         problem = f"the body must be a JSON object: {error}"
         raise RejectedBodyError(Txn, [problem], _SUBJECT) from None
