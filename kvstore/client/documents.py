@@ -53,7 +53,7 @@ async def apply_document(
         response = await transport.invoke(calls.CONFIG_APPLY, request)
     except KvError as error:
         if is_unknown_call(error):
-            error.hint = "etcd cannot store a document in one call; use 'kvstore apply'"
+            error.hint = "this server cannot store a document in one call; use 'kvstore apply'"
         raise
     for warning in response.warnings:
         log.warning("%s", warning)

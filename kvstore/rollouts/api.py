@@ -117,5 +117,5 @@ class RolloutApi:
         except KvError as error:
             if not is_unsupported(error) or error.code is Code.FAILED_PRECONDITION:
                 raise
-            message = "this server has no instance reports or rollouts: it is etcd"
+            message = "this server has no instance reports or rollouts"
             raise KvError(Code.UNIMPLEMENTED, message) from error

@@ -117,7 +117,8 @@ def requiring_kvstore() -> Iterator[None]:
         if not is_unknown_call(error):
             raise
         raise click.ClickException(
-            "the server does not support this command, which needs kvstore; check --endpoints"
+            "the server does not support this command; select a current kvstore member with "
+            "--endpoints"
         ) from error
 
 

@@ -127,7 +127,7 @@ def _reason(error: KvError) -> str:
     if error.code == Code.PERMISSION_DENIED:
         return "this requires the root role"
     if is_unknown_call(error):
-        return "etcd does not report usage"
+        return "this server does not report usage"
     return error.message
 
 

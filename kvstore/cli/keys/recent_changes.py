@@ -56,8 +56,8 @@ def _pages(client: Client, request: t.RecentChangesRequest) -> Iterator[t.Recent
                 raise
             raise KvError(
                 Code.UNIMPLEMENTED,
-                "this server does not support --since: it is etcd",
-                hint="select a kvstore member with --endpoints",
+                "this server does not support --since",
+                hint="select a current kvstore member with --endpoints",
             ) from error
         yield page
         if not page.next_revision:

@@ -667,7 +667,7 @@ class Failover(ABC, Generic[A]):
         except KvError as error:
             if is_unknown_call(error):
                 logging.getLogger("kvstore.client").warning(
-                    "the write succeeded, but its message was not recorded: %s is etcd",
+                    "the write succeeded, but its message was not recorded: %s keeps no messages",
                     endpoint.url,
                 )
 

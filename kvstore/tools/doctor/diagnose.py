@@ -207,7 +207,7 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
         except KvError as error:
             if not is_unknown_call(error):
                 raise
-            skipped.append("the health of services (the server is etcd)")
+            skipped.append("the health of services (the server does not report it)")
         else:
             findings += check_service_health(health)
             if health.more:

@@ -46,7 +46,7 @@ def requiring_prefix_history() -> Iterator[None]:
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
-            "this server has no history for a prefix: it is etcd",
+            "this server has no history for a prefix",
             hint="use 'kvstore export --rev' and 'kvstore apply --prune'",
         ) from error
 
