@@ -33,7 +33,7 @@ from kvstore.health.token_checks import check_tokens
 from kvstore.util.durations import format_duration
 from kvstore.util.sizes import format_size
 from kvstore.util.version_order import version_order
-from kvstore.version import PREVIOUS_VERSION
+from kvstore.version import BASELINE_FORMAT, PREVIOUS_VERSION
 
 SEVERITIES: Final = ("critical", "warning", "info")
 """Most severe first."""
@@ -317,7 +317,8 @@ def skipped_release_advice(oldest: str, target: str) -> str:
 
 def _unfinalized(cluster: ClusterHealth) -> Iterator[Problem]:
     current, newest = state_formats(cluster.members)
-    if 0 < current < newest:
+    # Below the baseline, there is nothing to finalize: the cluster raises its own format.
+    if BASELINE_FORMAT <= current < newest:
         yield Problem(
             id="upgrade-not-finalized",
             severity="info",

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import inspect
 
 from kvstore.store.commands import Body, Kind
+from kvstore.version import BASELINE_FORMAT
 
 
 class Need(NamedTuple):
@@ -22,7 +23,7 @@ class Need(NamedTuple):
 
 
 NO_NEED: Final = Need(0, "")
-BASELINE: Final = Need(8, "writes")
+BASELINE: Final = Need(BASELINE_FORMAT, "writes")
 """The format that code outside the state machine assumes. An older cluster raises itself to it."""
 
 BEFORE_BASELINE: Final = frozenset(

@@ -11,6 +11,7 @@ from kvstore.health.cluster_checks import (
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import member_fault, member_problem
 from kvstore.util.version_order import version_order
+from kvstore.version import BASELINE_FORMAT
 
 
 def other_programs(current_format: int, newest_format: int) -> list[str]:
@@ -27,6 +28,16 @@ def other_programs(current_format: int, newest_format: int) -> list[str]:
         "lack the new features"
     )
     return programs
+
+
+def release_obstacle(members: Sequence[MemberHealth], own_version: str) -> str:
+    """Return what to do if a running member is too old for a rolling upgrade, or an empty string.
+
+    The upgrade leads to the command's own version, or to a newer one that a member runs.
+    """
+    running = [member.version for member in members if member.reachable and member.version]
+    oldest = min(running, key=version_order, default="")
+    return skipped_release_advice(oldest, max([own_version, *running], key=version_order))
 
 
 def stop_obstacle(members: Sequence[MemberHealth], stopped: MemberHealth) -> str:
@@ -56,6 +67,8 @@ def is_rolling_back(members: Sequence[MemberHealth]) -> bool:
 
 def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
     """Describe the next step of a rollback, or else toward the newest version that is in use."""
+    if advice := release_obstacle(members, own_version):
+        return advice
     if problems := _problems(members):
         return _wait_step(", and ".join(problems))
     versions = sorted({member.version for member in members}, key=version_order)
@@ -65,13 +78,13 @@ def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
             f"rolling back, the next member is {_next_member(members, versions[-1]).display_name}"
         )
     target = max(own_version, versions[-1], key=version_order)
-    if advice := skipped_release_advice(versions[0], target):
-        return advice
     if versions != [target]:
         step = _install_step(members, target)
         # A finished rollback looks like an upgrade that has not begun.
         return step if len(versions) > 1 else f"{step}. If you have rolled back, you are done"
     current, newest = state_formats(members)
+    if current < min(newest, BASELINE_FORMAT):
+        return _wait_step(f"the cluster is raising its state format to {BASELINE_FORMAT}")
     if current < newest:
         return "run 'kvstore upgrade finalize' once you no longer need to roll back"
     if differing_builds(members):

@@ -31,6 +31,7 @@ from kvstore.health.models import Problem
 from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.service_checks import VERDICT_IDS
 from kvstore.util.durations import format_duration
+from kvstore.version import BASELINE_FORMAT, KVSTORE_VERSION
 
 WIDTH_MAX: Final = 100
 
@@ -119,7 +120,13 @@ def _show_status(diagnosis: Diagnosis) -> None:
     for build in differing_builds(diagnosis.members):
         print(f"build of {escape_text(build)}")
     current, newest = state_formats(diagnosis.members)
-    if 0 < current < newest:
+    if 0 < current < BASELINE_FORMAT:
+        print(
+            f"state format {current}: a member of {KVSTORE_VERSION} raises it to "
+            f"{BASELINE_FORMAT} once no running member lacks that format; after that, "
+            "versions before 0.8.0 cannot start"
+        )
+    elif 0 < current < newest:
         rollback = f"rollback is still possible, but {rollback_range(current)}"
         if any(member.encryption_key or member.old_key_files for member in diagnosis.members):
             rollback += "; turn off encryption at rest first"

@@ -19,7 +19,13 @@ from kvstore.health.cluster_checks import OLDEST_VERSIONS, differing_builds, sta
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import member_problem
 from kvstore.tools.doctor.diagnose import survey
-from kvstore.tools.upgrade import is_rolling_back, next_step, other_programs, stop_obstacle
+from kvstore.tools.upgrade import (
+    is_rolling_back,
+    next_step,
+    other_programs,
+    release_obstacle,
+    stop_obstacle,
+)
 from kvstore.version import KVSTORE_VERSION
 
 
@@ -35,11 +41,11 @@ def status(client: Client, name: str | None) -> int:
     """Show each member's version, and the next step of the upgrade.
 
     With a member's name or ID, exit with 0 if the quorum survives stopping that member now, and
-    otherwise with 1.
+    otherwise with 1. Also exit with 1 while a running member is too old to run beside this release.
     """
     members = _members(client)
     chosen = None if name is None else _named(members, name)
-    obstacle = "" if chosen is None else stop_obstacle(members, chosen)
+    obstacle = "" if chosen is None else _obstacle(members, chosen)
     if current_options().write_out == "json":
         _write_json(members)
     elif chosen is None:
@@ -51,6 +57,10 @@ def status(client: Client, name: str | None) -> int:
     for error in chosen.startup_errors if chosen else ():
         click.echo(escape_text(f"warning: {name} would not restart: {error}"), err=True)
     return 1 if obstacle else 0
+
+
+def _obstacle(members: Sequence[MemberHealth], stopped: MemberHealth) -> str:
+    return release_obstacle(members, KVSTORE_VERSION) or stop_obstacle(members, stopped)
 
 
 def _members(client: Client) -> list[MemberHealth]:
@@ -101,7 +111,7 @@ def _write_json(members: Sequence[MemberHealth]) -> None:
             "version": member.version,
             "build": member.build,
             "problem": member_problem(member),
-            "can_stop": not stop_obstacle(members, member),
+            "can_stop": not _obstacle(members, member),
         }
         for member in members
     ]

@@ -18,7 +18,7 @@ from kvstore.health.models import ClusterHealth, EndpointStatus, MemberHealth, P
 from kvstore.tools.doctor import diagnose
 from kvstore.tools.doctor.probe import EndpointHealth
 from kvstore.types import SpaceUsage, TopResponse
-from kvstore.version import KVSTORE_VERSION
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
 NASTY = "<img src=x>\x1b[2J\n[red]"
 
@@ -89,11 +89,45 @@ def test_doctor_reports_a_healthy_cluster_and_what_it_checked(reports, run):
 @pytest.mark.parametrize(("key", "old_files"), [("", 0), ("", 2), ("742ef3e68edf228c", 0)])
 def test_doctor_reports_that_encrypted_files_prevent_a_rollback(reports, run, key, old_files):
     files = {"encryption_key": key, "old_key_files": old_files}
-    upgraded = member(1, role="leader", state_format=4, newest_format=5, **files)
+    upgraded = member(1, role="leader", state_format=8, newest_format=9, **files)
     reports["http://127.0.0.1:2379"] = health(upgraded)
     output = run("doctor")[1]
     assert b"rollback is still possible" in output
     assert (b"turn off encryption at rest first" in output) == bool(key or old_files)
+
+
+@pytest.mark.parametrize(("version", "newest"), [("0.4.0", 6), (KVSTORE_VERSION, 8)])
+def test_doctor_advises_no_finalizing_below_format_8(reports, run, version, newest):
+    old = {"version": "0.4.0", "state_format": 6, "newest_format": 6}
+    third = member(3, version=version, state_format=6, newest_format=newest)
+    members = member(1, role="leader", **old), member(2, **old), third
+    reports["http://127.0.0.1:2379"] = health(*members)
+    output = run("doctor")[1].decode()
+    assert f"state format 6: a member of {KVSTORE_VERSION} raises it to 8 once" in output
+    for untrue in ("finalize", "roll back", "rollback", "up to date"):
+        assert untrue not in output
+
+
+@pytest.mark.parametrize(
+    ("versions", "code"),
+    [
+        (("0.4.0", "0.4.0", KVSTORE_VERSION), 1),
+        (("0.4.0", "0.4.0", "0.4.0"), 1),
+        (("0.4.0", PREVIOUS_VERSION, PREVIOUS_VERSION), 1),
+        ((PREVIOUS_VERSION, PREVIOUS_VERSION, PREVIOUS_VERSION), 0),
+        ((PREVIOUS_VERSION, PREVIOUS_VERSION, KVSTORE_VERSION), 0),
+        ((KVSTORE_VERSION, KVSTORE_VERSION, KVSTORE_VERSION), 0),
+    ],
+)
+def test_no_member_may_stop_while_one_runs_an_unsupported_release(reports, run, versions, code):
+    reports["http://127.0.0.1:2379"] = health(
+        *(member(number, version=each, leader="1") for number, each in enumerate(versions, 1))
+    )
+    actual, output, _ = run("upgrade", "status", "n2")
+    assert actual == code
+    assert (b"cannot run beside 0.4.0; stop all members" in output) == bool(code)
+    report = json.loads(run("upgrade", "status", "-w", "json")[1])
+    assert [each["can_stop"] for each in report["members"]] == [not code] * 3
 
 
 def test_doctor_prints_the_fix_and_fails(reports, run):

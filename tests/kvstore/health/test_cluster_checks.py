@@ -167,8 +167,12 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
         [("versions-differ", "info", "")],
     ),
     "an upgrade that can be rolled back": (
-        a_cluster(a_member(2, state_format=4, newest_format=5)),
+        a_cluster(a_member(2, state_format=8, newest_format=9)),
         [("upgrade-not-finalized", "info", "")],
+    ),
+    "a format that the cluster raises itself": (
+        a_cluster(a_member(2, state_format=6, newest_format=8)),
+        [],
     ),
     "revision times in the future": (
         msgspec.structs.replace(a_cluster(), unix_seconds=DAY, revision_unix_seconds=2 * DAY),

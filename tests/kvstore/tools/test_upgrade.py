@@ -10,7 +10,7 @@ from kvstore.health.readiness import LAG_ENTRIES_MAX
 from kvstore.tools.upgrade import next_step, other_programs, stop_obstacle
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
-NEW = {"version": "0.10.0", "newest_format": 7}
+NEW = {"version": "0.10.0", "newest_format": 9}
 DOWN = {"reachable": False}
 
 
@@ -24,8 +24,8 @@ def cluster(*changes: dict[str, Any]) -> list[MemberHealth]:
             "reachable": True,
             "leader": "n1",
             "version": "0.9.0",
-            "state_format": 6,
-            "newest_format": 6,
+            "state_format": 8,
+            "newest_format": 8,
         }
         members.append(MemberHealth(**fields | change))
     return members
@@ -73,7 +73,8 @@ def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
         (({},), "briefly unavailable"),
         ((NEW, NEW, NEW, {"role": "replica"}), "install 0.10.0 on n4,"),
         ((NEW, NEW, NEW), "kvstore upgrade finalize"),
-        ((NEW | {"state_format": 7},), "nothing; every member runs 0.10.0, and there is no newer"),
+        ((NEW | {"state_format": 6},), "wait, because the cluster is raising its state format"),
+        ((NEW | {"state_format": 9},), "nothing; every member runs 0.10.0, and there is no newer"),
     ],
 )
 def test_next_step(changes, step):
