@@ -97,8 +97,8 @@ def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.Con
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
-            "this server does not support explain: it is etcd",
-            hint="select a kvstore member with --endpoints",
+            "this server does not support explain",
+            hint="select a current kvstore member with --endpoints",
         ) from error
 
 
