@@ -24,7 +24,7 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
         state_request(prefix, at, reveal=True) if at else PrefixStateRequest(prefix, reveal=True)
     )
     try:
-        return Listing.of(run(read_pages(store.transport, request)))
+        return Listing.of(run(read_pages(store.transport.invoke, request)))
     except KvError as error:
         if not is_unknown_call(error):
             raise
@@ -46,7 +46,7 @@ def requiring_prefix_history() -> Iterator[None]:
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
-            "this server has no history for a prefix: it is etcd",
+            "this server has no history for a prefix",
             hint="use 'kvstore export --rev' and 'kvstore apply --prune'",
         ) from error
 
