@@ -22,6 +22,7 @@ CLIENT_FILES: Final = (
     "kvstore/documents/marker_format.py",
     "kvstore/documents/merging.py",
     "kvstore/documents/properties.py",
+    "kvstore/documents/required_layers.py",
     "kvstore/documents/schema_shape.py",
     "kvstore/documents/type_markers.py",
     "kvstore/documents/values.py",

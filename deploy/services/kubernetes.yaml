@@ -59,7 +59,7 @@ spec:
           image: nginxinc/nginx-unprivileged:1.28
           env:
             # The program reads this URL at startup, and needs no token.
-            - {name: CONFIG_URL, value: "http://127.0.0.1:8500/v1/config?prefix=config/web/&required&format=json"}
+            - {name: CONFIG_URL, value: "http://127.0.0.1:8500/v1/config?prefix=config/web/&format=json"}
           ports:
             - {name: http, containerPort: 8080}
           readinessProbe:

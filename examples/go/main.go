@@ -68,7 +68,7 @@ func call(method, path, etag, payload string) (response *http.Response, body []b
 // follow applies each change. Its first read does not wait, so in an outage it gets the agent's copy.
 func follow(name string, reports chan<- string) {
 	for etag, poll, rejection, failures := "", "", "", 0; ; {
-		response, body, ok := call("GET", "/v1/config"+query+"&format=json&instance="+url.QueryEscape(name)+poll, etag, "")
+		response, body, ok := call("GET", "/v1/config"+query+"&optional=config/base/&format=json&instance="+url.QueryEscape(name)+poll, etag, "")
 		var invalid struct{ Message string }
 		if !ok {
 			time.Sleep(backoff(failures))

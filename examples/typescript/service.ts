@@ -40,7 +40,7 @@ async function call(method: string, path: string, body?: string, etag?: string) 
 /** Applies each change. The first read does not wait, so in an outage it gets the agent's copy. */
 async function follow() {
   for (let etag = "", poll = "", rejection = "", failures = 0; ; ) {
-    const response = await call("GET", `/v1/config${query}&format=json&instance=${name}${poll}`, undefined, etag);
+    const response = await call("GET", `/v1/config${query}&optional=config/base/&format=json&instance=${name}${poll}`, undefined, etag);
     if (!response) {
       await sleep(backoffMs(failures++));
       continue;

@@ -13,6 +13,7 @@ from kvstore import types as t
 from kvstore.changes import writer
 from kvstore.changes.consequences import KeyChanges, Reader, notices_for
 from kvstore.changes.draft import Draft
+from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.errors import ChangeConflictError, contended, keys_changed, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
@@ -54,6 +55,7 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
             return
         if request.planned:
             draft = _as_planned(host, draft, request, response)
+        draft = await _with_marks(host, request, draft)
         _describe(draft, request, response)
         batches = await _check(host, request, draft, response)
         if not batches or await _commit(host, request, draft, batches, response):
@@ -99,6 +101,26 @@ def _as_planned(
         keys = {key for each in changes for key in (each.key, draft.origins.get(each.key))}
         draft = draft._replace(guards=[each for each in draft.guards if each.key in keys])
     return draft._replace(plan=draft.plan._replace(changes=changes))
+
+
+async def _with_marks(host: Host, request: t.ChangeRequest, draft: Draft) -> Draft:
+    """Add the mark of each known layer that the plan empties. Moving a folder retires it."""
+    plan = draft.plan
+    if request.copy is not None and request.copy.is_folder:
+        return draft
+    layers = await emptied_layers(host, KeyChanges.of_plan(plan.changes))
+    if request.for_rollout or request.rollout is not None:
+        # A rollout changes only the keys under its prefix.
+        layers = [each for each in layers if each.startswith(plan.prefix)]
+    if not layers:
+        return draft
+    stored = {each.key: each.before for each in plan.changes}
+    marks = [PlannedChange(each, stored.get(each), b"") for each in layers]
+    changes = [each for each in marks if not each.is_done(each.before)]
+    changes += [each for each in plan.changes if each.key not in layers]
+    notices = [*plan.notices, *map(mark_notice, layers)]
+    guards = draft.guards and [*draft.guards, *(each.condition() for each in marks)]
+    return draft._replace(plan=plan._replace(changes=changes, notices=notices), guards=guards)
 
 
 def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse) -> None:
@@ -151,7 +173,7 @@ async def _check(
         return []
     if request.keys is not None and plan.is_emptying and not request.keys.may_empty:
         raise ChangeConflictError(
-            f"there are no keys to apply, and --prune would delete all {len(plan.value_changes)}: "
+            f"there are no keys to apply, and --prune would delete all {len(writes.deletes)}: "
             f"use 'kvstore del --prefix {escape_bytes(plan.prefix)}' if that is intended, or "
             "empty a layer that is still read with 'kvstore edit --prefix'"
         )
@@ -253,7 +275,8 @@ async def _commit(
         response.revision = written.header.revision
     response.etag = ""
     if draft.listing is not None and len(batches) == 1:
-        response.etag = state_tag(draft.listing, plan.changes, response.revision)
+        listed = [each for each in plan.changes if each.key.startswith(plan.prefix)]
+        response.etag = state_tag(draft.listing, listed, response.revision)
     return True
 
 

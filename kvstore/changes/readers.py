@@ -37,7 +37,7 @@ async def _effects(host: Host, writes: KeyChanges) -> AsyncIterator[str | t.Noti
     try:
         response = await reader.read_extension(request, t.PolicyValidateResponse)
     except KvError as error:
-        if not is_too_large(error) or await _readers(reader, request.common_prefix):
+        if not is_too_large(error) or await known_readers(reader, request.common_prefix):
             raise
         return
     for text in response.broken:
@@ -72,7 +72,7 @@ def check_unbroken(response: t.ChangeResponse) -> None:
 
 async def check_atomic(host: Host, keys: Sequence[bytes], transactions: int) -> None:
     """Reject several transactions if a known reader could see the state between them."""
-    for each in await _readers(Reader(host.send), common_prefix(keys)):
+    for each in await known_readers(Reader(host.send), common_prefix(keys)):
         layers = tuple(each.prefixes)
         if any(key.startswith(layers) for key in keys):
             raise conflict(
@@ -83,6 +83,7 @@ async def check_atomic(host: Host, keys: Sequence[bytes], transactions: int) -> 
             )
 
 
-async def _readers(reader: Reader, prefix: bytes) -> list[t.ConfigReader]:
+async def known_readers(reader: Reader, prefix: bytes) -> list[t.ConfigReader]:
+    """List the readers of any key under a prefix, with the reporting instances."""
     request = t.ConfigReadersRequest(prefix, with_instances=True)
     return (await reader.read_extension(request, t.ConfigReadersResponse)).readers

@@ -76,7 +76,7 @@ def _row(reader: t.ConfigReader) -> tuple[str, ...]:
         reader.user,
         reader.address,
         " + ".join(prefix.decode() for prefix in reader.prefixes),
-        reader.format + (" (required)" if reader.required else ""),
+        reader.format,
         (timestamp(reader.time) if reader.time else "unknown")
         + (" (failed)" if reader.failed else ""),
         str(reader.revision or "unknown"),

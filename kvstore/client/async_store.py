@@ -346,6 +346,7 @@ class AsyncStore(AsyncScope):
         self,
         model: type[T],
         *prefixes: Data,
+        optional: Sequence[Data] = (),
         instance: str | None = None,
         ttl: int = TTL_SECONDS,
         on_change: Callable[[T], object] | None = None,
@@ -364,6 +365,7 @@ class AsyncStore(AsyncScope):
             on_status=on_status,
             cache=cache,
             service=service,
+            optional=optional,
         )
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> AsyncLease:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -11,7 +12,7 @@ from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 from kvstore.client.factory import connect
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.errors import SettingsError
-from kvstore.client.settings.layers import layer_prefix
+from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.model import Model
 from kvstore.client.store import Store
 from kvstore.client.transport.json_codec import Data
@@ -29,14 +30,19 @@ class KvstoreSettingsSource(PydanticBaseSettingsSource):
     Args:
         settings_cls: The settings class.
         prefixes: The layers. Later ones override earlier ones.
+        optional: The prefixes that may have no keys.
         db: The client. Defaults to ``kvstore.connect()``.
     """
 
     def __init__(
-        self, settings_cls: type[BaseSettings], *prefixes: Data, db: Store | None = None
+        self,
+        settings_cls: type[BaseSettings],
+        *prefixes: Data,
+        optional: Sequence[Data] = (),
+        db: Store | None = None,
     ) -> None:
         super().__init__(settings_cls)
-        self._prefixes = [layer_prefix(prefix) for prefix in prefixes]
+        self._layers = Layers(prefixes, optional)
         self._db = db
 
     def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
@@ -48,7 +54,7 @@ class KvstoreSettingsSource(PydanticBaseSettingsSource):
         """Return the stored values.
 
         Raises:
-            SettingsError: A value cannot be parsed, or the values violate a policy.
+            SettingsError: A layer has no keys, a value cannot be parsed, or a policy is violated.
             KvError: The keys cannot be read.
         """
         if self._db is None:
@@ -60,13 +66,14 @@ class KvstoreSettingsSource(PydanticBaseSettingsSource):
             self.settings_cls.model_config["hide_input_in_errors"] = True
             self.settings_cls.model_rebuild(force=True)
         try:
-            document = Model(self.settings_cls).encode(view, self._prefixes)
+            self._layers.require(view)
+            document = Model(self.settings_cls).encode(view, self._layers.prefixes)
             return msgspec.json.decode(document, type=dict[str, Any])
         except ValueError as error:
             raise SettingsError(view.revision, view.redact(str(error))) from None
 
     async def _read(self, db: Store) -> ConfigView:
-        feed = BaseConfigFeed(db.transport, self._prefixes)
+        feed = BaseConfigFeed(db.transport, self._layers.prefixes)
         await feed.open()
         try:
             view = await feed.next()

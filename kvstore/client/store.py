@@ -529,6 +529,7 @@ class Store(BlockingScope):
         self,
         model: type[T],
         *prefixes: Data,
+        optional: Sequence[Data] = (),
         instance: str | None = None,
         ttl: int = TTL_SECONDS,
         on_change: Callable[[T], object] | None = None,
@@ -544,6 +545,7 @@ class Store(BlockingScope):
             model: A pydantic model, a dataclass or a ``msgspec.Struct``. The key ``db/port`` sets
                 the field ``db.port``.
             prefixes: The layers. Later ones override earlier ones, field by field.
+            optional: The prefixes that may have no keys. Every other one must have some.
             instance: A name that is unique among running processes. With it, this process reports
                 each result and takes part in rollouts.
             ttl: Seconds until the report disappears if this process dies.
@@ -557,7 +559,8 @@ class Store(BlockingScope):
                 ``SERVICE/INSTANCE``, or ``SERVICE`` if it is registered under the same name.
 
         Raises:
-            SettingsError: Neither the current nor the cached values fit the model.
+            SettingsError: A layer has no keys or the values do not fit the model, and the cache
+                has no values that do.
 
         Examples:
             >>> with db.settings(Shop, "config/base/", "config/prod/") as settings:
@@ -573,6 +576,7 @@ class Store(BlockingScope):
             on_status=on_status,
             cache=cache,
             service=service,
+            optional=optional,
         ).opened()
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> Lease:

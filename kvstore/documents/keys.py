@@ -29,11 +29,3 @@ def completed_prefix(prefix: bytes) -> bytes:
 def possible_prefixes(key: bytes) -> list[bytes]:
     """Return the folders at which a key's document may begin, the outermost first."""
     return list(accumulate(name + b"/" for name in key.split(b"/", PREFIX_LEVELS_MAX)[:-1]))
-
-
-def describe_empty_layers(prefixes: list[str]) -> str:
-    """Return the error of a read with ``required``, some of whose layers are empty."""
-    return (
-        f"there are no keys under {', '.join(prefixes)}, and the URL has 'required'; "
-        "restore the keys, or correct the prefix"
-    )

@@ -17,7 +17,7 @@ class ConfigReader(Record):
         user: Its user or token, or empty without authentication.
         prefixes: Its layers. One that the caller may not read is replaced by ``(hidden)``.
         format: Empty if it reads the layers without merging them, or ``files`` for ``run --dir``.
-        required: Whether an empty layer is an error for it.
+        required: Whether it is known that none of its layers is optional.
         time: When it last read, in Unix milliseconds, or 0 if that is unknown. An agent's refresh
             counts only while it fails.
         revision: The revision of the last valid response that it got, or 0 if that is unknown.

@@ -97,6 +97,7 @@ def test_instances_make_the_calls_of_a_real_process(tmp_path: Path) -> None:
         cluster.start()
         (url,) = cluster.urls
         HttpApi(url).call("PATCH", "/v1/config?prefix=config/base/", version=0)
+        HttpApi(url).call("PATCH", "/v1/config?prefix=config/web/", name="web")
         real, generated = both = [stack.enter_context(recording(url)) for _ in range(2)]
         command = [
             *("kvstore.cli", f"--endpoints={','.join(real.urls)}", "run", "--instance=real", TTL),

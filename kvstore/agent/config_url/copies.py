@@ -59,8 +59,8 @@ class Subject(NamedTuple):
     """The request that a copy belongs to. Its prefixes are bytes, decoded as Latin-1.
 
     Attributes:
-        is_second: Whether this is the extra copy for the URL without ``required``, which exists
-            only if a token reads both. That copy may lose a layer, but the first one must not.
+        is_second: Whether the URL has ``optional``. Its copy is separate, because it may lose a
+            layer that another URL requires.
     """
 
     token: str
@@ -83,7 +83,7 @@ class Source(NamedTuple):
 
     subject: Subject
     etag: str = ""
-    is_required: bool = False
+    optional: Sequence[str] = ()
 
 
 class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -92,9 +92,10 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
     Attributes:
         position: The cluster that last returned the document. Its revision is not kept current.
         prefixes: None in a copy from 0.6.0, until a caller reads it.
-        is_required: Whether its URL has ``required``.
+        is_required: Whether all layers are required. Only the previous release reads this.
         disputed_at: The Unix time since which the cluster has lacked the keys or the token, or 0.
         is_second: As in ``Subject``.
+        optional: The prefixes that may have no keys.
     """
 
     position: Position
@@ -103,6 +104,7 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_required: bool = False
     disputed_at: int = 0
     is_second: bool = False
+    optional: tuple[str, ...] = ()
 
 
 class _Payload(Document, frozen=True, gc=False):
@@ -211,15 +213,8 @@ class Copies:
             summary = None if self._is_expired(name) else self._summary(owner, name)
             if summary is not None and (notes := summary.notes).prefixes is not None:
                 subject = Subject(token, notes.prefixes, notes.format, notes.is_second)
-                sources.append(Source(subject, summary.etag, notes.is_required))
+                sources.append(Source(subject, summary.etag, notes.optional))
         return sources
-
-    def without_required(self, subject: Subject) -> Subject:
-        """Return the subject under which a read without ``required`` is saved."""
-        first = self._summary(_Owner.of(subject.token), subject.file_name())
-        second = subject._replace(is_second=True)
-        is_taken = first is not None and first.notes.is_required
-        return second if is_taken or self.has(second.file_name()) else subject
 
     def save(
         self,
@@ -228,7 +223,7 @@ class Copies:
         sent_at: float,
         position: Position | None = None,
         *,
-        is_required: bool = False,
+        optional: Sequence[str] = (),
         is_refresh: bool = False,
     ) -> None:
         """Save a document durably, unless every layer has lost its keys.
@@ -238,7 +233,7 @@ class Copies:
             document: The response.
             sent_at: The monotonic time of the request.
             position: The position of the cluster that responded, if it is known.
-            is_required: Whether the request had ``required``.
+            optional: The prefixes that the request allowed to have no keys.
             is_refresh: Whether the agent made the request, which does not delay an eviction.
         """
         name, owner = subject.file_name(), _Owner.of(subject.token)
@@ -255,7 +250,7 @@ class Copies:
                 cause = f"{subject} has lost all of its keys"
                 if self._outlasts_dispute(owner, name, cause):
                     return
-        notes = _confirmed(notes, subject, position, is_required=is_required)
+        notes = _confirmed(notes, subject, position, optional)
         summary = _Summary.of(document, notes)
         is_changed = summary != old or not (self._directory / name).exists()
         if is_changed:
@@ -271,7 +266,7 @@ class Copies:
         summary = self._summary(owner, name)
         if summary is not None and etag and summary.etag == etag:
             old = summary.notes
-            notes = _confirmed(old, subject, position, is_required=old.is_required)
+            notes = _confirmed(old, subject, position, old.optional)
             if notes == old or self._annotate(owner, name, notes):
                 self._renew(name, is_refresh=True)
 
@@ -467,7 +462,7 @@ class Copies:
 
 
 def _confirmed(
-    notes: _Notes, subject: Subject, position: Position | None, *, is_required: bool
+    notes: _Notes, subject: Subject, position: Position | None, optional: Sequence[str]
 ) -> _Notes:
     """Return the notes of a copy that a member has just returned or confirmed."""
     old = notes.position
@@ -478,8 +473,14 @@ def _confirmed(
         and not position.is_restored_since(old)
     ):
         position = old
+    is_required = bool(subject.format) and not optional
     return _Notes(
-        position, list(subject.prefixes), subject.format, is_required, is_second=subject.is_second
+        position,
+        list(subject.prefixes),
+        subject.format,
+        is_required,
+        is_second=subject.is_second,
+        optional=tuple(optional),
     )
 
 

@@ -154,10 +154,9 @@ class CopyKeeper:
         sent_at = time.monotonic()
         reply = await self.send(read, request, wait)
         if read.subject is not None and read.is_kept:
-            subject = read.subject if read.is_required else await self._optional(read.subject)
-            source = Source(subject, is_required=read.is_required)
+            source = Source(read.subject, optional=read.optional)
             await self._keep(source, reply, sent_at, is_refresh=False)
-            self._note_read(subject)
+            self._note_read(read.subject)
         return reply
 
     async def load(self, read: Read) -> Copy | None:
@@ -165,11 +164,8 @@ class CopyKeeper:
         subject = read.subject
         if subject is None or read.is_conditional or not read.is_kept:
             return None
-        second = subject._replace(is_second=True)
-        if not read.is_required and self._copies and self._copies.has(second.file_name()):
-            subject = second
         copy = await self._with_copies(partial(Copies.load, subject=subject))
-        if copy is None or (read.is_required and copy.document.empty_layers()):
+        if copy is None or copy.document.lacks_layer(read.optional):
             return None
         self._note_read(subject)
         return copy
@@ -218,6 +214,8 @@ class CopyKeeper:
             elif self._copies.has(name):
                 self._note_unreadable(subject, message_of(reply.body))
             return
+        if document.lacks_layer(source.optional):
+            return  # Only a member of the previous release returns such a document.
         if self._unreadable.pop(name, None):
             log.info("the members can build the document of %s again", subject)
         is_new = reply.status == 200 and not self._copies.was_just_saved(subject, document)
@@ -234,7 +232,7 @@ class CopyKeeper:
                     document,
                     sent_at,
                     position,
-                    is_required=source.is_required,
+                    optional=source.optional,
                     is_refresh=is_refresh,
                 )
             )
@@ -307,7 +305,7 @@ class CopyKeeper:
         moved = [it._replace(token=token) for it in self._in_use.values() if it.token == previous]
         self._in_use |= {subject.file_name(): subject for subject in moved}
         sources = [
-            Source(source.subject._replace(token=token), is_required=source.is_required)
+            Source(source.subject._replace(token=token), optional=source.optional)
             for source in self._revoked_defaults.values()
         ]
         self._revoked_defaults = {}
@@ -359,9 +357,6 @@ class CopyKeeper:
             denied = subject if reply.status == 403 else None
             await asyncio.wait([self._check_rejection(subject.token, denied)])
         await self._keep(source, reply, sent_at, is_refresh=True)
-
-    async def _optional(self, subject: Subject) -> Subject:
-        return await self._with_copies(lambda copies: copies.without_required(subject)) or subject
 
     async def _sources(self, token: str) -> list[Source]:
         return await self._with_copies(lambda copies: copies.sources(token)) or []

@@ -18,7 +18,7 @@ from kvstore.types.readers import IDLE_REFRESH
 
 CONFIG_PATH: Final = "/v1/config"
 READ_PARAMETERS: Final = frozenset(
-    {"prefix", "format", "instance", "session", "required", "env_separator"}
+    {"prefix", "format", "instance", "session", "required", "optional", "env_separator"}
 )
 
 _FORWARDED_HEADERS: Final = (
@@ -40,7 +40,7 @@ class Read:
         is_resumable: Whether a long poll can be repeated without missing a change.
         is_kept: Whether a successful response may become that copy.
         is_conditional: Whether the caller may have a newer document than the copy.
-        is_required: Whether an empty layer is an error.
+        optional: The prefixes that may have no keys, decoded like those of the subject.
     """
 
     def __init__(self, request: web.BaseRequest, default_token: DefaultToken) -> None:
@@ -58,6 +58,7 @@ class Read:
         self.upstream = Request("GET", target, headers)
         self.token = credential.token
         self.subject = None
+        self.optional: list[str] = []
         if self.token is not None and self.is_valid():
             # Latin-1 keeps prefixes distinct that are not UTF-8.
             exact = parse_qs(
@@ -65,7 +66,8 @@ class Read:
             )
             separator = query.get("env_separator", SEPARATOR)
             format_name = with_separator(query.get("format", ""), separator)
-            self.subject = Subject(self.token, exact.get("prefix", []), format_name)
+            prefixes, self.optional = exact.get("prefix", []), exact.get("optional", [])
+            self.subject = Subject(self.token, prefixes, format_name, bool(self.optional))
         # Without a format, no header marks a canary's candidates.
         may_hide_candidates = "instance" in query and "format" not in query
         self.is_config = request.rel_url.raw_path == CONFIG_PATH
@@ -78,8 +80,6 @@ class Read:
         }
         self.is_kept = is_document and not may_hide_candidates
         self.is_conditional = "If-None-Match" in headers or not _POLL_PARAMETERS.isdisjoint(query)
-        is_flag_set = query.getall("required", []) in ([""], ["1"], ["true"])
-        self.is_required = is_flag_set and is_document and "format" in query
 
     def is_valid(self) -> bool:
         """Return whether the request can be forwarded."""
@@ -94,6 +94,12 @@ class Read:
         """Give a position to a poll of services that has none."""
         self.upstream = self.upstream._replace(target=f"{self.upstream.target}&revision={revision}")
         self.has_position = self.is_resumable = True
+
+    def wait_while(self, etag: str) -> None:
+        """Make a poll that has no position wait for any result other than this one."""
+        if etag and not self.has_position:
+            headers = {"If-None-Match": etag, **self.upstream.headers}
+            self.upstream = self.upstream._replace(headers=headers)
 
     def waiting(self, seconds: float) -> Request:
         """Return the request with another duration in ``wait``."""
@@ -112,10 +118,10 @@ def refresh_request(source: Source, *, is_idle: bool) -> Request:
     """Return the request that refreshes a copy. If it is idle, a failure raises no alert."""
     subject = source.subject
     parameters = [("prefix", prefix) for prefix in subject.prefixes]
-    if source.is_required:
-        parameters.append(("required", "1"))
     format_name, separator = split_separator(subject.format)
     if format_name:
+        # A member of the previous release requires the layers only with the parameter.
+        parameters += [("optional", each) for each in source.optional] or [("required", "1")]
         parameters.append(("format", format_name))
     if separator != SEPARATOR:
         parameters.append(("env_separator", separator))

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
+from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.host import Host
 from kvstore.changes.readers import check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
@@ -36,7 +39,12 @@ async def run_batch(
         [Delete(each.key, each.range_end) for each in deletes],
         hints=batch.hints,
     )
+    # Deleting the key that equals a layer's prefix is how its mark is removed.
+    emptied = await emptied_layers(host, writes) if holds else []
+    marks = [Put(each) for each in emptied if Delete(each) not in writes.deletes]
     response.notices = await notices_for(Reader(host.send), writes)
+    response.notices += [mark_notice(each.key) for each in marks]
+    writes.puts.extend(marks)
     response.notices += await reader_notices(host, writes)
     if not request.for_rollout:
         rollouts = write_warnings(host.send, writes)
@@ -48,9 +56,18 @@ async def run_batch(
         check_unbroken(response)
     response.transactions = 1
     if not request.dry_run:
-        response.result = await _write(host.send, batch)
+        success = [*batch.success, *map(_put_if_new, marks)]
+        response.result = await _write(host.send, replace(batch, success=success))
+        if response.result.succeeded:
+            del response.result.responses[len(batch.success) :]
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
+
+
+def _put_if_new(put: Put) -> t.RequestOp:
+    is_new = t.Compare(target=t.CompareTarget.VERSION, key=put.key, version=0)
+    write = t.RequestOp(request_put=t.PutRequest(put.key, put.value))
+    return t.RequestOp(request_txn=t.TxnRequest([is_new], [write]))
 
 
 async def _check_allowed(host: Host, puts: list[t.PutRequest], hints: list[t.KeyHint]) -> None:

@@ -27,7 +27,7 @@ from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
-from kvstore.documents.planning.listing import Listing, is_empty_layer, stored_layer
+from kvstore.documents.planning.listing import Listing, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
 from kvstore.documents.properties import dotted_key, list_name
 from kvstore.documents.whole_file import is_whole_file
@@ -74,8 +74,8 @@ async def plan_document(host: Host, request: t.ChangeRequest, source: t.Document
         base = await read_base(host, prefix, request.merge_base)
     policies = await Policies.read(host.send, prefix)
     draft = plan_write(request, body, listing, policies, activity, lambda _: False, base)
-    # The types, the positions and the folder's marker are skipped without permission.
-    optional = [c.key for c in draft.plan.changes if not c.changes_value or c.key == prefix]
+    # The types and the positions are skipped without permission.
+    optional = [c.key for c in draft.plan.changes if not c.changes_value]
     if optional and (forbidden := await host.forbidden(optional)):
         draft = plan_write(request, body, listing, policies, activity, forbidden.__contains__, base)
     is_known = any(prefix + leaf.name in listing.items for leaf in body.leaves)
@@ -151,15 +151,6 @@ def plan_write(
         result = merged(prefix, result, base, listing)
     if result.is_emptying:
         result = result._replace(changes=_with_folder(prefix, listing, result.changes))
-    elif (
-        is_edit
-        and not write.whole
-        and leaves
-        and is_empty_layer(prefix, listing)
-        and not is_forbidden(prefix)
-    ):
-        folder = PlannedChange(prefix, listing.items[prefix], None)
-        result = result._replace(changes=[folder, *result.changes])
     if write.patch:
         # A name in the patch may belong to another key, which then has its line.
         named = [*body.leaves, *(leaf for leaf in leaves if leaf.line)]
@@ -188,7 +179,8 @@ def _with_folder(
 ) -> list[PlannedChange]:
     """Leave a folder marker, which distinguishes a deliberately empty layer from a lost one."""
     folder = PlannedChange(prefix, listing.items.get(prefix), b"")
-    return [folder, *(change for change in deletions if change.key != prefix)]
+    others = [change for change in deletions if change.key != prefix]
+    return others if folder.is_done(folder.before) else [folder, *others]
 
 
 def _mass_deletion(

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 import click
 
-from kvstore.client.settings.layers import layer_prefix
+from kvstore.client.settings.layers import Layers, layer_prefix
 from kvstore.documents.output import VARIABLE_FORMATS
 from kvstore.documents.variable_names import SEPARATOR, SEPARATORS, with_separator
 from kvstore.tools.programs.default_name import default_name
@@ -18,12 +18,18 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def feed_options(command: F, *, requires_prefix: bool = True) -> F:
-    """Add ``--prefix``, ``--instance`` and ``--no-report`` to a command."""
+    """Add ``--prefix``, ``--optional``, ``--instance`` and ``--no-report`` to a command."""
     command = click.option(
         "--no-report", is_flag=True, help="Do not report results or take part in rollouts."
     )(command)
     command = click.option(
         "--instance", metavar="NAME", help="Unique name in reports.  [default: HOST-PID]"
+    )(command)
+    command = click.option(
+        "--optional",
+        multiple=True,
+        metavar="PREFIX",
+        help="A --prefix that may have no keys, such as a host's own. Repeatable.",
     )(command)
     return click.option(
         "--prefix",
@@ -55,6 +61,14 @@ def separated_format(format_name: str, separator: str) -> str:
             "--env-separator applies only to variables; omit it, or use the format env or dotenv"
         )
     return with_separator(format_name, separator)
+
+
+def layers_of(prefixes: Sequence[bytes], optional: Sequence[str]) -> Layers:
+    """Combine ``--prefix`` and ``--optional``."""
+    try:
+        return Layers(prefixes, list(map(os.fsencode, optional)), "--optional {}")
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--optional") from error
 
 
 def instance_name(instance: str | None, *, no_report: bool) -> AbstractContextManager[str | None]:

@@ -17,6 +17,7 @@ from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_com
 from kvstore.cli.programs.options import (
     feed_options,
     instance_name,
+    layers_of,
     separated_format,
     separator_option,
 )
@@ -90,7 +91,9 @@ if TYPE_CHECKING:
     default=0.0,
     help="Maximum random delay before applying a change.  [default: 0s]",
 )
-@click.option("--allow-empty", is_flag=True, help="Accept output that is empty or only whitespace.")
+@click.option(
+    "--allow-empty", is_flag=True, help="Accept a template's output that is only whitespace."
+)
 @client_command
 def render(
     client: Client,
@@ -99,6 +102,7 @@ def render(
     format_name: str | None,
     env_separator: str,
     prefixes: list[bytes],
+    optional: tuple[str, ...],
     instance: str | None,
     service: str,
     no_report: bool,
@@ -127,6 +131,7 @@ def render(
     template = None if source is None else Template(source)
     if not prefixes and (template is None or template.uses_keys):
         raise click.UsageError("Missing option '--prefix', which --format, key() and keys() need.")
+    key_layers = layers_of(prefixes, optional)
     follow_cluster(client, *([partial(_check_template, source)] if source else []))
     destination = Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
@@ -145,16 +150,18 @@ def render(
         return health.poll() or (template is not None and template.host_names.poll())
 
     def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
+        # A template decides for itself which keys it needs.
+        if template is None:
+            key_layers.require(view, Rejected)
         keys = merged_keys(view, len(prefixes))
         output = (
             document_of(view, prefixes, document_format)
             if template is None
             else template.render(keys, instances, health.statuses)
         )
-        if not (keys if template is None else output.strip()) and not allow_empty:
-            subject = source or dest
+        if template is not None and not output.strip() and not allow_empty:
             cause = "--prefix" if prefixes else "the services"
-            raise Rejected(f"{subject}: the output is empty; check {cause}, or pass --allow-empty")
+            raise Rejected(f"{source}: the output is empty; check {cause}, or pass --allow-empty")
         content, checksum = with_checksum(output)
         if dest == "-":
             sys.stdout.buffer.write(content)

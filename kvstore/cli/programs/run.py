@@ -25,6 +25,7 @@ from kvstore.cli.common.global_options import (
 from kvstore.cli.programs.options import (
     feed_options,
     instance_name,
+    layers_of,
     separated_format,
     separator_option,
 )
@@ -32,6 +33,7 @@ from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.turns import Turns
+from kvstore.client.settings.layers import Layers
 from kvstore.documents.output import FORMATS, VARIABLE_FORMATS
 from kvstore.documents.parsing.reader import format_of
 from kvstore.shared.runtime.portable import is_posix
@@ -42,7 +44,7 @@ from kvstore.tools.programs.access_monitor import AccessMonitor
 from kvstore.tools.programs.check_command import PLACEHOLDER
 from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, KeyFiles
 from kvstore.tools.programs.environment import flat_keys, variables_of
-from kvstore.tools.programs.feed import Feed, log, open_feed
+from kvstore.tools.programs.feed import Rejected, log, open_feed
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import without_ipv4_brackets
 from kvstore.tools.programs.start_file import StartFile
@@ -190,6 +192,7 @@ def run(
     client: Client,
     *,
     prefixes: list[bytes],
+    optional: tuple[str, ...],
     instance: str | None,
     no_report: bool,
     file: str | None,
@@ -220,6 +223,7 @@ def run(
     options = RunOptions(
         **{field.name: settings.pop(field.name) for field in dataclasses.fields(RunOptions)}
     )
+    layers = layers_of(prefixes, optional)
     files: DocumentFile | KeyFiles | None = None
     if file is not None:
         _check_file(file, directory, cache)
@@ -275,13 +279,14 @@ def run(
             )
         if cache:
             start_file = stack.enter_context(contextlib.closing(StartFile(cache, options.command)))
-        view = _first_view(feed, prefixes)
+        view = feed.poll()
+        assert view is not None, "an open feed has a first view"
         if file and view.rules is None:
             log(f"warning: {cache} was saved without --file, so {file} lacks the schemas' types")
         return Supervisor(
             options,
             feed,
-            convert,
+            partial(_with_all_layers, layers, convert),
             child,
             folder=None if files is None else files.folder,
             access=access,
@@ -292,13 +297,11 @@ def run(
         ).run(view)
 
 
-def _first_view(feed: Feed, prefixes: list[bytes]) -> ConfigView:
-    view = feed.poll()
-    assert view is not None, "an open feed has a first view"
-    for prefix, layer in zip(prefixes, view.layers, strict=False):
-        if not layer:
-            log(f"warning: no key begins with '{os.fsdecode(prefix)}'; check --prefix")
-    return view
+def _with_all_layers(
+    layers: Layers, convert: Callable[[ConfigView], Values], view: ConfigView
+) -> Values:
+    layers.require(view, Rejected)
+    return convert(view)
 
 
 def _check_reloading(options: RunOptions, *, has_files: bool) -> None:

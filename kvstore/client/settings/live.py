@@ -15,7 +15,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.recipes.workers import failure_of
 from kvstore.client.settings.errors import SettingsError
-from kvstore.client.settings.layers import layer_prefix
+from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.model import Model, describe_failure
 from kvstore.client.transport.background import as_caller
 from kvstore.client.transport.base import Failover, Rest
@@ -53,13 +53,14 @@ class BaseLiveSettings(Generic[T]):
         on_status: OnStatus | None,
         cache: str | os.PathLike[str] | None = None,
         service: str = "",
+        optional: Sequence[Data] = (),
     ) -> None:
         self._transport = transport
         self._model = Model(model)
-        self._prefixes = [layer_prefix(prefix) for prefix in prefixes]
+        self._layers = Layers(prefixes, optional)
         self._feed = BaseConfigFeed(
             transport,
-            self._prefixes,
+            self._layers.prefixes,
             instance=instance,
             ttl=ttl,
             on_status=on_status,
@@ -198,7 +199,8 @@ class BaseLiveSettings(Generic[T]):
         views = [view] if self._good is None else [view, self._good[2]]
         in_callback = False
         try:
-            document = self._model.encode(view, self._prefixes)
+            self._layers.require(view)
+            document = self._model.encode(view, self._layers.prefixes)
             if self._good is not None and document == self._good[1]:
                 value = self._good[0]
             else:

@@ -68,12 +68,6 @@ class Listing(NamedTuple):
         return cls(state.revision, versions, state.warnings, hints)
 
 
-def is_empty_layer(prefix: bytes, listing: Listing) -> bool:
-    """Check whether a prefix has only the folder marker that a patch leaves when it empties it."""
-    has_only_folder = listing.items.keys() == {prefix} and not listing.hints
-    return has_only_folder and not listing.items[prefix].value
-
-
 def stored_layer(listing: Listing) -> Layer:
     """Return the values and hints by full key. Type markers have become hints."""
     return Layer.of(b"", {key: item.value for key, item in listing.items.items()}, listing.hints)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.documents.file_names import printable
 from kvstore.documents.hints import NO_HINT, Hint
+from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.layers import Layer, is_unquoted, type_warning
 from kvstore.documents.parsing.key_file import Document
 from kvstore.documents.parsing.leaves import Leaf
@@ -21,7 +22,7 @@ from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import FirstHints, HintPlanner, KeyHints, PlanOptions
-from kvstore.documents.planning.listing import is_empty_layer, stored_layer, stored_leaves
+from kvstore.documents.planning.listing import stored_layer, stored_leaves
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
 from kvstore.documents.planning.safeguards import (
@@ -340,9 +341,15 @@ def _managed_items(
         ConfigError: Pruning is unsafe, because the prefix is inferred or lacks its slash.
     """
     prefix = source.prefix
-    if source.has_types and not source.values and is_empty_layer(prefix, listing):
-        return {}, []
-    stored = {key: listing.items[key] for key in stored_layer(listing).values}
+    _, values, hints = stored_layer(listing)
+    stored = {
+        key: listing.items[key]
+        for key, value in values.items()
+        # Any folder may be a layer that is marked as empty on purpose.
+        if not is_folder_marker(name := key[len(prefix) :], value)
+        or name in source.values
+        or (name and key in hints)
+    }
     if source.is_prefix_inferred:
         if prune:
             raise ConfigError(

@@ -73,7 +73,7 @@ TARGETS: Final = {
 _VALUES: Final = {
     "against": "services/", "bake": "1h", "depth": "1", "digest": "x", "error": "crashed",
     "format": "json", "from": "app/db", "id": "5c1e7a90b3d2f401", "ids": "7",
-    "env_separator": "__", "ignore": "latency",
+    "env_separator": "__", "optional": "app/", "ignore": "latency",
     "in": "keys", "instance": "a", "lease": "7", "limit": "1", "profile": "prod", "revision": "2",
     "revisions": "2,3", "search": "db", "separator": "/", "service": "web", "session": "s",
     "since": "1h", "skip": "1", "start": "web", "steps": "1,100%25", "tag": "blue",

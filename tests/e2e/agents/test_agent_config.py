@@ -10,6 +10,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -83,6 +84,7 @@ def test_responses_equal_a_members(api: ConsulApi, db: Client, shared_cluster: C
     db.put("same/bad/x", b"\xff")
     member = api_of(shared_cluster.members[0])
     layers = "prefix=same/a/&prefix=same/b%2Bc&prefix=same/none/&prefix=same/none2/"
+    layers += "&optional=same/none/&optional=same/none2"
     queries = [
         *(f"{layers}&format={name}" for name in ("json", "yaml", "properties", "env", "dotenv")),
         *("prefix=same/a/", "prefix=same/a/&format=yaml&stored", "prefix=same/bad/&format=json"),
@@ -105,13 +107,28 @@ def test_responses_equal_a_members(api: ConsulApi, db: Client, shared_cluster: C
     assert (head.status, head.headers["Content-Length"]) == (200, str(len(document.body)))
     assert fresh(api, path, {"If-None-Match": document.headers["ETag"]}).status == 304
     assert api.get(f"{path}-prod").status == member.get(f"{path}-prod").status == 404
-    for method, name in (("GET", "revision"), ("HEAD", "watch")):
-        ours, theirs = (finish(each.start(method, f"{path}&{name}=1")) for each in (api, member))
-        assert ours.headers["X-Kvstore-Warning"] == theirs.headers["X-Kvstore-Warning"]
-        assert f"{name!r} had no effect" in ours.headers["X-Kvstore-Warning"]
+    ours, theirs = (finish(each.start("HEAD", f"{path}&watch=1")) for each in (api, member))
+    assert ours.headers["X-Kvstore-Warning"] == theirs.headers["X-Kvstore-Warning"]
+    assert "'watch' had no effect" in ours.headers["X-Kvstore-Warning"]
     assert api.put(path, b"{}").status == 405
     assert api.get(path, {"Origin": "https://other.example"}).status == 403
     assert api.get(path, bearer("größer")).status == 400
+
+
+def test_poll_gets_a_first_document_that_is_written_between_its_slices(
+    api: ConsulApi, db: Client, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(endpoints, "SLICE_SECONDS", 0.05)
+    fetch = keeper.CopyKeeper.fetch
+
+    async def fetch_and_write(*arguments: Any) -> Any:
+        reply = await fetch(*arguments)
+        if reply.status == 409:
+            db.put("later/a", "1")
+        return reply
+
+    monkeypatch.setattr(keeper.CopyKeeper, "fetch", fetch_and_write)
+    assert fresh(api, "config?prefix=later/&format=json&wait=30s").json() == {"a": "1"}
 
 
 def test_poll_outlasts_its_slices(api: ConsulApi, db: Client, monkeypatch: pytest.MonkeyPatch):
@@ -269,7 +286,7 @@ def test_copy_is_refreshed_and_replaces_an_unreadable_document(
     caplog: pytest.LogCaptureFixture,
 ):
     monkeypatch.setattr(keeper, "REFRESH_SECONDS", 0.1)
-    path = "config?prefix=good/base/&prefix=good/prod/&required&format=json"
+    path = "config?prefix=good/base/&prefix=good/prod/&format=json"
     db.put("good/base/host", "localhost")
     db.put("good/prod/host", "first")
     with agent_thread(tmp_path, shared_cluster.urls) as api:
@@ -297,7 +314,7 @@ def test_copy_is_refreshed_and_replaces_an_unreadable_document(
         metrics = read_url(f"http://127.0.0.1:{api.port}/metrics")
         assert b"\nkvstore_agent_unreadable_documents 1.0\n" in metrics
         assert b'\nkvstore_agent_copies{refreshed="true"} 1.0\n' in metrics
-        assert fresh(api, path.replace("&required", "")).json() == {"host": "localhost"}
+        assert fresh(api, f"{path}&optional=good/prod/").json() == {"host": "localhost"}
         assert fresh(api, path, {"If-None-Match": copy.headers["ETag"]}).status == 409
         db.put("good/prod/host", "third")
         wait_for("the agent notices", lambda: has_unreadable(0), SECONDS)
@@ -346,14 +363,14 @@ def test_default_token_keeps_its_copy_through_rotations_and_an_empty_cluster(
 def test_warning_gives_the_command_that_empties_a_required_layer(
     api: ConsulApi, db: Client, shared_cluster: Cluster
 ):
-    path = "config?prefix=last/base/&prefix=last/my%20prod/&required&format=json"
+    path = "config?prefix=last/base/&prefix=last/my%20prod/&format=json"
     db.put("last/base/host", "shared")
     db.put("last/my prod/host", "own")
     schema = {"type": "object", "properties": {"host": {}}, "additionalProperties": False}
     db.policy_set(Policy(b"last/my prod/", schema=json.dumps(schema)))
     fresh(api, path)
     option = f"--endpoints={shared_cluster.urls[0]}"
-    warning = kvstore(option, "del", "last/my prod/host").stderr.decode()
+    warning = kvstore(option, "del", "--prefix", "last/my prod/").stderr.decode()
     assert "agents keep serving their old copy" in warning
     assert json.loads(stale_body(api.get(path))) == {"host": "own"}
     result = kvstore(option, *shlex.split(warning.rpartition(": kvstore ")[2]))

@@ -21,6 +21,7 @@ PROGRAMS = {
 def test_failed_start_is_the_reason(new_cluster: ClusterMaker, tmp_path: Path) -> None:
     cluster = new_cluster(size=1)
     run = f"--endpoints={cluster.urls[0]} run --prefix=app/ --address=127.0.0.1:1 --ready=false"
+    run += " --optional=app/"
 
     def reasons() -> list[str]:
         with cluster.client() as client:

@@ -212,6 +212,7 @@ def test_run_as_the_first_process_reaps_orphans_and_obeys_sigterm(
         pytest.skip("cannot create a PID namespace")
     url = shared_cluster.urls[0] if has_store else f"http://{HOST}:{free_ports(1)[0]}"
     options = [f"--endpoints={url}", "--command-timeout=1s", "--prefix=first-process/"]
+    options.append("--optional=first-process/")
     server = "trap 'echo stopped; exit' TERM; echo started; while :; do sleep 0.05; done"
     script = f'(true &); (true &); sh -c "{server}" & wait'
     command = [*UNSHARE, *KVSTORE, "run", "--no-report", *options, "sh", "-c", script]

@@ -145,7 +145,7 @@ def test_recipe_notices_a_program_that_listens_only_on_localhost(
     (ready,) = (word for word in RECIPE.read_text().split() if word.startswith("--ready="))
     ready = ready.replace("$(POD_IP)", pod_ip).replace("8080", str(pod.port))
     layer = f"hosts/{pod_ip}/"
-    with pod.running(ready, f"--prefix={layer}", "--ready-timeout=0.1s"):
+    with pod.running(ready, f"--prefix={layer}", f"--optional={layer}", "--ready-timeout=0.1s"):
         wait_for("the program listens", lambda: status_of(pod.port, "/") == 200, WAIT_SECONDS)
         pod.await_probes(503, 503)
     db.put(f"{layer}listen", pod_ip)

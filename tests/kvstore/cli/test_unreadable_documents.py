@@ -43,7 +43,7 @@ def add_reader(kvstore_server):
 def test_readers_are_listed(add_reader, run):
     assert run("readers", "shop/")[1].startswith(b"no readers\ncomplete since ")
     add_reader("json", "base/", "shop/", is_required=True)
-    assert re.search(rb"web .*10.0.0.7 .*base/ \+ shop/ .*json \(required\)", run("readers")[1])
+    assert re.search(rb"web .*10.0.0.7 .*base/ \+ shop/ .*json", run("readers")[1])
     listing = json.loads(run("readers", "shop/", "-w", "json")[1])
     assert (listing["readers"][0]["prefixes"], listing["instances"]) == (["base/", "shop/"], [])
 
@@ -55,16 +55,15 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
     db.delete("shop/LD_PRELOAD")
     add_reader("env", "shop/", "prod/", is_required=True)
     warning = (
-        "warning: web at 10.0.0.7 reads shop/ + prod/ in env format (required): "
-        "with this change, reading"
+        "warning: web at 10.0.0.7 reads shop/ + prod/ in env format: with this change, reading"
     )
     assert run("put", "prod/server/port", "81")[2] == ""
     assert run("del", "prod/server/port")[2] == ""
     assert run("put", "prod/path", "/", "--force")[2].startswith(warning)
     assert run("del", "prod/path")[2] == ""
-    for command in (("prod/server/host",), ("--prefix", "prod/")):
-        errors = run("del", "--dry-run", *command)[2]
-        assert (errors.startswith(warning), "no keys under prod/" in errors) == (True, True)
+    assert "marks it as empty" in run("del", "--dry-run", "prod/server/host")[2]
+    errors = run("del", "--dry-run", "--prefix", "prod/")[2]
+    assert (errors.startswith(warning), "no keys under prod/" in errors) == (True, True)
     add_reader("json", "prod/")
     assert "with this change, prod/ has no keys" in run("del", "--dry-run", "--prefix", "prod/")[2]
     assert apply("home: /", options=["--force"])[2].count(warning) == 1
@@ -82,7 +81,7 @@ def test_put_warns_about_an_override_in_typed_settings(db, run):
         wait_for("the report", lambda: b"one" in run("readers")[1], 60)
         assert run("put", "base/port", "2")[2] == ""
         assert "overridden by prod/host" in run("put", "base/host", "c")[2]
-        assert "prod/ has no keys" in run("del", "prod/host")[2]
+        assert "prod/ has no properties left" in run("del", "prod/host")[2]
 
 
 @pytest.mark.parametrize("format_name", ["", "json", "env"])

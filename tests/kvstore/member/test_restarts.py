@@ -163,9 +163,7 @@ class Condition(NamedTuple):
 
 
 CONDITIONS = (
-    Condition(
-        reader_at_startup, ["a client at 10.0.0.7 reads base/ + prod/ in json format (required)"]
-    ),
+    Condition(reader_at_startup, ["a client at 10.0.0.7 reads base/ + prod/ in json format"]),
     Condition(age_of_read, True),
     Condition(backup, False),
     Condition(lack_of_backups, True),

@@ -23,6 +23,7 @@ from kvstore.member.api.rest.documents import (
     INVALID_STATUS,
     RestDocuments,
     document_reporter,
+    optional_of,
     separated_format,
 )
 from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
@@ -55,7 +56,7 @@ from kvstore.types.readers import IDLE_REFRESH
 _REFRESH: Final = "X-Kvstore-Refresh"
 _DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
 _READER: Final = "prefix instance session"
-_DOCUMENT: Final = f"{_READER} required env_separator"
+_DOCUMENT: Final = f"{_READER} required optional env_separator"
 _PAST: Final = "/v1/state/PREFIX?revision=N reads past values"
 _OTHER_PREFIXES: Final = Syntax(
     lambda values, _: values,
@@ -75,7 +76,10 @@ class _ConfigQuery(ReporterQuery, frozen=True):
     ] = ""
     watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
     stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
-    required: Annotated[Flag, "with 'format', a prefix without keys is an error"] = False
+    required: Annotated[Flag, "with 'format', no effect: layers are required by default"] = False
+    optional: Annotated[
+        Sequence[bytes], _OTHER_PREFIXES, "with 'format', a prefix that may have no keys"
+    ] = ()
     explain: Annotated[Flag, "list each property with its key, author and overrides"] = False
     against: Annotated[
         Sequence[bytes], _OTHER_PREFIXES, "with 'explain', a layer of the document to compare with"
@@ -201,13 +205,12 @@ class RestDocumentReads(Handlers):
     ) -> Response:
         reporter = document_reporter(list(query.prefix), query.instance, query.session)
         format_name = separated_format(query.format, query.env_separator)
+        optional = optional_of(reporter, query.optional)
         if query.watch:
-            return self._documents.watch(reporter, format_name, caller, is_required=query.required)
+            return self._documents.watch(reporter, format_name, caller, optional=optional)
         read = t.ConfigViewRequest(reporter, query.revision, "", _wait_ms(request, query))
         tags = request.header("If-None-Match")
-        return await self._documents.get(
-            read, format_name, tags, caller, is_required=query.required
-        )
+        return await self._documents.get(read, format_name, tags, caller, optional=optional)
 
 
 def _wait_ms(request: RestRequest, query: _ConfigQuery) -> int:

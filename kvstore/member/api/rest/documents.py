@@ -12,9 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.keys import completed_prefix, describe_empty_layers
+from kvstore.documents.keys import completed_prefix
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, VARIABLE_FORMATS
-from kvstore.documents.type_markers import is_marker
+from kvstore.documents.required_layers import describe_missing, has_keys, optional_layers
 from kvstore.documents.variable_names import SEPARATOR, SEPARATORS, split_separator, with_separator
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
@@ -58,8 +58,8 @@ _MEDIA_TYPES: Final = {
 _PROBLEM_BYTES: Final = 64 * 1024
 """An estimate of the memory of an error with the most violations."""
 
-_Name: TypeAlias = tuple[str, bool, str, tuple[bytes, ...]]
-"""A cached document's format, whether it is a JSON value, its rollouts and its layers."""
+_Name: TypeAlias = tuple[str, bool, str, tuple[bytes, ...], tuple[bytes, ...]]
+"""A cached document's format, whether it is a JSON value, its rollouts, layers and empty layers."""
 
 
 def _format(value: bytes, what: str) -> str:
@@ -104,6 +104,14 @@ def document_reporter(prefixes: list[bytes], instance: str, session: str) -> t.R
     return t.Reporter(completed, instance, session)
 
 
+def optional_of(reporter: t.Reporter, names: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return the layers that ``optional`` names. Raises ``KvError`` if one is not a prefix."""
+    try:
+        return optional_layers(reporter.prefixes, names) if names else ()
+    except ValueError as error:
+        raise bad_request(str(error)) from None
+
+
 class RestDocuments:
     """Serves documents. Every request reads its own view, and equal views share one encoding."""
 
@@ -122,18 +130,16 @@ class RestDocuments:
         if_none_match: str | None,
         caller: CallContext,
         *,
-        is_required: bool,
+        optional: tuple[bytes, ...],
     ) -> HttpResponse:
         """Respond with the document, first waiting for a change if the client is up to date."""
         assert read.reporter is not None, "the route names the prefixes"
         tags = opaque_tags(if_none_match, "If-None-Match")
 
         if read.wait_ms and not read.revision:
-            view, document = await self._next(
-                read, format_name, tags, caller, is_required=is_required
-            )
+            view, document = await self._next(read, format_name, tags, caller, optional=optional)
         else:
-            view, document = await self._read(read, format_name, caller, is_required=is_required)
+            view, document = await self._read(read, format_name, caller, optional=optional)
 
         revision = view.revision
         is_current = _is_known(document, tags)
@@ -143,7 +149,7 @@ class RestDocuments:
 
         head = b'ETag: "%b"\r\n' % _tag(document).encode()
         for prefix in _empty_prefixes(view):
-            head += b"X-Kvstore-Empty-Prefix: %b\r\n" % prefix.encode()
+            head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(prefix).encode()
         if view.rollout:
             head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()
         if document.problem is not None:
@@ -168,26 +174,34 @@ class RestDocuments:
         tags: list[str] | None,
         caller: CallContext,
         *,
-        is_required: bool,
+        optional: tuple[bytes, ...],
     ) -> tuple[t.ConfigViewResponse, Document]:
         """Read until the document has none of some tags, or the wait ends."""
         assert read.reporter is not None, "the route names the prefixes"
         clock = self._service.handlers.backend.loop.time
         deadline = clock() + min(read.wait_ms / 1000, caller.timeout_seconds or math.inf)
         is_named = bool(read.reporter.name)
-        if not (is_named or is_required):
+        if not is_named:
             # This saves the first read, which would only find that the client has to wait.
-            read = replace(read, revision=self._revision_of(read.reporter, format_name, tags))
+            revision = self._revision_of(read.reporter, format_name, tags, optional)
+            read = replace(read, revision=revision)
         while True:
-            view, document = await self._read(read, format_name, caller, is_required=is_required)
+            view, document = await self._read(read, format_name, caller, optional=optional)
             seconds = deadline - clock()
             # An instance must report every revision, even one with the same document.
             is_over = read.revision and (view.revision == read.revision or is_named)
-            if is_over or seconds <= 0 or not _is_known(document, tags):
+            awaits_layer = tags is None and _missing_layers(_empty_prefixes(view), optional)
+            if is_over or seconds <= 0 or not (awaits_layer or _is_known(document, tags)):
                 return view, document
             read = replace(read, revision=view.revision, wait_ms=math.ceil(seconds * 1000))
 
-    def _revision_of(self, reporter: t.Reporter, format_name: str, tags: list[str] | None) -> int:
+    def _revision_of(
+        self,
+        reporter: t.Reporter,
+        format_name: str,
+        tags: list[str] | None,
+        optional: tuple[bytes, ...],
+    ) -> int:
         """Return the revision of this member's latest document if the client has it, or else 0."""
         local = self._service.handlers.document_reads.views.local_view(reporter.prefixes)
         if local is None:
@@ -195,7 +209,10 @@ class RestDocuments:
         layers = tuple(reporter.prefixes)
         policies = self._policies(layers, self._service.machine.policies.revision)
         source: list[object] = [local.stable_digest, policies]
-        document = self._cache.get((format_name, False, "", layers), source)
+        name = format_name, False, "", layers
+        document = self._cache.get((*name, ()), source)
+        if document is None and optional:
+            document = self._cache.get((*name, optional), source)
         return local.snapshot.revision if document is not None and _is_known(document, tags) else 0
 
     async def stored(
@@ -214,22 +231,32 @@ class RestDocuments:
         return _response(text.body, head)
 
     def watch(
-        self, reporter: t.Reporter, format_name: str, caller: CallContext, *, is_required: bool
+        self,
+        reporter: t.Reporter,
+        format_name: str,
+        caller: CallContext,
+        *,
+        optional: tuple[bytes, ...],
     ) -> Streaming:
         """Stream the current document and each later one as server-sent events."""
         caller = replace(caller, timeout_seconds=None, has_leader=True)
-        chunks = self._events(reporter, format_name, caller, is_required=is_required)
+        chunks = self._events(reporter, format_name, caller, optional=optional)
         return Streaming(EVENTS_HEAD, chunks, end_event, always_opens=True)
 
     async def _events(
-        self, reporter: t.Reporter, format_name: str, caller: CallContext, *, is_required: bool
+        self,
+        reporter: t.Reporter,
+        format_name: str,
+        caller: CallContext,
+        *,
+        optional: tuple[bytes, ...],
     ) -> AsyncGenerator[bytes, None]:
         read = t.ConfigViewRequest(reporter)
         sent: object = None
         while True:
             try:
                 view, document = await self._read(
-                    read, format_name, caller, is_required=is_required, as_json=True
+                    read, format_name, caller, optional=optional, as_json=True
                 )
             except KvError as error:
                 if sent is None or error != ErrorKind.TIMEOUT.error():
@@ -266,7 +293,7 @@ class RestDocuments:
         format_name: str,
         caller: CallContext,
         *,
-        is_required: bool,
+        optional: tuple[bytes, ...],
         as_json: bool = False,
     ) -> tuple[t.ConfigViewResponse, Document]:
         """Read the caller's view, get its document, and remember the reader."""
@@ -274,17 +301,15 @@ class RestDocuments:
         read.hints = True
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         prefixes = tuple(read.reporter.prefixes)
-        name = (format_name, as_json, view.rollout, prefixes)
+        empty = _empty_prefixes(view)
+        name = (format_name, as_json, view.rollout, prefixes, empty)
         policies = self._policies(prefixes, self._service.machine.policies.revision)
         source: list[object] = [view.digest, policies]
-        document: Document | None
-        if is_required and (empty := _empty_prefixes(view)):
-            problem = KvError(Code.FAILED_PRECONDITION, describe_empty_layers(empty))
-            document = Document(problem=problem)
-        elif (document := self._cache.get(name, source)) is None:
+        document = _missing_layers(empty, optional) or self._cache.get(name, source)
+        if document is None:
             document = await self._build(read, view, name, source, caller)
         revision = view.revision if document.problem is None else None
-        self.remember(caller, (prefixes, split_separator(format_name)[0], is_required), revision)
+        self.remember(caller, (prefixes, split_separator(format_name)[0], not optional), revision)
         return view, document
 
     def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:
@@ -314,7 +339,7 @@ class RestDocuments:
         caller: CallContext,
     ) -> Document:
         """Build a view's document, or wait for the build that is in progress."""
-        format_name, as_json, _, _ = name
+        format_name, as_json, *_ = name
         key, handlers = (name, *source), self._service.handlers
         building = self._building.get(key)
         if building is None:
@@ -358,14 +383,24 @@ def _tag(document: Document) -> str:
     return "invalid-" + hashlib.sha256(document.problem.message.encode()).hexdigest()[:16]
 
 
-def _empty_prefixes(view: t.ConfigViewResponse) -> list[str]:
-    """Return the percent-encoded prefixes of the layers that have no keys."""
-    return [
-        quote(layer.prefix)
-        for layer in view.layers
-        if not (layer.items and layer.items[-1].value)
-        and all(is_marker(item.key, item.value) for item in reversed(layer.items))
-    ]
+def _empty_prefixes(view: t.ConfigViewResponse) -> tuple[bytes, ...]:
+    """Return the prefixes of the layers that have no keys."""
+    empty: tuple[bytes, ...] = ()
+    for layer in view.layers:
+        # The first test is a shortcut for the hot path.
+        if not (layer.items and layer.items[-1].value) and not has_keys(
+            (item.key, item.value) for item in reversed(layer.items)
+        ):
+            empty += (layer.prefix,)
+    return empty
+
+
+def _missing_layers(empty: Sequence[bytes], optional: Sequence[bytes]) -> Document | None:
+    """Return the error that replaces a document if one of its empty layers is required."""
+    if not empty or not (missing := [each for each in empty if each not in optional]):
+        return None
+    message = describe_missing(missing, "&optional={}")
+    return Document(problem=KvError(Code.FAILED_PRECONDITION, message))
 
 
 def _response(body: bytes, head: bytes) -> HttpResponse:

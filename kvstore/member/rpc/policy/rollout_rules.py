@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore import types as t
+from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, CommitContext
 from kvstore.shared.policy.checker import key_text
@@ -35,7 +36,7 @@ def check_rollout_rules(
     if not machine.policies.requires_rollouts:
         return needs_root
     is_client = identity.revision > SYSTEM_AUTH_REVISION
-    for key, range_end, lease in _writes(machine, request):
+    for key, range_end, lease in _writes(machine, request, may_mark=not caller.hints):
         policy = machine.policies.rollout_policy(key, range_end)
         if policy is not None:
             _check_protected(policy, caller, has_lease=bool(lease))
@@ -75,13 +76,29 @@ def _reserved_error() -> KvError:
     )
 
 
-def _writes(machine: StateMachine, request: Body) -> Iterator[tuple[bytes, bytes, int]]:
-    """Yield the key, range end and lease of each write, in every branch that can run."""
+def _only_marks_layer(machine: StateMachine, put: t.PutRequest) -> bool:
+    """Return whether a put marks a layer as empty on purpose, which changes no value."""
+    if put.value or put.lease or not put.key.endswith(b"/"):
+        return False
+    stored = machine.store.get(put.key)
+    is_candidate = machine.store.get(t.CANDIDATES_PREFIX + put.key) is not None
+    has_value = is_candidate or (stored is not None and bool(stored.value))
+    return not (has_value or is_marker(put.key) or _is_reserved(put.key, b""))
+
+
+def _writes(
+    machine: StateMachine, request: Body, *, may_mark: bool
+) -> Iterator[tuple[bytes, bytes, int]]:
+    """Yield the key, range end and lease of each write, in every branch that can run.
+
+    With ``may_mark``, the marks of empty layers are omitted.
+    """
     pending: list[Body | None] = [request]
     while pending:
         each = pending.pop()
         if isinstance(each, t.PutRequest):
-            yield each.key, b"", each.lease
+            if not (may_mark and _only_marks_layer(machine, each)):
+                yield each.key, b"", each.lease
         elif isinstance(each, t.DeleteRangeRequest):
             yield each.key, each.range_end, 0
         elif isinstance(each, t.TxnRequest):

@@ -10,8 +10,7 @@ from typing import Final, TypeAlias
 
 from kvstore import types as t
 from kvstore.documents.hints import HINT_LENGTH_MAX
-from kvstore.documents.keys import describe_empty_layers
-from kvstore.documents.type_markers import is_marker
+from kvstore.documents.required_layers import has_keys
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
@@ -110,7 +109,6 @@ class ReaderCheck:
                     source += " as files"
                 elif first.format:
                     source += f" in {first.format} format"
-                source += " (required)" if first.required else ""
                 names = some_of([each.display_name for each in group])
                 verb = "read" if group[1:] else "reads"
                 line = f"{names} {verb} {source}: {effect}"
@@ -291,7 +289,7 @@ class ReaderCheck:
     ) -> str:
         """Return the error that a reader gets instead of some values, if any."""
         if reader.required and (empty := _empty_layers(values)):
-            return describe_empty_layers(list(map(key_text, empty)))
+            return f"there are no keys under {', '.join(map(key_text, empty))}"
         if values.violations:
             return ViolationError(values.violations).message
         if not _reads_document(reader):
@@ -312,8 +310,8 @@ def _describe_emptied(prefixes: list[str]) -> str:
     """Say what follows when required layers lose their keys, and how to empty them on purpose."""
     commands = " && ".join(f"kvstore put {shlex.quote(each)} ''" for each in prefixes)
     return (
-        f"there are no keys under {', '.join(prefixes)}, and the URL has 'required', so agents "
-        "keep serving their old copy, with the deleted values; to empty the layer on purpose, "
+        f"there are no keys under {', '.join(prefixes)}, so agents keep serving "
+        "their old copy, with the deleted values; to empty the layer on purpose, "
         f"run this after the deletion: {commands}"
     )
 
@@ -331,5 +329,5 @@ def _empty_layers(values: Values) -> list[bytes]:
     return [
         layer.prefix
         for layer in values.layers
-        if all(is_marker(item.key, item.value) for item in layer.items)
+        if not has_keys((item.key, item.value) for item in layer.items)
     ]

@@ -22,7 +22,7 @@ RESEND_SECONDS: Final = 3600
 Client: TypeAlias = tuple[str, str]
 """A user and an address."""
 Selection: TypeAlias = tuple[tuple[bytes, ...], str, bool]
-"""The parts of a URL that decide the response: the layers, the format and ``required``."""
+"""A URL's layers and format, and whether all of its layers are required."""
 
 
 class LastRead(msgspec.Struct, gc=False):

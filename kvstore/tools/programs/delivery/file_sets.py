@@ -49,13 +49,9 @@ class DocumentFile:
         """Return a view's file.
 
         Raises:
-            Rejected: The view has no keys, or they form no valid document.
+            Rejected: The keys form no valid document.
         """
-        keys = merged_keys(view)
-        if not keys:
-            # Otherwise a mistyped prefix would erase the program's existing configuration.
-            raise _no_keys(self._path, self._prefixes, exists=os.path.isfile(self._path))
-        self._warn(view, keys)
+        self._warn(view, merged_keys(view))
         content = document_of(view, self._prefixes, self._format_name, self._allowed, USE_DIR)
         return {self._path.name: File(content, is_secret=bool(view.secrets))}
 

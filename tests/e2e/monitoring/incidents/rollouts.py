@@ -75,6 +75,6 @@ def instance_rejects_its_values(site: Site) -> Script:
 
 def document_is_unreadable(site: Site) -> Script:
     _break_configuration(site)
-    site.traffic = lambda: site.rest("GET", "config?prefix=shop/&required&format=json")
+    site.traffic = lambda: site.rest("GET", "config?prefix=shop/&format=json")
     yield
     site.run("revert", "--prefix", "shop/", "--to=2")

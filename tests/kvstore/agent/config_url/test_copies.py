@@ -290,9 +290,10 @@ def test_0_6_can_read_a_copy(tmp_path: Path) -> None:
         [7, 5, 3],
         ["config/shop/"],
         "json",
-        False,
+        True,
         0,
         False,
+        [],
     ]
 
 

@@ -102,7 +102,7 @@ def test_render_writes_a_typed_document_without_a_template(keys, run, tmp_path):
     assert (tmp_path / "out").read_text() == expected
     assert run(*arguments, "--format=env", "-")[1].endswith(b"PORT='80'\n")
     assert run(*arguments, "out")[0] == run(*arguments, "--format=env", "t.j2", "out")[0] == 2
-    assert "output is empty" in run("render", "--format=json", "-", "--prefix=typo/")[2]
+    assert "no keys under typo/" in run("render", "--format=json", "-", "--prefix=typo/")[2]
 
     keys.put("a/port", "eighty")
     code, _, error = run(*arguments, "--format=yaml", "out")

@@ -115,10 +115,13 @@ def test_file_is_emptied_only_on_purpose(run):
     command = ("run", "--prefix=typo/", "--file=c.json", "cat", "c.json")
     code, output, error = run(*command)
     assert (code, output, Path("c.json").read_text()) == (1, b"", "mine")
-    assert "kvstore apply c.json --prefix typo/" in error
-    run("put", "typo/", "{}")
+    assert "no keys under typo/; check the spelling" in error
+    run("put", "typo/", "")
     assert run(*command)[:2] == (0, b"{}\n")
-    assert run(*RUN, "--prefix=no-overrides/", "--file=c.json", "true")[0] == 0
+    for output in ((), ("--file=c.json",), ("--dir=conf",)):
+        layered = (*RUN, "--prefix=host/", *output)
+        assert "no keys under host/" in run(*layered, "true")[2]
+        assert run(*layered, "--optional=host/", "true")[0] == 0
 
 
 @pytest.mark.parametrize(

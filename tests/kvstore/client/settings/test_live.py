@@ -11,7 +11,7 @@ import pytest
 from pydantic_settings import BaseSettings
 
 import kvstore.types as t
-from kvstore.client import SettingsError, op
+from kvstore.client import Client, SettingsError, op
 from kvstore.client.pydantic_settings import KvstoreSettingsSource
 from kvstore.client.recipes import config_feed
 from kvstore.client.transport import json_codec
@@ -81,7 +81,8 @@ async def verdict(admin, revision) -> str:
 
 async def test_invalid_change_keeps_the_last_good_value(db, admin):
     seen: list[Shop] = []
-    async with db.settings(Shop, "base", "prod", instance="a", on_change=seen.append) as settings:
+    options = {"optional": ["prod"], "instance": "a", "on_change": seen.append}
+    async with db.settings(Shop, "base", "prod", **options) as settings:
         assert settings.value == Shop(1)
         good = admin.txn(then=[op.put("prod/rps", "2"), op.put("prod/name", "n")]).revision
         assert await verdict(admin, good) == ""
@@ -99,11 +100,24 @@ async def test_invalid_change_keeps_the_last_good_value(db, admin):
     assert "closed" in str(settings.error)
 
 
+async def test_settings_keep_their_values_while_a_layer_is_missing(db, admin):
+    with pytest.raises(SettingsError, match="no keys under prod/; check the spelling"):
+        await db.settings(Shop, "base/", "prod/").__aenter__()
+    admin.put("prod/name", "n")
+    async with db.settings(Shop, "base/", "prod/", instance="a") as settings:
+        lost = Client.of(admin.transport).delete(b"prod/name").header.revision
+        assert "no keys under prod/" in await verdict(admin, lost)
+        assert settings.value.name == "n"
+        assert await verdict(admin, admin.put("prod/", "")) == ""
+        assert settings.value.name == ""
+
+
 async def test_failing_callback_rejects_the_change(db, admin, caplog):
     def on_change(shop):
         raise ConnectionError(f"cannot log in with {shop.name}")
 
-    async with db.settings(Shop, "base/", "secret/", instance="a", on_change=on_change) as settings:
+    options = {"optional": ["secret/"], "instance": "a", "on_change": on_change}
+    async with db.settings(Shop, "base/", "secret/", **options) as settings:
         error = await verdict(admin, admin.put("secret/name", SECRET))
         assert error == "on_change failed: ConnectionError: cannot log in with ********"
         assert settings.value == Shop(1)
@@ -156,7 +170,9 @@ async def test_invalid_first_values_raise_without_quoting_secrets(db, admin, fie
 async def test_unreachable_cluster_is_reported():
     with MemoryServer() as server:
         statuses: list[object] = []
-        settings = server.connect().settings(Login, "a/", on_status=statuses.append)
+        settings = server.connect().settings(
+            Login, "a/", optional=["a/"], on_status=statuses.append
+        )
     await until(lambda: statuses)
     assert (settings.value, settings.error is None) == (Login(), False)
     settings.close()

@@ -43,7 +43,7 @@ function readerList({ readers, complete_since: since, missing_members: missing }
     text(each.user) || "anonymous",
     each.address,
     layers(each),
-    each.format + (each.required ? " (required)" : ""),
+    each.format,
     [each.last_read ? relativeTime(each.last_read) : "unknown", each.failed ? h("span.warning", {}, " (failed)") : null],
     each.revision ? count(each.revision) : "unknown",
   ];

@@ -60,7 +60,7 @@ def test_response_names_a_prefix_without_keys() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
         await put(host, base_a="1")
-        response = await client("GET", LAYERS)
+        response = await client("GET", f"{LAYERS}&optional=shop/")
         assert (response.status, response.headers["X-Kvstore-Empty-Prefix"]) == (200, "shop/")
         await client("PUT", "/v1/kv/shop/.types/a=number/")
         assert (await client("GET", LAYERS)).headers["X-Kvstore-Empty-Prefix"] == "shop/"
@@ -76,7 +76,7 @@ def test_refreshes_hold_no_watch_stream_and_count_as_failing_readers() -> None:
         table, hub = host.service.handlers.readers.table, host.node.hub
         await put(host, base_a="1")
         idle = hub.streams
-        assert (await client("GET", LAYERS)).status == 200
+        assert (await client("GET", f"{LAYERS}&optional=shop/")).status == 200
         for streams in (1, 1, 0, 0):
             refresh = await client("GET", f"{LAYERS}&required", X_Kvstore_Refresh="true")
             await asyncio.sleep(25)
@@ -87,19 +87,22 @@ def test_refreshes_hold_no_watch_stream_and_count_as_failing_readers() -> None:
     run_scenario(work, 1)
 
 
-def test_required_makes_an_empty_layer_an_error_that_can_be_waited_on() -> None:
+def test_empty_layer_is_an_error_that_can_be_waited_on() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
-        url = f"{LAYERS}&required"
+        url = LAYERS
         await put(host, base_host="localhost")
-        known = (await client("GET", LAYERS)).headers["ETag"]
+        known = (await client("GET", f"{url}&optional=shop/")).headers["ETag"]
         empty = await client("GET", url, If_None_Match=known)
         assert (empty.status, empty.headers["X-Kvstore-Empty-Prefix"]) == (409, "shop/")
         assert "no keys under shop/" in empty.json["message"]
         poll = asyncio.create_task(client("GET", f"{url}&wait=60s&revision={empty.revision}"))
+        first = asyncio.create_task(client("GET", f"{url}&wait=60s"))
+        # The document of the reader with 'optional' is cached, but is not this one's.
+        assert (await client("GET", f"{url}&wait=60s", If_None_Match=known)).status == 409
         await asyncio.sleep(5)
         await put(host, shop_host="db")
-        assert (await poll).json == {"host": "db"}
+        assert (await poll).json == (await first).json == {"host": "db"}
 
     run_scenario(work, 1)
 
@@ -107,7 +110,7 @@ def test_required_makes_an_empty_layer_an_error_that_can_be_waited_on() -> None:
 def test_invalid_configuration_is_an_error_that_can_be_waited_on() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
-        await put(host, shop_name="x")
+        await put(host, base_="", shop_name="x")
         await set_schema(client, PORT, secret=True)
         missing = await client("GET", LAYERS, If_None_Match="*")
         assert (missing.status, missing.json["violations"][0]["rule"]) == (409, "required")
@@ -128,7 +131,7 @@ def test_tag_and_wait_follow_the_document_on_any_member() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
         other = RestClient((await cluster.followers())[0])
-        await put(host, shop_a="1")
+        await put(host, base_="", shop_a="1")
         first = await client("GET", LAYERS)
         tag = first.headers["ETag"]
         assert (await other("GET", LAYERS, If_None_Match=f'"x", W/{tag}')).status == 304

@@ -135,7 +135,9 @@ def test_no_role_learns_more_than_from_plain_reads(keys, secret, roles, queries)
             for each in (layers, against)
             if each
         ]
-        reads = [await client("GET", f"{url}&format=json") for url in urls]
+        optional = [url.partition("?")[2].replace("prefix=", "optional=") for url in urls]
+        pairs = zip(urls, optional, strict=True)
+        reads = [await client("GET", f"{url}&{more}&format=json") for url, more in pairs]
         response = await client(
             "GET", f"{urls[0]}&explain" + "".join(f"&against={it}" for it in against)
         )

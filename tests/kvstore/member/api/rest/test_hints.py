@@ -44,7 +44,7 @@ def test_overrides_inherit_types_names_and_positions() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))
         await write(client, FILE, "base/")
-        assert (await client("GET", LAYERS)).body == DOCUMENT
+        assert (await client("GET", f"{LAYERS}&optional=shop/")).body == DOCUMENT
         assert (await client("GET", "/v1/kv/base/?prefix")).json["count"] == len(FILE)
         await put(host, base_z_port="2", base_b="3", shop_regions="[eu, us]")
         await client("PUT", "/v1/kv/shop/z/example.com/team", b"8")

@@ -43,7 +43,7 @@ async def test_layer_that_a_patch_empties_is_not_a_loss(cluster: Cluster) -> Non
     for value, expected in ((None, 1), (None, 1), (3, 3), (None, 1), (4, 4)):
         assert warnings(await patch(client, "prod/", {"rps": value})) == []
         assert (await client("GET", URL)).json == {"rps": expected}
-    assert (await client("GET", "/v1/kv/prod/")).status == 404
+    assert (await client("GET", "/v1/kv/prod/")).status == 200
 
     file = "/v1/config?prefix=prod/&format=json"
     assert (await client("PUT", file, b"{}")).status == 400

@@ -183,7 +183,7 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         await add_user(host, "guest", (READ, b"base/", b"base0"))
         root = await enable(host)
         dev, guest = await log_in(host, "dev"), await log_in(host, "guest")
-        await read(host, f"{LAYERS}&format=env", root)
+        await read(host, f"{LAYERS}&format=env&optional=base/", root)
         await read(host, "/v1/config?prefix=prod/&format=json", root)
         assert await read(host, f"{LAYERS}&format=yaml", dev) == 403
         await report(host, t.Reporter([b"base/", b"prod/"], "a", "s"), root)
@@ -207,15 +207,13 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         probe = t.PolicyValidateRequest(deletes=[deletion], readers_only=True)
         *optional, required = sorted(
             (await host.call("policy_validate", probe, dev)).warnings,
-            key=lambda warning: "in env format (required):" in warning,
+            key=lambda warning: "reading it fails" in warning,
         )
         assert len(optional) == 3, "one reader of the URL, and two instances"
         for warning in optional:
             assert warning.endswith("base/ has no keys")
             assert " reads base/ + (hidden)" in warning
-        assert required.startswith(
-            "root at 10.0.0.7 reads base/ + (hidden) in env format (required)"
-        )
+        assert required.startswith("root at 10.0.0.7 reads base/ + (hidden) in env format")
         assert "reading it fails: there are no keys under base/," in required
 
     run_scenario(work, 4)

@@ -1,0 +1,74 @@
+"""Marks a layer as empty on purpose when a change removes its last property.
+
+A reader treats a layer without keys as lost, and keeps its last good values. The mark, which is the
+empty key that equals the layer's prefix, makes the removal take effect instead.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvstore import types as t
+from kvstore.changes.consequences import KeyChanges, Reader
+from kvstore.changes.host import Host
+from kvstore.changes.readers import known_readers
+from kvstore.client import UnreachableError, prefix_end
+from kvstore.errors import KvError
+from kvstore.util.prefixes import common_prefix
+from kvstore.util.quoting import escape_bytes
+
+_MARKERS_MAX: Final = 256
+"""How many leftover type markers an emptied layer may have."""
+
+
+async def emptied_layers(host: Host, writes: KeyChanges) -> list[bytes]:
+    """Return the layers of known readers whose last properties some writes delete by name.
+
+    Deleting a range retires a layer instead. Layers that the caller may not mark are omitted.
+    """
+    if not writes.deletes or any(each.range_end for each in writes.deletes):
+        return []
+    try:
+        return await _find_emptied(host, writes)
+    except UnreachableError:
+        raise
+    except KvError:
+        # Without a mark, readers keep their last good values. The check of readers says so.
+        return []
+
+
+async def _find_emptied(host: Host, writes: KeyChanges) -> list[bytes]:
+    reader, deleted = Reader(host.send), [each.key for each in writes.deletes]
+    layers = {
+        layer
+        for each in await known_readers(reader, common_prefix(deleted))
+        for layer in each.prefixes
+    }
+    emptied: list[bytes] = []
+    # The mark of an inner layer is also a key of those around it.
+    for layer in sorted(filter(None, layers), reverse=True):
+        own = {key for key in deleted if key.startswith(layer)}
+        is_written = writes.written(layer) or any(each.startswith(layer) for each in emptied)
+        if own and not is_written and await _is_emptied(reader, layer, own):
+            emptied += {layer} - await host.forbidden([layer])
+    return emptied
+
+
+def mark_notice(layer: bytes) -> t.Notice:
+    """Say why a change also writes a layer's mark."""
+    text = f"{escape_bytes(layer)} has no properties left, so its empty key marks it as empty"
+    return t.Notice.info(t.NoticeKind.PLAN, text)
+
+
+async def _is_emptied(reader: Reader, layer: bytes, deleted: set[bytes]) -> bool:
+    """Return whether deleting some keys removes a property, and leaves a layer without keys."""
+    # Imported lazily, so that `kvstore put` starts quickly with etcd too.
+    from kvstore.documents.required_layers import has_keys
+
+    request = t.RangeRequest(layer, prefix_end(layer), count_only=True)
+    if (await reader.read(request, t.RangeResponse)).count > len(deleted) + _MARKERS_MAX:
+        return False
+    stored = await reader.under(layer)
+    properties = (item for item in stored.items() if item != (layer, b""))
+    remaining = (item for item in stored.items() if item[0] not in deleted)
+    return has_keys(properties) and not has_keys(remaining)

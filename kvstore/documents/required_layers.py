@@ -1,0 +1,47 @@
+"""The rule that every layer of a program's configuration has keys, unless it is optional.
+
+A layer without keys is usually a mistyped prefix or lost data, and the layers below it would then
+supply their values unnoticed. The empty key that equals the prefix marks a layer that is empty on
+purpose.
+"""
+
+import shlex
+from collections.abc import Iterable, Sequence
+
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.type_markers import is_marker
+from kvstore.util.quoting import escape_bytes
+
+
+def has_keys(items: Iterable[tuple[bytes, bytes]]) -> bool:
+    """Return whether a layer's keys and values are more than leftover type markers."""
+    return any(value or not is_marker(key) for key, value in items)
+
+
+def optional_layers(prefixes: Sequence[bytes], names: Iterable[bytes]) -> tuple[bytes, ...]:
+    """Return the layers that a reader names as optional, in the order of its prefixes.
+
+    Raises:
+        ValueError: A name is not one of the prefixes.
+    """
+    optional = [completed_prefix(name) for name in names]
+    for name in optional:
+        if name not in prefixes:
+            raise ValueError(
+                f"the optional layer {escape_bytes(name)} is not one of the prefixes; "
+                "list it as a prefix too"
+            )
+    return tuple(prefix for prefix in prefixes if prefix in optional)
+
+
+def describe_missing(missing: Sequence[bytes], option: str) -> str:
+    """Return the error for required layers without keys.
+
+    ``option`` spells how the reader marks the layer ``{}`` as optional.
+    """
+    names = list(dict.fromkeys(map(escape_bytes, missing)))
+    return (
+        f"there are no keys under {', '.join(names)}; check the spelling, or store the keys. "
+        f"If a layer may be empty, add {option.format(names[0])}, or mark it as empty on purpose: "
+        f"kvstore put {shlex.quote(names[0])} ''"
+    )

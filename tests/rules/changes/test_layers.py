@@ -1,0 +1,112 @@
+"""Every layer is required, and a change that removes its last property marks it as empty."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from kvstore import types as t
+from kvstore.client import op
+from tests.rules.changes.site import RejectedError
+from tests.rules.changes.table import Done, Rule, rows
+
+READ = "/v1/config?prefix=app/base/&prefix=app/prod/&format=json"
+LAYERS = "--prefix app/base/ --prefix app/prod/"
+MISSING = "no keys under app/prod/; check the spelling, or store the keys"
+
+
+def serve(site):
+    """Store a value at revision 2 and its override at 3, and read them."""
+    site.db.apply("app/base/", {"debug": False})
+    site.db.apply("app/prod/", {"debug": True})
+    site.rest("GET", READ)
+
+
+def prune(site, _):
+    Path("tree/base").mkdir(parents=True)
+    Path("tree/base/debug").write_text("false\n")
+    return site.cli("apply tree --prefix app/ --prune --yes")
+
+
+def takes_effect(site, _):
+    assert site.rest("GET", READ) == {"debug": False}
+
+
+LAST_PROPERTY = Rule(
+    name="removal of a layer's last property",
+    prepare=serve,
+    ways={
+        "cli: del": lambda site, key: site.cli(f"del {key}"),
+        "cli: undo": lambda site, _: site.cli("revert 3"),
+        "cli: revert": lambda site, _: site.cli("revert --prefix app/ --to 2"),
+        "cli: prune": prune,
+        "rest: delete": lambda site, key: site.rest("DELETE", f"/v1/kv/{key}"),
+        "rest: patch": lambda site, _: site.rest(
+            "PATCH", "/v1/config?prefix=app/prod/", {"debug": None}
+        ),
+        "python": lambda site, key: site.python(lambda db: db.delete(key)),
+        "console": lambda site, key: site.change(
+            t.ChangeRequest(batch=t.BatchRequest(success=[op.delete(key)]))
+        ),
+    },
+    outcomes=[
+        Done("marked", "app/prod/debug", {"app/prod/debug": None, "app/prod/": ""}, takes_effect)
+    ],
+)
+
+
+@rows(LAST_PROPERTY)
+def test_rule(row, site):
+    row.check(site)
+
+
+@pytest.mark.parametrize(
+    ("read", "optional"),
+    [
+        (lambda site, more: json.dumps(site.rest("GET", READ + more)), "&optional=app/prod"),
+        (
+            lambda site, more: site.cli(f"render --format json - {LAYERS} {more}"),
+            "--optional app/prod",
+        ),
+    ],
+    ids=["rest", "render"],
+)
+def test_layer_without_keys_is_an_error_unless_it_is_optional_or_marked(site, read, optional):
+    site.db.put("app/base/host", "dev")
+    with pytest.raises(RejectedError, match=MISSING):
+        read(site, "")
+    with pytest.raises(RejectedError, match="app/prd/ is not one of the prefixes"):
+        read(site, optional.replace("prod", "prd"))
+    assert json.loads(read(site, optional)) == {"host": "dev"}
+    site.cli("put app/prod/ ''")
+    assert json.loads(read(site, "")) == {"host": "dev"}
+
+
+def test_no_mark_for_an_unknown_layer_a_whole_prefix_or_the_mark_itself(site):
+    serve(site)
+    site.db.put("unread/key", "1")
+    site.cli("del unread/key")
+    site.cli("del --prefix app/prod/")
+    site.cli("put app/prod/ ''")
+    site.cli("del app/prod/")
+    assert site.contents() == {"app/base/debug": "false"}
+
+
+def test_no_prune_deletes_the_mark(site):
+    site.db.apply("app/base/", {"debug": False})
+    site.db.put("app/prod/", "")
+    prune(site, None)
+    site.rest("PUT", "/v1/config?prefix=app/prod/&format=json&prune=true", {"debug": True})
+    site.rest("PATCH", "/v1/config?prefix=app/prod/", {"port": 1})
+    assert site.contents()["app/prod/"] == ""
+
+
+def test_mark_needs_no_rollout_unless_it_changes_a_value(site):
+    site.db.put("app/file/", "port: 1")
+    site.client.policy_set(t.Policy(b"app/", require_rollout=True))
+    site.cli("put app/prod/ ''")
+    site.rest("PUT", "/v1/kv/app/test/")
+    for arguments in ("app/file/ ''", "app/prod/ 'a: 1'", "app/a ''", "app/.types/a=number/ ''"):
+        with pytest.raises(RejectedError, match="rollout"):
+            site.cli(f"put {arguments}")
+    assert site.contents() == {"app/file/": "port: 1", "app/prod/": "", "app/test/": ""}
