@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from typing import Final
 
 import click
@@ -13,6 +14,7 @@ from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.output import FORMATS
@@ -43,6 +45,7 @@ FAILED: Final = 2
     default="json",
     help="Merge as for a service that reads this format.  [default: json]",
 )
+@revision_option
 @reveal_option
 @client_command
 def explain(
@@ -52,6 +55,8 @@ def explain(
     against: Sequence[str],
     format_name: str,
     *,
+    revision: int,
+    moment: datetime | None,
     reveal: bool,
 ) -> int:
     """Show where each value of a merged document comes from.
@@ -68,6 +73,10 @@ def explain(
     request = t.ConfigExplainRequest(
         list(map(encoded, layers)), list(map(encoded, against)), format_name, reveal
     )
+    if isinstance(point := point_of(revision, moment), datetime):
+        request.time = max(int(point.timestamp() * 1000), 1)
+    else:
+        request.revision = point
     try:
         response = _fetch_explanation(client, request)
     except KvstoreError as error:
@@ -91,7 +100,7 @@ def explain(
 
 def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.ConfigExplainResponse:
     try:
-        return client.call(calls.CONFIG_EXPLAIN, request)
+        response = client.call(calls.CONFIG_EXPLAIN, request)
     except KvError as error:
         if not is_unknown_call(error):
             raise
@@ -100,6 +109,13 @@ def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.Con
             "this server does not support explain: it is etcd",
             hint="select a kvstore member with --endpoints",
         ) from error
+    if (request.revision or request.time) and not response.is_past:
+        raise KvError(
+            Code.UNIMPLEMENTED,
+            "this member cannot explain a past document",
+            hint="select an upgraded member with --endpoints",
+        )
+    return response
 
 
 def _property_lines(item: t.ExplainedProperty, *, reveal: bool) -> Iterator[str]:

@@ -92,12 +92,16 @@ class ConfigExplainRequest(Record):
         against: The layers of another document. Only the differences are then listed.
         format: The format whose merge rules apply; by default ``json``.
         reveal: Do not mask secrets.
+        revision: A past revision to read; 0 for the current one.
+        time: Alternatively, a time in Unix milliseconds.
     """
 
     prefixes: list[bytes] = []
     against: list[bytes] = []
     format: str = ""
     reveal: bool = False
+    revision: Int64 = 0
+    time: Int64 = 0
 
 
 class ValueOrigin(Record):
@@ -152,10 +156,15 @@ class PropertyDifference(Record):
 
 
 class ConfigExplainResponse(Record):
-    """The properties of a document, or the differences between two, at one revision."""
+    """The properties of a document, or the differences between two, at one revision.
+
+    Attributes:
+        is_past: Confirms ``revision`` or ``time``, which the previous release ignores.
+    """
 
     header: ResponseHeader | None = None
     revision: Int64 = 0
     properties: list[ExplainedProperty] = []
     differences: list[PropertyDifference] = []
     warnings: list[str] = []
+    is_past: bool = False

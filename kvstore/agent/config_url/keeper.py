@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kvstore.agent.cluster import ANONYMOUS
 from kvstore.agent.config_url.copies import COPIES_MAX, Copies, Copy, Source, Subject
-from kvstore.agent.config_url.document import WARNING, Document
+from kvstore.agent.config_url.document import Document
 from kvstore.agent.config_url.errors import message_of
 from kvstore.agent.config_url.members import (
     AUTH_STATUS,
@@ -202,9 +202,7 @@ class CopyKeeper:
         self, source: Source, reply: Reply, sent_at: float, *, is_refresh: bool
     ) -> None:
         """Apply the response to a read to its copy."""
-        # A warning is about one request's parameters, but the copy serves other requests too.
-        headers = [each for each in reply.headers if each[0].lower() != WARNING.lower()]
-        subject, document = source.subject, Document(headers, reply.body)
+        subject, document = source.subject, Document(reply.headers, reply.body)
         if self._copies is None or document.header(ROLLOUT) or reply.status not in (200, 304, 409):
             return
         name = subject.file_name()

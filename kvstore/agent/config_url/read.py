@@ -78,7 +78,9 @@ class Read:
             *READ_PARAMETERS,
             *_POLL_PARAMETERS,
         }
-        self.is_kept = is_document and not may_hide_candidates
+        is_position = "wait" in query or "instance" in query or "If-None-Match" in headers
+        is_past = "revision" in query and not is_position
+        self.is_kept = is_document and not (may_hide_candidates or is_past)
         self.is_conditional = "If-None-Match" in headers or not _POLL_PARAMETERS.isdisjoint(query)
 
     def is_valid(self) -> bool:

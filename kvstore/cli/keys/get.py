@@ -19,6 +19,7 @@ from kvstore.cli.common.output import is_interactive, show, write_line, write_pa
 from kvstore.cli.common.param_types import encoded, key_range, range_options
 from kvstore.cli.common.time_options import revision_at, time_option
 from kvstore.client import Client
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes
 
@@ -78,8 +79,7 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
     if options["print_value_only"] and current_options().write_out != "simple":
         raise click.UsageError("--print-value-only requires --write-out=simple")
     request = range_request(options)
-    request.revision = revision_at(client, request.revision, moment)
-    response = client.call(calls.RANGE, request)
+    response = _read(client, request, moment)
     # The count ignores the revision filters.
     if options["required"] and not (response.count if request.count_only else response.kvs):
         name = escape_bytes(encoded(options["key"]))
@@ -97,15 +97,28 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
     if response.more and is_interactive():
         sys.stdout.flush()
         print("more keys match; raise --limit to see them", file=sys.stderr)
-    if not response.count and not request.revision and is_interactive():
+    if not response.count and not (request.revision or moment) and is_interactive():
         from kvstore.cli.keys.hints import explain_no_match  # Imported lazily for startup time.
 
         explain_no_match(client, "get", request.key, request.range_end)
     # A serializable read must work without a leader, which the check needs.
-    if is_interactive() and not (request.revision or request.serializable or options["range_end"]):
+    is_past = request.revision or moment
+    if is_interactive() and not (is_past or request.serializable or options["range_end"]):
         from kvstore.cli.common.consequences import warn_about_rollouts  # Slow to import.
 
         warn_about_rollouts(client.transport, encoded(options["key"]))
+
+
+def _read(client: Client, request: t.RangeRequest, moment: datetime | None) -> t.RangeResponse:
+    try:
+        request.revision = revision_at(client, request.revision, moment)
+    except KvError as error:
+        if moment is None or not ErrorKind.COMPACTED.matches(error):
+            raise
+        from kvstore.cli.keys.retained import read_retained  # Imported lazily for startup time.
+
+        return read_retained(client, request, moment, error)
+    return client.call(calls.RANGE, request)
 
 
 def range_request(options: Mapping[str, Any]) -> t.RangeRequest:

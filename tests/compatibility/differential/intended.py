@@ -27,6 +27,10 @@ INTENDED: Final[list[Intended]] = [
     ),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
     Intended(
+        r"^(GET|HEAD) /v1/config\?(?!.*(wait|digest)=).*revision=2",
+        "Unless it is a position, 'revision' reads the past, where it had no effect but a warning.",
+    ),
+    Intended(
         r"^kvstore export \S+ -( |$)",
         "A comment ends the export, so that applying it cannot undo later changes.",
         added=r"# stamp export-.*\n",

@@ -60,8 +60,8 @@ def test_every_route_is_compared_on_a_successful_request(current) -> None:
 @pytest.mark.parametrize(
     ("case", "name"),
     [
-        ("GET /v1/config?prefix=app/&revision=2", "revision"),
-        ("GET /v1/config?prefix=app/&revision=2&format=json", "revision"),
+        ("GET /v1/config?prefix=app/&revision=2", None),
+        ("GET /v1/config?prefix=app/&revision=2&format=json", None),
         ("GET /v1/kv/app/db?prefix&raw", "raw"),
         ("GET /v1/kv/app/db?prefix&raw application/x-ndjson", "raw"),
         ("GET /v1/rollouts/app/?reveal&keys_only", "reveal"),

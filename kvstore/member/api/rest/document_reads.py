@@ -7,7 +7,7 @@ path of a poll, and its caches.
 import math
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -29,7 +29,7 @@ from kvstore.member.api.rest.documents import (
 from kvstore.member.api.rest.errors import JSON_HEAD, RestError, RestViolation
 from kvstore.member.api.rest.explain import explanation_body
 from kvstore.member.api.rest.modes import Mode
-from kvstore.member.api.rest.query import Flag, Number, Syntax, Wait
+from kvstore.member.api.rest.query import Flag, Number, Syntax, UnixMs, Wait
 from kvstore.member.api.rest.reporters import Name, ReporterQuery
 from kvstore.member.api.rest.request import RestRequest
 from kvstore.member.api.rest.route import (
@@ -46,9 +46,12 @@ from kvstore.member.api.rest.serialize import (
     named_bytes,
     opening,
 )
+from kvstore.member.api.rest.type_warnings import with_warnings
 from kvstore.member.api.rest.unchanged import revision_after_policies, unchanged
 from kvstore.member.api.rest.watch import EVENTS, RestWatches
 from kvstore.member.rpc.context import CallContext, RefreshContext
+from kvstore.member.rpc.document_reads.past import read_past
+from kvstore.member.rpc.document_reads.views import checked
 from kvstore.member.rpc.service import Service
 from kvstore.types import calls
 from kvstore.types.readers import IDLE_REFRESH
@@ -57,7 +60,6 @@ _REFRESH: Final = "X-Kvstore-Refresh"
 _DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
 _READER: Final = "prefix instance session"
 _DOCUMENT: Final = f"{_READER} required optional env_separator"
-_PAST: Final = "/v1/state/PREFIX?revision=N reads past values"
 _OTHER_PREFIXES: Final = Syntax(
     lambda values, _: values,
     {"type": "array", "items": {"type": "string"}, "examples": [["prod/shop/"]]},
@@ -67,7 +69,10 @@ _OTHER_PREFIXES: Final = Syntax(
 
 class _ConfigQuery(ReporterQuery, frozen=True):
     instance: Annotated[Name, "the instance's name, so that a canary gets the candidates"] = ""
-    revision: Annotated[Number, "with 'wait', the revision of the previous response"] = 0
+    revision: Annotated[
+        Number, "a past revision to read; with 'wait', that of the previous response"
+    ] = 0
+    time: Annotated[UnixMs, "a past time to read, instead of 'revision'"] = 0
     digest: Annotated[Name, "the previous response's digest; equal values are not sent again"] = ""
     wait: Wait = 0
     format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
@@ -88,19 +93,20 @@ class _ConfigQuery(ReporterQuery, frozen=True):
 
     head_ignores = ("watch",)
     modes = (
-        Mode("explain", "prefix format against reveal", "list each property with its origin"),
-        Mode("stored format", "prefix", "read one prefix's text for editing"),
-        Mode("watch format", f"{_DOCUMENT}", "stream each document", streams=True),
-        Mode("wait format", f"{_DOCUMENT} revision", "wait for the next document"),
         Mode(
-            "format",
-            f"{_DOCUMENT}",
-            f"read the current document; {_PAST}",
-            ignores="revision",
+            "explain",
+            "prefix format against reveal revision|time",
+            "list each property with its origin",
         ),
+        Mode("stored format", "prefix", "read one prefix's text for editing"),
+        Mode("watch format", _DOCUMENT, "stream each document", streams=True),
+        Mode("wait format", f"{_DOCUMENT} revision", "wait for the next document"),
+        Mode("time format", "prefix required optional env_separator", "read a past document"),
+        Mode("format", f"{_DOCUMENT} revision", "read the current or a past document"),
         Mode("digest", f"{_READER} revision wait", "read the layers if they have changed"),
         Mode("wait", f"{_READER} revision", "wait for the layers to change"),
-        Mode("", _READER, f"read the current layers; {_PAST}", ignores="revision"),
+        Mode("time", "prefix", "read past layers"),
+        Mode("", f"{_READER} revision", "read the current or past layers"),
     )
 
 
@@ -162,6 +168,11 @@ class RestDocumentReads(Handlers):
             return await self._explain(query, caller)
         if query.stored:
             return await self._documents.stored(query.prefix, query.format, caller)
+        is_position = query.wait or query.digest or query.instance
+        if query.time or (
+            query.revision and not is_position and request.header("If-None-Match") is None
+        ):
+            return await self._get_past(query, caller)
         get = self._get_document if query.format else self._get_view
         if query.wait:
             return await self._watches.run_poll(partial(get, request, query, caller))
@@ -191,9 +202,33 @@ class RestDocumentReads(Handlers):
         name = (view.rollout.encode(), *query.prefix)
         return self._views.response(name, view.revision, start, view.layers, _encode_layers)
 
+    async def _get_past(self, query: _ConfigQuery, caller: CallContext) -> Response:
+        """Read the layers or the document of a past revision. The caller becomes no reader."""
+        prefixes = list(query.prefix)
+        reporter = checked(
+            document_reporter(prefixes, "", "") if query.format else t.Reporter(prefixes)
+        )
+        format_name = separated_format(query.format, query.env_separator)
+        optional = optional_of(reporter, query.optional)
+        read = partial(response_to, self._service.prefix_state, caller=caller)
+        backend = self._service.handlers.backend
+        past = await read_past(backend, read, reporter.prefixes, query.revision, query.time)
+        view = t.ConfigViewResponse(revision=past.revision, layers=past.layers)
+        if query.format:
+            response = await self._documents.past(view, format_name, caller, optional=optional)
+        else:
+            body = chain([_view_opening(view)], _encode_layers(view.layers))
+            response = json_as_of(view.revision, body)
+        return with_warnings(response, past.warnings)
+
     async def _explain(self, query: _ConfigQuery, caller: CallContext) -> Response:
         read = t.ConfigExplainRequest(
-            list(query.prefix), list(query.against), query.format, query.reveal
+            list(query.prefix),
+            list(query.against),
+            query.format,
+            query.reveal,
+            query.revision,
+            query.time,
         )
         result = await response_to(self._service.config_explain, read, caller)
         return json_as_of(

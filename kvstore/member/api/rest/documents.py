@@ -147,25 +147,23 @@ class RestDocuments:
             later = revision_after_policies(self._service, read.reporter.prefixes, view)
             is_current, revision = later is None, later or revision
 
-        head = b'ETag: "%b"\r\n' % _tag(document).encode()
-        for prefix in _empty_prefixes(view):
-            head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(prefix).encode()
-        if view.rollout:
-            head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()
-        if document.problem is not None:
-            failure = rest_error(document.problem)
-            body = msgspec.json.encode(_problem_fields(document.problem))
-            return replace(
-                failure,
-                body=body,
-                status=INVALID_STATUS,
-                head=failure.head + as_of(revision) + head,
-            )
-        if is_current:
-            return unchanged(revision, head)
-        head += READ_HEAD + as_of(revision)
-        head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[split_separator(format_name)[0]] + NO_SNIFF
-        return _response(document.body, head)
+        return _document_response(view, document, format_name, revision, is_current=is_current)
+
+    async def past(
+        self,
+        view: t.ConfigViewResponse,
+        format_name: str,
+        caller: CallContext,
+        *,
+        optional: tuple[bytes, ...],
+    ) -> HttpResponse:
+        """Respond with the document of a past view, which stays out of the cache."""
+        document = _missing_layers(_empty_prefixes(view), optional)
+        if document is None:
+            documents = self._service.handlers.documents
+            building = documents.start(view, format_name, caller.address, as_json=False)
+            document = await response_to(lambda _, __, reply: building.then(reply), view, caller)
+        return _document_response(view, document, format_name, view.revision, is_current=False)
 
     async def _next(
         self,
@@ -362,6 +360,36 @@ class RestDocuments:
         if isinstance(result, Document):
             size_bytes = _PROBLEM_BYTES if result.problem else len(result.body)
             self._cache.put(name, source, result, size_bytes)
+
+
+def _document_response(
+    view: t.ConfigViewResponse,
+    document: Document,
+    format_name: str,
+    revision: int,
+    *,
+    is_current: bool,
+) -> HttpResponse:
+    """Return a document, its error, or 304 if the client has it."""
+    head = b'ETag: "%b"\r\n' % _tag(document).encode()
+    for prefix in _empty_prefixes(view):
+        head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(prefix).encode()
+    if view.rollout:
+        head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()
+    if document.problem is not None:
+        failure = rest_error(document.problem)
+        body = msgspec.json.encode(_problem_fields(document.problem))
+        return replace(
+            failure,
+            body=body,
+            status=INVALID_STATUS,
+            head=failure.head + as_of(revision) + head,
+        )
+    if is_current:
+        return unchanged(revision, head)
+    head += READ_HEAD + as_of(revision)
+    head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[split_separator(format_name)[0]] + NO_SNIFF
+    return _response(document.body, head)
 
 
 def _current_policies(

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,9 +13,11 @@ from kvstore.documents.output import FORMATS
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Document, Documents
+from kvstore.member.rpc.document_reads.past import read_past
 from kvstore.member.rpc.document_reads.snapshot import FindViolations, Snapshot
 from kvstore.member.rpc.document_reads.views import checked
 from kvstore.member.rpc.documents.origins import PropertyDescriber
+from kvstore.member.rpc.history import HistoryHandlers
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import ROLLOUTS
 from kvstore.member.rpc.system_access import SystemAccess
@@ -25,6 +27,12 @@ from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.util.time_slicing import Budget, Sliced
 
 _STEP: Final = 32
+
+
+class _Views(NamedTuple):
+    revision: int
+    views: list[t.ConfigViewResponse]
+    warnings: list[str]
 
 
 class ExplainHandlers:
@@ -58,14 +66,11 @@ class ExplainHandlers:
     ) -> t.ConfigExplainResponse:
         request, access = _completed(request), self._access
         await access.admit_current(request, caller)
-        revision = access.store.revision
-        selections = filter(None, (request.prefixes, request.against))
-        snapshots = [Snapshot(access, prefixes) for prefixes in selections]
+        is_past = request.revision > 0 or request.time > 0
         origins: dict[bytes, t.ValueOrigin] = {}
-        for snapshot in snapshots:
-            await snapshot.load_keys()
-            origins |= await access.sliced(partial(self._origins, snapshot, reveal=request.reveal))
-        explanations = [await self._explain(each, request.format, caller) for each in snapshots]
+        read = self._read_past if is_past else self._read_current
+        revision, views, warnings = await read(request, caller, origins)
+        explanations = [await self._explain(each, request.format, caller) for each in views]
 
         def describe(limit: TimeLimit) -> t.ConfigExplainResponse:
             describer = PropertyDescriber(origins, limit.tick)
@@ -76,28 +81,67 @@ class ExplainHandlers:
             return t.ConfigExplainResponse(properties=list(map(describer.property_of, first)))
 
         response = await self._documents.compute(describe, request.format, caller.address)
-        response.warnings = list(dict.fromkeys(it for each in explanations for it in each.warnings))
+        warnings += [it for each in explanations for it in each.warnings]
+        response.warnings, response.is_past = list(dict.fromkeys(warnings)), is_past
         for layers in (request.prefixes, request.against):
             if layers[1:] and layers in await self._instances.file_layers(layers[-1]):
                 response.warnings.append(
                     f"instances read {' + '.join(map(key_text, layers))} as files, which are not "
                     "merged as shown: each file comes whole from the last layer that has it"
                 )
-        if await self._has_rollout([*request.prefixes, *request.against]):
+        if not is_past and await self._has_rollout([*request.prefixes, *request.against]):
             response.warnings.append("a rollout is in progress, so its canaries have other values")
         # Permissions may have been revoked in the meantime.
         await access.admit(request, caller)
         response.header, response.revision = access.backend.header(), revision
         return response
 
+    async def _read_current(
+        self, request: t.ConfigExplainRequest, _: CallContext, origins: dict[bytes, t.ValueOrigin]
+    ) -> _Views:
+        """Read the documents' current layers, and add their keys to ``origins``."""
+        access, views = self._access, []
+        selections = filter(None, (request.prefixes, request.against))
+        snapshots = [Snapshot(access, prefixes) for prefixes in selections]
+        for snapshot in snapshots:
+            await snapshot.load_keys()
+            origins |= await access.sliced(partial(self._origins, snapshot, reveal=request.reveal))
+            values = await snapshot.values([], self._find_violations)
+            views.append(t.ConfigViewResponse(layers=values.layers, violations=values.violations))
+        return _Views(snapshots[0].revision, views, [])
+
+    async def _read_past(
+        self,
+        request: t.ConfigExplainRequest,
+        caller: CallContext,
+        origins: dict[bytes, t.ValueOrigin],
+    ) -> _Views:
+        """Like ``_read_current``, but at the request's revision or time."""
+        access, count = self._access, len(request.prefixes)
+        history = HistoryHandlers(access.backend)
+        past = await read_past(
+            access.backend,
+            lambda read: access.outcome(partial(history.prefix_state, read, caller)),
+            [*request.prefixes, *request.against],
+            request.revision,
+            request.time,
+        )
+        for key, version in past.versions.items():
+            origin = origins[key] = t.ValueOrigin(key, version.revision, version.time)
+            origin.masked = not request.reveal and access.store.policies.is_secret(key)
+            origin.user, origin.message = version.user, version.message
+            origin.commit = version.commit
+        selections = filter(None, (past.layers[:count], past.layers[count:]))
+        views = [t.ConfigViewResponse(layers=layers) for layers in selections]
+        return _Views(past.revision, views, past.warnings)
+
     async def _explain(
-        self, snapshot: Snapshot, format_name: str, caller: CallContext
+        self, view: t.ConfigViewResponse, format_name: str, caller: CallContext
     ) -> Explanation:
         """Explain a document even if readers get an error instead, which becomes a warning."""
-        _, layers, violations = await snapshot.values([], self._find_violations)
+        layers = view.layers
         settings, warnings = await self._documents.explain(layers, format_name, caller.address)
         warnings += [f"{key_text(each.prefix)} has no keys" for each in layers if not each.items]
-        view = t.ConfigViewResponse(layers=layers, violations=violations)
         building = self._documents.start(view, format_name, caller.address, as_json=False)
         document: Document = await self._access.outcome(building.then)
         if document.problem is not None:

@@ -26,7 +26,7 @@ class Data:
     tokens: dict[str, Literal["valid", "denied", "revoked"]] = field(default_factory=dict)
 
     def document(self) -> bytes | None:
-        """Return the document of both layers, or None if a read with ``required`` fails."""
+        """Return the document of both layers, or None if a read that requires both fails."""
         is_good = len(self.layers) == len(LAYERS) and INVALID not in self.layers.values()
         return json.dumps(self.layers, sort_keys=True).encode() if is_good else None
 
@@ -60,13 +60,11 @@ class ClusterModel:
         if access == "denied":
             return _error(403)
         empty = [layer for layer in LAYERS if layer not in self.data.layers]
-        if INVALID in self.data.layers.values() or (empty and "required" in query):
+        if INVALID in self.data.layers.values() or set(empty) - set(query.get("optional", [])):
             return _error(409)
         body = json.dumps(self.data.layers, sort_keys=True).encode()
         headers = [("ETag", body.hex()), ("X-Kvstore-Revision", str(self.data.revision))]
         headers += [("X-Kvstore-Empty-Prefix", layer) for layer in empty]
-        if "revision" in query:
-            headers.append(("X-Kvstore-Warning", "parameter 'revision' had no effect"))
         if request.headers.get("If-None-Match") == body.hex():
             return Reply("member", 304, headers, b"", has_waited=False)
         return Reply("member", 200, headers, body, has_waited=False)

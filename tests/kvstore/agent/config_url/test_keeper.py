@@ -24,7 +24,7 @@ from kvstore.agent.config_url.position import RESTORE_BUMP
 from kvstore.agent.default_token import DefaultToken
 from tests.kvstore.agent.config_url.cluster_model import INVALID, LAYERS, ClusterModel, Data, Health
 
-URL = "/v1/config?prefix=base/&prefix=prod/&required&format=json"
+URL = "/v1/config?prefix=base/&prefix=prod/&format=json"
 TOKENS = ("early", "late")
 """The second one is created after the first backup."""
 
@@ -226,7 +226,7 @@ async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
     assert sorted(is_refreshed for _, is_refreshed in status.ages) == [False, True]
 
 
-async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Path) -> None:
+async def test_urls_with_and_without_optional_layers_keep_their_own_copies(tmp_path: Path) -> None:
     cluster = ClusterModel()
     cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
     members, default = cast("Members", cluster), DefaultToken()
@@ -237,7 +237,7 @@ async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Pa
         response = await endpoints.ConfigEndpoints(members, agent, default).handle(request)
         return cast("web.Response", response).body
 
-    complete, optional = await read(URL), URL.replace("&required", "")
+    complete, optional = await read(URL), f"{URL}&optional=prod/"
     del cluster.data.layers["prod/"]
     await read(optional)
     cluster.data.layers["base/"] = "second"
@@ -248,16 +248,20 @@ async def test_urls_with_and_without_required_keep_their_own_copies(tmp_path: Pa
     assert bodies == (complete, b'{"base/": "second"}')
 
 
-async def test_copy_does_not_keep_the_warning_of_one_request(tmp_path: Path) -> None:
+async def test_past_document_does_not_become_the_copy(tmp_path: Path) -> None:
     cluster = ClusterModel()
-    cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
     members, default = cast("Members", cluster), DefaultToken()
     agent = keeper.CopyKeeper(members, Copies(tmp_path), default)
-    results = []
-    for url in (f"{URL}&revision=1", URL):
+
+    async def read(url: str, value: str) -> Any:
+        cluster.data = Data(3, 2, dict.fromkeys(LAYERS, value), {"early": "valid"})
         request = make_mocked_request("GET", url, {"Authorization": "Bearer early"})
         response = await endpoints.ConfigEndpoints(members, agent, default).handle(request)
-        results.append((response.status, "X-Kvstore-Warning" in response.headers))
-        cluster.health = "down"
+        return cast("web.Response", response).body
+
+    current = await read(URL, "current")
+    assert await read(f"{URL}&revision=1", "past") != current
+    cluster.health = "down"
+    copy = await read(URL, "")
     await agent.close()
-    assert results == [(200, True), (200, False)]
+    assert copy == current

@@ -37,8 +37,6 @@ async def test_parameter_without_an_effect_is_rejected(target, message, accept):
 @pytest.mark.parametrize(
     ("target", "message"),
     [
-        ("config?prefix=a/&revision=3", "'revision' requires 'wait'.*/v1/state/"),
-        ("config?prefix=a/&format=json&revision=3", "'revision' requires 'wait'.*/v1/state/"),
         ("kv/a?prefix&raw", "'raw' cannot be combined with 'prefix'"),
         ("revisions?revision=3&reveal", "'reveal' requires 'changes'"),
         ("rollouts/a?reveal&keys_only", "'reveal' cannot be combined with 'keys_only'"),
