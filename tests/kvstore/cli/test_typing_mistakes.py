@@ -128,7 +128,7 @@ def test_deleting_a_range_can_be_canceled_at_a_terminal(db, run, monkeypatch):
 def test_run_names_a_prefix_without_keys(db, run):
     db.put("shop/host", "db1")
     code, _, err = run("run", "--prefix=shop/", "--prefix=shpo/", "--no-report", "--", "true")
-    assert (code, err.count("no key begins with"), "'shpo/'" in err) == (0, 1, True)
+    assert (code, err.count("no keys under shpo/; check the spelling")) == (1, 1)
 
 
 def test_ending_the_rollback_asks_at_a_terminal_and_warns_in_a_script(run, monkeypatch):

@@ -158,8 +158,9 @@ class RestDocuments:
         optional: tuple[bytes, ...],
     ) -> HttpResponse:
         """Respond with the document of a past view, which stays out of the cache."""
-        document = _missing_layers(_empty_prefixes(view), optional)
-        if document is None:
+        if missing := _missing_layers(_empty_prefixes(view), optional):
+            document = missing
+        else:
             documents = self._service.handlers.documents
             building = documents.start(view, format_name, caller.address, as_json=False)
             document = await response_to(lambda _, __, reply: building.then(reply), view, caller)

@@ -94,7 +94,7 @@ def test_every_long_running_command_logs_a_damaged_file(tmp_path: Path) -> None:
     commands = {
         "gateway": f"gateway run --workers=2 --listen=127.0.0.1:{proxy}",
         "agent": f"agent --listen=127.0.0.1:{agent} --advertise=127.0.0.1 --data-dir={tmp_path}/a",
-        "run": "run --prefix=config/ -- sleep 60",
+        "run": "run --prefix=config/ --optional=config/ -- sleep 60",
         "render": f"render --prefix=config/ {template} {tmp_path}/output",
         "register": "service register --name=own --address=127.0.0.1:1",
         "backup": f"backup --to={tmp_path}/backups --every=1h",

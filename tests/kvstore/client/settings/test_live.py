@@ -105,7 +105,8 @@ async def test_settings_keep_their_values_while_a_layer_is_missing(db, admin):
         await db.settings(Shop, "base/", "prod/").__aenter__()
     admin.put("prod/name", "n")
     async with db.settings(Shop, "base/", "prod/", instance="a") as settings:
-        lost = Client.of(admin.transport).delete(b"prod/name").header.revision
+        Client.of(admin.transport).delete(b"prod/name")
+        lost = admin.put("base/rps", "2")
         assert "no keys under prod/" in await verdict(admin, lost)
         assert settings.value.name == "n"
         assert await verdict(admin, admin.put("prod/", "")) == ""

@@ -35,7 +35,7 @@ from tests.support.virtual_loop import run_virtual
 
 Client = rest_client.RestClient
 FLEET = [t.Reporter([b"shop/"], f"i{number:02}", "first") for number in range(40)]
-DOCUMENT = "/v1/config?prefix=shop/&format=json"
+DOCUMENT = "/v1/config?prefix=shop/&optional=shop/&format=json"
 
 
 def overloaded() -> AbstractContextManager[Any]:
