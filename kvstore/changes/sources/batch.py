@@ -32,13 +32,7 @@ async def run_batch(
     probe = t.BatchRequest(batch.compare)
     holds = not batch.compare or (await send_batch(host.send, probe, idempotent=True)).succeeded
     operations = list(_operations(batch.success if holds else batch.failure))
-    puts = [op.request_put for op in operations if op.request_put]
-    deletes = [op.request_delete_range for op in operations if op.request_delete_range]
-    writes = KeyChanges(
-        [Put(each.key, each.value) for each in puts if not each.ignore_value],
-        [Delete(each.key, each.range_end) for each in deletes],
-        hints=batch.hints,
-    )
+    writes = KeyChanges.of_operations(operations, batch.hints)
     # Deleting the key that equals a layer's prefix is how its mark is removed.
     emptied = await emptied_layers(host, writes) if holds else []
     marks = [Put(each) for each in emptied if Delete(each) not in writes.deletes]
@@ -52,7 +46,7 @@ async def run_batch(
             NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
         )
     if not request.force and any(it.kind == NoticeKind.BROKEN_READER for it in response.notices):
-        await _check_allowed(host, puts, batch.hints)
+        await _check_allowed(host, writes)
         check_unbroken(response)
     response.transactions = 1
     if not request.dry_run:
@@ -70,13 +64,14 @@ def _put_if_new(put: Put) -> t.RequestOp:
     return t.RequestOp(request_txn=t.TxnRequest([is_new], [write]))
 
 
-async def _check_allowed(host: Host, puts: list[t.PutRequest], hints: list[t.KeyHint]) -> None:
+async def _check_allowed(host: Host, writes: KeyChanges) -> None:
     """Raise the store's own errors first, because forcing the puts would not get past them."""
     from kvstore.shared.policy.checker import ViolationError
 
-    if await host.forbidden([put.key for put in puts]):
+    if await host.forbidden([put.key for put in writes.puts]):
         raise ErrorKind.PERMISSION_DENIED.error()
-    result = await host.send(calls.POLICY_VALIDATE, t.PolicyValidateRequest(puts, hints=hints))
+    request = t.PolicyValidateRequest(writes.puts, hints=writes.hints)
+    result = await host.send(calls.POLICY_VALIDATE, request)
     if result.violations:
         raise ViolationError(result.violations)
 
