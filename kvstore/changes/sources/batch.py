@@ -12,8 +12,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.consequences import KeyChanges, Reader, notices_for
+from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
+from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.host import Host
 from kvstore.changes.readers import check_types, check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
@@ -36,7 +37,12 @@ async def run_batch(
     holds = not batch.compare or (await send_batch(host.send, probe, idempotent=True)).succeeded
     operations = list(_operations(batch.success if holds else batch.failure))
     writes = KeyChanges.of_operations(operations, batch.hints)
+    # Deleting the key that equals a layer's prefix is how its mark is removed.
+    emptied = await emptied_layers(host, writes) if holds else []
+    marks = [Put(each) for each in emptied if Delete(each) not in writes.deletes]
     response.notices = await notices_for(Reader(host.send), writes)
+    response.notices += [mark_notice(each.key) for each in marks]
+    writes.puts.extend(marks)
     hints: list[t.KeyHint] = []
     response.notices += await reader_notices(host, writes, hints.append)
     response.hints = _attachable(hints, batch)
@@ -52,7 +58,10 @@ async def run_batch(
         check_unbroken(response)
     response.transactions = 1
     if not request.dry_run:
-        response.result = await _write(host.send, batch)
+        success = [*batch.success, *map(_put_if_new, marks)]
+        response.result = await _write(host.send, replace(batch, success=success))
+        if response.result.succeeded:
+            del response.result.responses[len(batch.success) :]
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
 
@@ -63,6 +72,12 @@ def _attachable(hints: list[t.KeyHint], batch: t.BatchRequest) -> list[t.KeyHint
     counts = Counter(op.request_put.key for op in _operations(outer) if op.request_put)
     keys = {op.request_put.key for op in outer if op.request_put}
     return [each for each in hints if each.key in keys and counts[each.key] == 1]
+
+
+def _put_if_new(put: Put) -> t.RequestOp:
+    is_new = t.Compare(target=t.CompareTarget.VERSION, key=put.key, version=0)
+    write = t.RequestOp(request_put=t.PutRequest(put.key, put.value))
+    return t.RequestOp(request_txn=t.TxnRequest([is_new], [write]))
 
 
 async def _check_allowed(host: Host, writes: KeyChanges) -> None:
