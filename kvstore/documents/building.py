@@ -7,7 +7,6 @@ from itertools import filterfalse
 from typing import Any
 
 from kvstore.documents.layers import EXTENSIONS, Layer, ParsedLayers, SharedStacks
-from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.schema_shape import Shape
 
 
@@ -35,7 +34,7 @@ def assemble(
     parsed = parse_layers(layers, shape, tick, shared)
     document: dict[str, Any] = parsed.document(format_name)
     if validate is not None and not parsed.stack.is_valid:
-        validate(parsed.document() if format_name in PROPERTY_OF else document)
+        validate(document if format_name in ("json", "yaml") else parsed.document())
         parsed.stack.mark_valid()
     return document
 

@@ -12,6 +12,7 @@ from functools import partial, reduce
 from itertools import accumulate, chain, groupby
 from typing import Any, Final, NamedTuple, Protocol
 
+from kvstore.documents.dotnet import DOTNET, dotnet_settings
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
@@ -275,6 +276,8 @@ class ParsedLayers:
 
     def document(self, format_name: str = "json") -> Any:
         """Return the merged object."""
+        if format_name == DOTNET and self.is_object:
+            return document_of(self.settings(format_name), self._tick)
         if len(self._parsed) == 1 or not self.is_object:
             return self._parsed[-1].document
         below, tick = self.stack.below, self._tick
@@ -294,7 +297,15 @@ class ParsedLayers:
         settings = self.merge(format_name).settings()
         if self._omits_conditions():
             settings = [each for each in settings if not is_spring_condition(each.path)]
-        return [self._retyped(each) if each.is_dotted else each for each in settings]
+        settings = [self._retyped(each) if each.is_dotted else each for each in settings]
+        if format_name != DOTNET:
+            return settings
+        layer_of = {
+            entry.key: position
+            for position, layer in enumerate(self._parsed)
+            for entry, _ in chain(*layer.sources.values())
+        }
+        return dotnet_settings(settings, layer_of, self._tick)
 
     def merge(self, format_name: str) -> Merge:
         """Return the merge by the rules of a format."""

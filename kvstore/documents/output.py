@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
 from kvstore.documents.values import WrittenFloat, WrittenInt, encode_json
 from kvstore.documents.variable_names import (
@@ -214,4 +215,5 @@ FORMATS: Final[Mapping[str, Callable[[Any, _Tick], Iterator[str]]]] = {
     "yaml": _yaml,
     "properties": _properties,
     **{name: partial(_env, quote) for name, quote in VARIABLE_FORMATS.items()},
+    DOTNET: _json,
 }

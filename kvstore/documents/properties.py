@@ -5,6 +5,7 @@ Names             Example                          Collide
 ================  ===============================  ==================================
 one property      ``db.port`` and ``db: {port}``   in every write and every format
 similar           ``max-size`` and ``maxSize``     for Spring; a write only warns
+one .NET name     ``DB:Host`` and ``db: {host}``   in ``dotnet``
 one variable      ``db-host`` and ``db.host``      in ``env`` and ``dotenv``
 ================  ===============================  ==================================
 
@@ -73,6 +74,11 @@ def spellings_in(document: Any, name: str) -> Iterator[tuple[Path, Any]]:
 def spring_property(name: str) -> str:
     """Return the property that a dotted name sets in Spring: ``max-size`` is ``maxSize``."""
     return _relaxed(list_name(name))
+
+
+def dotnet_name(path: Sequence[str]) -> str:
+    """Return the name that a leaf sets in .NET: ``Cache:URL`` is ``Cache: {Url}``."""
+    return ":".join(path).lower()
 
 
 def is_spring_condition(path: Path) -> bool:

@@ -3,7 +3,6 @@
 from itertools import permutations
 from typing import Any, Final
 
-from kvstore.documents.output import FORMATS
 from tests.compatibility.differential.rest import Request, Session
 
 _FILES: Final = {
@@ -39,6 +38,6 @@ def record(session: Session) -> dict[str, Any]:
     requests = [
         Request("GET", f"/v1/config?prefix={'&prefix='.join(prefixes)}&format={name}")
         for prefixes in LAYERS
-        for name in FORMATS
+        for name in ("json", "yaml", "properties", "env", "dotenv")
     ]
     return {str(request): session.send(request) for request in requests}

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, VARIABLE_FORMATS
 from kvstore.documents.required_layers import describe_missing, has_keys, optional_layers
@@ -54,6 +55,7 @@ _MEDIA_TYPES: Final = {
     "json": b"application/json",
     "yaml": b"application/yaml",
     **dict.fromkeys(("properties", "env", "dotenv"), b"text/plain; charset=utf-8"),
+    DOTNET: b"application/json",
 }
 _PROBLEM_BYTES: Final = 64 * 1024
 """An estimate of the memory of an error with the most violations."""
@@ -308,7 +310,9 @@ class RestDocuments:
         if document is None:
             document = await self._build(read, view, name, source, caller)
         revision = view.revision if document.problem is None else None
-        self.remember(caller, (prefixes, split_separator(format_name)[0], not optional), revision)
+        # Members copy their readers from each other, and the previous release lacks ``dotnet``.
+        known_format = "json" if format_name == DOTNET else split_separator(format_name)[0]
+        self.remember(caller, (prefixes, known_format, not optional), revision)
         return view, document
 
     def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from kvstore import types as t
+from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.explanation import Explanation
 from kvstore.documents.layers import Layer
 from kvstore.errors import KvError
@@ -176,7 +177,8 @@ class Documents:
             return _failure(format_name, str(error))
         digest = hashlib.blake2b(body, digest_size=16).hexdigest()
         if as_json:
-            body = body[:-1] if format_name == "json" else msgspec.json.encode(body.decode())
+            is_json = format_name in ("json", DOTNET)
+            body = body[:-1] if is_json else msgspec.json.encode(body.decode())
         return Document(body, digest)
 
     def _decoded(self, layer: t.ConfigLayer, limit: TimeLimit) -> Layer:

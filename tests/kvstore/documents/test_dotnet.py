@@ -1,0 +1,34 @@
+"""The format ``dotnet`` has each name once, by .NET's rules for colons and case."""
+
+import json
+
+import pytest
+
+from kvstore.documents.layers import Layer
+from tests.support.write_plans import Prefix
+
+BASE = Layer(b"base/", {b"": b'{"Cache": {"Url": "old", "Size": 1}, "Hosts": ["a", "b"]}'}, {})
+CACHE, HOSTS = {"Url": "old", "Size": 1}, ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("override", "expected"),
+    [
+        ({"Cache:Url": "new"}, {"Cache": {"Size": 1}, "Hosts": HOSTS, "Cache:Url": "new"}),
+        ({"Cache": {"URL": "new"}}, {"Cache": {"Size": 1, "URL": "new"}, "Hosts": HOSTS}),
+        ({"Cache.Url": "new"}, {"Cache": {"Url": "new", "Size": 1}, "Hosts": HOSTS}),
+        ({"hosts": ["c"]}, {"Cache": CACHE, "hosts": ["c"]}),
+        ({"Hosts:0": "c"}, {"Cache": CACHE, "Hosts": {"1": "b"}, "Hosts:0": "c"}),
+    ],
+)
+def test_later_layer_overrides_in_any_spelling(override, expected):
+    prod = Prefix()
+    prod.write(override)
+    assert json.loads(prod.read("dotnet", BASE)) == expected
+    assert prod.read("json", BASE) != prod.read("dotnet", BASE) or "Cache.Url" in override
+
+
+def test_one_layer_may_repeat_a_name_only_with_the_same_value():
+    assert Prefix({"A/b": "1", "a:B": "1"}).read("dotnet") == '{"A":{"b":"1"}}\n'
+    with pytest.raises(ValueError, match="'A/b' and 'a:B' set the same name"):
+        Prefix({"A/b": "1", "a:B": "2"}).read("dotnet")
