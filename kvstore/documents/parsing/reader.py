@@ -206,7 +206,7 @@ def format_of(name: str) -> str:
 
 def _decode(data: bytes, source: str, file_format: str) -> str:
     text = decode_text(data, source)
-    if file_format == "env" and text.endswith(("'\n", '"\n')):
+    if file_format == "env" and text.endswith("\n") and not text.endswith("\r\n"):
         # Its lines end with LF, so a carriage return is part of a value, as for a shell.
         return text
     return text.replace("\r\n", "\n").replace("\r", "\n")
