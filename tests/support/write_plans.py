@@ -55,7 +55,7 @@ class Prefix:
         tree = stored_tree(PREFIX, document_keys(PREFIX, self.listing()))
         return stored_text(PREFIX, tree, Policies(), name).decode()
 
-    def read(self, name: str, *earlier: Layer) -> str:
+    def merged(self, name: str, *earlier: Layer) -> str:
         """Return the merged document."""
         values = {key.removeprefix(PREFIX): value for key, value in self.values.items()}
         hints = {key.removeprefix(PREFIX): hint for key, hint in self.hints.items() if hint}

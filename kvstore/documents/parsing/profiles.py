@@ -119,7 +119,7 @@ def _members(table: Table) -> dict[str, list[str]]:
     for name, path, entry in _properties(table):
         if name == _INCLUDE or name.startswith(_GROUP):
             group = "".join(list_name(".".join(path)).split(".", 3)[3:])
-            members.setdefault(group, []).extend(_NAME.findall(",".join(_texts(entry))))
+            members.setdefault(group, []).extend(_NAME.findall(",".join(_strings(entry))))
     return members
 
 
@@ -152,10 +152,10 @@ def _properties(table: Table) -> Iterator[tuple[str, Path, Entry]]:
 def _condition(table: Table) -> str:
     """Return a document's profile expressions, separated by commas."""
     entries = (entry for name, _, entry in _properties(table) if name in _CONDITIONS)
-    return ",".join(text for entry in entries for text in _texts(entry))
+    return ",".join(text for entry in entries for text in _strings(entry))
 
 
-def _texts(entry: Entry) -> list[str]:
+def _strings(entry: Entry) -> list[str]:
     items = entry.value if isinstance(entry.value, list) else [entry.value]
     return [item.text.decode(errors="replace") for item in items if isinstance(item, Scalar)]
 

@@ -24,11 +24,11 @@ CACHE, HOSTS = {"Url": "old", "Size": 1}, ["a", "b"]
 def test_later_layer_overrides_in_any_spelling(override, expected):
     prod = Prefix()
     prod.write(override)
-    assert json.loads(prod.read("dotnet", BASE)) == expected
-    assert prod.read("json", BASE) != prod.read("dotnet", BASE) or "Cache.Url" in override
+    assert json.loads(prod.merged("dotnet", BASE)) == expected
+    assert prod.merged("json", BASE) != prod.merged("dotnet", BASE) or "Cache.Url" in override
 
 
 def test_one_layer_may_repeat_a_name_only_with_the_same_value():
-    assert Prefix({"A/b": "1", "a:B": "1"}).read("dotnet") == '{"A":{"b":"1"}}\n'
+    assert Prefix({"A/b": "1", "a:B": "1"}).merged("dotnet") == '{"A":{"b":"1"}}\n'
     with pytest.raises(ValueError, match="'A/b' and 'a:B' set the same name"):
-        Prefix({"A/b": "1", "a:B": "2"}).read("dotnet")
+        Prefix({"A/b": "1", "a:B": "2"}).merged("dotnet")

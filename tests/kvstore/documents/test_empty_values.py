@@ -22,11 +22,11 @@ COMMENTS = {
 def test_file_with_only_comments_creates_a_layer_but_deletes_nothing(name):
     new, old = Prefix(), Prefix({"a": "1"})
     new.write(COMMENTS[name], name)
-    assert (new.values, new.read("json")) == ({PREFIX: b""}, "{}\n")
+    assert (new.values, new.merged("json")) == ({PREFIX: b""}, "{}\n")
     assert new.write(COMMENTS[name], name) == old.write(COMMENTS[name], name) == []
 
 
-def test_editor_rejects_a_text_with_only_comments():
+def test_editor_rejects_a_file_with_only_comments():
     with pytest.raises(FormatError, match="would have no values"):
         Prefix({"a": "1"}).write("# a: 1\n", "yaml", stored=True)
 
@@ -34,18 +34,18 @@ def test_editor_rejects_a_text_with_only_comments():
 @pytest.mark.parametrize("value", ["x", 1, [1], "a: 1"])
 def test_empty_name_is_rejected_unless_the_file_is_stored_whole(value):
     prefix, document = Prefix(), {"host": "a", "": value}
-    for options in ({}, {"patch": True}):
+    for patch in (False, True):
         with pytest.raises(ConfigError, match="empty name"):
-            prefix.write(document, **options)
+            prefix.write(document, patch=patch)
     prefix.write(document, whole=True)
-    assert json.loads(prefix.read("json")) == document
+    assert json.loads(prefix.merged("json")) == document
 
 
 @pytest.mark.parametrize("whole", [False, True])
 def test_empty_heading_yields_to_stored_keys(whole):
     prefix = Prefix({"db/password": "x"})
     prefix.write("db:\nproxy:\n", "yaml", keep=True, whole=whole)
-    assert json.loads(prefix.read("json")) == {"db": {"password": "x"}, "proxy": None}
+    assert json.loads(prefix.merged("json")) == {"db": {"password": "x"}, "proxy": None}
     assert PREFIX + b"db" not in prefix.values
 
 
@@ -53,4 +53,4 @@ def test_key_can_be_added_below_an_empty_heading():
     prefix = Prefix()
     prefix.write("db:\n", "yaml")
     prefix.values[PREFIX + b"db/password"] = b"x"
-    assert json.loads(prefix.read("json")) == {"db": {"password": "x"}}
+    assert json.loads(prefix.merged("json")) == {"db": {"password": "x"}}

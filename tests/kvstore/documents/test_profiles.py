@@ -116,6 +116,6 @@ def test_groups_and_includes_are_followed(shared, profile, url):
 def test_condition_of_one_layer_does_not_govern_the_others(condition, whole):
     base, prod = Layer(b"base/", {b"pool": b"5"}, {}), Prefix()
     prod.write({"spring": {"config": {"activate": {condition: "x"}}}, "host": "a"}, whole=whole)
-    assert prod.read("properties") == f"spring.config.activate.{condition}=x\nhost=a\n"
-    assert prod.read("properties", base) == "pool=5\nhost=a\n"
-    assert prod.read("yaml", base) == 'pool: "5"\nhost: a\n'
+    assert prod.merged("properties") == f"spring.config.activate.{condition}=x\nhost=a\n"
+    assert prod.merged("properties", base) == "pool=5\nhost=a\n"
+    assert prod.merged("yaml", base) == 'pool: "5"\nhost: a\n'

@@ -114,7 +114,7 @@ def test_document_means_what_its_file_meant(name, data):
     text, prefix = data.draw(FILES[name]), Prefix()
     output = "json" if name in ("toml", "ini") else name
     prefix.write(text, name)
-    assert PARSERS[output](prefix.read(output)) == PARSERS[name](text)
+    assert PARSERS[output](prefix.merged(output)) == PARSERS[name](text)
 
 
 @settings(max_examples=50)
@@ -124,5 +124,5 @@ def test_document_means_what_its_file_meant(name, data):
 def test_shell_format_reads_its_own_output(value):
     first, second = Prefix(), Prefix()
     first.write({"A": value})
-    second.write(first.read("env"), "env")
+    second.write(first.merged("env"), "env")
     assert second.values == first.values

@@ -17,15 +17,15 @@ def test_yaml_reads_back_as_written(scalar, whole):
     prefix, text = Prefix(), f'a: {scalar}\nb: "{scalar}"\n'
     assert not prefix.plan(text.encode(), "yaml", whole=whole).plan.notices
     prefix.write(text, "yaml", whole=whole)
-    assert prefix.read("yaml") == text
-    assert prefix.read("env") == f"A='{scalar}'\nB='{scalar}'\n"
+    assert prefix.merged("yaml") == text
+    assert prefix.merged("env") == f"A='{scalar}'\nB='{scalar}'\n"
 
 
 @pytest.mark.parametrize("scalar", SCALARS)
 def test_json_has_a_string_and_an_editor_changes_nothing(scalar):
     prefix = Prefix()
     prefix.write(f"a: {scalar}", "yaml")
-    assert json.loads(prefix.read("json")) == {"a": scalar}
+    assert json.loads(prefix.merged("json")) == {"a": scalar}
     assert prefix.text("yaml") == f"a: {scalar}\n"
     for name in ("yaml", "json", "properties"):
         assert prefix.write(prefix.text(name), name, stored=True) == []
@@ -33,21 +33,21 @@ def test_json_has_a_string_and_an_editor_changes_nothing(scalar):
 
 def test_quotes_can_be_added_and_removed():
     prefix = Prefix({"a": "no"})
-    assert prefix.read("yaml") == 'a: "no"\n'
+    assert prefix.merged("yaml") == 'a: "no"\n'
     for text in ("a: no\n", 'a: "no"\n'):
         assert prefix.write(text, "yaml") == ["retyped a"]
-        assert prefix.read("yaml") == text
+        assert prefix.merged("yaml") == text
 
 
 def test_list_in_a_whole_file_stays_unquoted():
     prefix, text = Prefix(), "a:\n  - no\n  - 010\n"
     assert not prefix.plan(text.encode(), "yaml", whole=True).plan.notices
     prefix.write(text, "yaml", whole=True)
-    assert prefix.read("yaml") == text
+    assert prefix.merged("yaml") == text
 
 
 def test_plain_override_stays_a_string():
     base = read_file(b"ssl: no\nzip: 01234\nmode: 0644", "a.yaml", prefix=b"").document
     prefix = Prefix({"ssl": "on", "zip": "12345", "mode": "0600"})
-    text = prefix.read("yaml", Layer.of(b"base/", base.values, base.hints))
+    text = prefix.merged("yaml", Layer.of(b"base/", base.values, base.hints))
     assert text == 'ssl: "on"\nzip: "12345"\nmode: "0600"\n'
