@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, d678a88ff8580658
+# Rendered by `make manifests` from deploy/helm, 549e642558bb2133
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

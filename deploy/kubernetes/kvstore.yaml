@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 3afb243198e86233
+# Rendered by `make manifests` from deploy/helm, 9a86dda2fdb89716
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
