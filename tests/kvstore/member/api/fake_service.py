@@ -188,13 +188,15 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self._reply("txn", request, caller, reply, work)
 
     def change(self, request, caller, reply):
-        def done(outcome):
-            reply(outcome if isinstance(outcome, KvError) else ChangeResponse(result=outcome))
+        def work():
+            response = ChangeResponse()
+            operations = request.batch.success if request.batch else []
+            if operations and (put := operations[0].request_put) and put.key:
+                written = ResponseOp(response_put=self._written(self._put(put)))
+                response.result = TxnResponse(self.header(), True, [written])
+            return self._headed(response)
 
-        if request.batch is None:
-            self._simple("change", request, caller, reply, ChangeResponse())
-        else:
-            self.txn(request.batch, caller, done)
+        self._reply("change", request, caller, reply, work)
 
     def compact(self, request, caller, reply):
         self._simple("compact", request, caller, reply, CompactionResponse())

@@ -29,7 +29,7 @@ def test_http2_and_grpc_are_shown():
     for number, name in enumerate(names, start=1):
         assert samples[f"kvstore_http2_{name}_total",] == number
     assert samples["kvstore_http2_connections_open",] == 1
-    responses = {key[1]: value for key, value in samples.items() if "grpc_answers" in key[0]}
+    responses = {key[1]: value for key, value in samples.items() if "grpc_responses" in key[0]}
     assert responses == {"0": 7, "5": 2}
 
 

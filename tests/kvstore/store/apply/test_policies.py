@@ -12,7 +12,7 @@ from kvstore.member.node.backup.replay import ReplayBound, replay
 from kvstore.store import commands
 from kvstore.store.apply import RunOutcome, policies
 from kvstore.store.auth.identity import SYSTEM, Identity
-from kvstore.store.command_formats import encode_body
+from kvstore.store.command_formats import BASELINE, encode_body
 from kvstore.store.commands import EXEMPT, Body, Kind, LeaseExpire, WriteMetadata
 from kvstore.store.mvcc.policies import (
     KEEP_SECONDS_MAX,
@@ -175,7 +175,7 @@ def test_golden_bytes_of_commands() -> None:
     assert commands.decode(data).metadata == metadata
     policy = Policy(b"p", "{}", 1, 2, True, False, 3, "gateway")
     body, need = encode_body(Kind.POLICY_SET, PolicySetRequest(policy))
-    assert need.state_format == 4
+    assert need <= BASELINE
     data = commands.encode(7, 1, 5, 4, Kind.POLICY_SET, body)
     assert (
         data.hex() == "9a01070105040ea000" + "9398c40170a27b7d0102c3c203a767617465776179c2c2" + "00"
