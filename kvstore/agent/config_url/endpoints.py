@@ -151,9 +151,6 @@ class ConfigEndpoints:
             # A poll on 'revision' times out with 409 while the document is invalid.
             if reply.status not in (304, 409) or is_early or clock() >= deadline - 0.01:
                 return reply
-            if reply.status == 409:
-                # The document may appear before the next request, which must then return it.
-                read.wait_while(Document(reply.headers, b"").header("ETag"))
             if not has_timed_out:
                 await asyncio.sleep(min(jittered(POLL_PAUSE_SECONDS), deadline - clock()))
 

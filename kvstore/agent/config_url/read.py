@@ -97,12 +97,6 @@ class Read:
         self.upstream = self.upstream._replace(target=f"{self.upstream.target}&revision={revision}")
         self.has_position = self.is_resumable = True
 
-    def wait_while(self, etag: str) -> None:
-        """Make a poll that has no position wait for any result other than this one."""
-        if etag and not self.has_position:
-            headers = {"If-None-Match": etag, **self.upstream.headers}
-            self.upstream = self.upstream._replace(headers=headers)
-
     def waiting(self, seconds: float) -> Request:
         """Return the request with another duration in ``wait``."""
         wait = f"wait={max(1, math.ceil(seconds * 1000))}ms"

@@ -191,7 +191,8 @@ class RestDocuments:
             seconds = deadline - clock()
             # An instance must report every revision, even one with the same document.
             is_over = read.revision and (view.revision == read.revision or is_named)
-            awaits_layer = tags is None and _missing_layers(_empty_prefixes(view), optional)
+            # A client that has nothing yet waits for the first document.
+            awaits_layer = tags == [] and _missing_layers(_empty_prefixes(view), optional)
             if is_over or seconds <= 0 or not (awaits_layer or _is_known(document, tags)):
                 return view, document
             read = replace(read, revision=view.revision, wait_ms=math.ceil(seconds * 1000))
