@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.consequences import Delete, KeyChanges, Put, Reader, notices_for
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.host import Host
@@ -39,7 +39,7 @@ async def run_batch(
     writes = KeyChanges.of_operations(operations, batch.hints)
     # Deleting the key that equals a layer's prefix is how its mark is removed.
     emptied = await emptied_layers(host, writes) if holds else []
-    marks = [Put(each) for each in emptied if Delete(each) not in writes.deletes]
+    marks = [t.PutRequest(it) for it in emptied if t.DeleteRangeRequest(it) not in writes.deletes]
     response.notices = await notices_for(Reader(host.send), writes)
     response.notices += [mark_notice(each.key) for each in marks]
     writes.puts.extend(marks)
@@ -74,10 +74,9 @@ def _attachable(hints: list[t.KeyHint], batch: t.BatchRequest) -> list[t.KeyHint
     return [each for each in hints if each.key in keys and counts[each.key] == 1]
 
 
-def _put_if_new(put: Put) -> t.RequestOp:
+def _put_if_new(put: t.PutRequest) -> t.RequestOp:
     is_new = t.Compare(target=t.CompareTarget.VERSION, key=put.key, version=0)
-    write = t.RequestOp(request_put=t.PutRequest(put.key, put.value))
-    return t.RequestOp(request_txn=t.TxnRequest([is_new], [write]))
+    return t.RequestOp(request_txn=t.TxnRequest([is_new], [t.RequestOp(request_put=put)]))
 
 
 async def _check_allowed(host: Host, writes: KeyChanges) -> None:
