@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from kvstore.documents.values import parse_scalar
 from kvstore.util.quoting import escape_bytes
 
 DEPTH_MAX: Final = 64
@@ -14,6 +15,7 @@ KEY_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum total size of a file's keys, each of which repeats the names of its parents."""
 
 NOT_FINITE: Final = "infinity and NaN read back as strings: quote them, or use a finite number"
+TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
 AMBIGUOUS: Final = (
     "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which in a list read "
     "back as strings: quote them, or write true, false or a plain number"
@@ -75,7 +77,16 @@ def too_deep(line: int = 0) -> FormatError:
 
 def unquoted(text: str) -> Scalar:
     """Return a scalar that is a number, boolean or null if JSON spells it the same way."""
-    return Scalar(utf8(text), text if _JSON_LITERAL.fullmatch(text) else "")
+    if not _JSON_LITERAL.fullmatch(text):
+        return Scalar(utf8(text))
+    return literal_scalar(text, text)
+
+
+def literal_scalar(text: str, literal: str, caveat: str = "") -> Scalar:
+    """Return a scalar with its JSON form, or a string if readers would reject that, as 1e400."""
+    if isinstance(parse_scalar(literal), str):
+        return Scalar(text.encode(), caveat=TOO_LARGE)
+    return Scalar(text.encode(), literal, caveat)
 
 
 def utf8(text: str, line: int = 0) -> bytes:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from kvstore.documents.layers import EXTENSIONS, typed_value
-from kvstore.documents.parsing.nested import AMBIGUOUS, Entry, Node, Scalar, Table
+from kvstore.documents.parsing.nested import AMBIGUOUS, TOO_LARGE, Entry, Node, Scalar, Table
 from kvstore.documents.values import parse_scalar, unquoted_kind, without_newline
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.util.quoting import escape_bytes, some_of
@@ -18,7 +18,6 @@ EMPTY_NAME: Final = (
     "JSON or YAML file whole with 'kvstore put PREFIX/ < FILE'"
 )
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
-_TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
 _LIKE_DOCUMENT: Final = re.compile(r"\A\s*\Z|^[ \t]*[-[{?!&]|:(?:\s|\Z)", re.MULTILINE)
 """Text that a schema's arbitrary value could read as null, a list or an object."""
 
@@ -57,7 +56,7 @@ def file_types(
             except UnicodeDecodeError:
                 problems[_BINARY][key] = None
             except ValueError:
-                problems[_TOO_LARGE][key] = None
+                problems[TOO_LARGE][key] = None
     if values.get(b""):
         warn(EMPTY_NAME)
     for problem, keys in problems.items():

@@ -14,6 +14,7 @@ from kvstore.documents.parsing.nested import (
     Node,
     Scalar,
     Table,
+    literal_scalar,
     unquoted,
 )
 from kvstore.documents.parsing.profiles import FileDocument
@@ -79,7 +80,7 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
         sign, whole, fraction, exponent = number.groups("")
         literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
         is_new = exponent and not (fraction and exponent[1] in "+-")
-        return Scalar(text.encode(), literal, _NEW_NUMBER if is_new else "")
+        return literal_scalar(text, literal, _NEW_NUMBER if is_new else "")
     scalar = unquoted(text)
     return Scalar(scalar.text, _BOOLEANS.get(text, scalar.literal))
 

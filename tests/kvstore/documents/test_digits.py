@@ -90,3 +90,14 @@ def test_number_is_respelled_only_where_a_format_needs_it(text, in_json, in_yaml
     assert read(prefix, "properties") == f"a={text}\n"
     assert read(prefix, "json") == f'{{"a":{in_json}}}\n'
     assert read(prefix, "yaml") == f"a: {in_yaml}\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("toml", "g = {}"), ("yaml", "g: {}"), ("json", '{{"g": {}}}')]
+)
+def test_number_beyond_a_float_leaves_its_list_a_list(name, text):
+    prefix, data = Prefix(), text.format("[1.10, 1e400]")
+    (notice,) = prefix.plan(data.encode(), name).plan.notices
+    assert "g: too large" in notice.text
+    prefix.write(data, name)
+    assert read(prefix, "json") == '{"g":[1.10,"1e400"]}\n'
