@@ -1,7 +1,7 @@
 # A three-node cluster on one machine: `docker compose up --build`, then
 #   curl http://127.0.0.1:2379/health
 # The nodes serve clients on ports 2379, 22379 and 32379. The variables have the same names as in etcd.
-# All history is kept. To compact it, put RETENTION=24h and COMPACT_NEAR_QUOTA=true in `.env`.
+# History is kept until it nears the quota. To keep less, put RETENTION=24h in `.env`.
 #
 # With two gateways and two services that call each other by name: `docker compose --profile gateway up
 # --build`, then
@@ -42,7 +42,6 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER_STATE: ${CLUSTER_STATE:-new} # `existing` for a node that replaces another
   ETCD_INITIAL_CLUSTER_TOKEN: kvstore-compose
   ETCD_AUTO_COMPACTION_RETENTION: ${RETENTION:-0}
-  KVSTORE_AUTO_COMPACTION_NEAR_QUOTA: ${COMPACT_NEAR_QUOTA:-false}
   KVSTORE_INTERNAL_LOCAL_PAGES_ONLY: "1" # without authentication, reject the pages of other sites
   ETCD_CORS: ${CORS:-} # except for these origins
   ETCD_ENABLE_DISTRIBUTED_TRACING: ${TRACING:-false}

@@ -261,7 +261,7 @@ def test_numbers_and_booleans_get_the_type_that_kubernetes_expects(tmp_path: Pat
         "commonLabels": given,
         "nodeSelector": given,
         "autoCompactionRetention": 1000000,
-        "autoCompactionNearQuota": True,
+        "autoCompactionNearQuota": False,
         "extraEnvVars": [{"name": "KVSTORE_QUOTA_BACKEND_BYTES", "value": 8589934592}],
         "podSecurityContext": {"fsGroup": 1000660000},
         "pdb": {"maxUnavailable": "1"},
@@ -273,7 +273,7 @@ def test_numbers_and_booleans_get_the_type_that_kubernetes_expects(tmp_path: Pat
     assert expected.items() <= pod["metadata"]["labels"].items()
     assert pod["spec"]["securityContext"]["fsGroup"] == 1000660000
     assert chart.member_env(members)["KVSTORE_AUTO_COMPACTION_RETENTION"] == "1000000"
-    assert chart.member_env(members)["KVSTORE_AUTO_COMPACTION_NEAR_QUOTA"] == "true"
+    assert chart.member_env(members)["KVSTORE_AUTO_COMPACTION_NEAR_QUOTA"] == "false"
     assert chart.member_env(members)["KVSTORE_QUOTA_BACKEND_BYTES"] == "8589934592"
     assert chart.only(resources, "PodDisruptionBudget")["spec"]["maxUnavailable"] == 1
     assert {each["metadata"]["namespace"] for each in resources} == {"123"}

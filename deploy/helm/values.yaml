@@ -62,8 +62,8 @@ replaceDamagedMember: true
 
 autoCompactionMode: ""
 autoCompactionRetention: ""
-# Compact the oldest history early when the quota is nearly reached. Leave it off under kube-apiserver.
-autoCompactionNearQuota: false
+# Compact the oldest history early when the quota is nearly reached. Turn it off under kube-apiserver.
+autoCompactionNearQuota: true
 logLevel: info
 
 auth:

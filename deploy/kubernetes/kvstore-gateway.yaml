@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 62837cccbae88082
+# Rendered by `make manifests` from deploy/helm, ffe2bd04d0c7aa92
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

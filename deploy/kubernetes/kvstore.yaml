@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 9a86dda2fdb89716
+# Rendered by `make manifests` from deploy/helm, 2df4253bc07a1c1a
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

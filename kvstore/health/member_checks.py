@@ -32,7 +32,7 @@ SYNCS_MIN: Final = 20
 SLOW_SECONDS: Final = 1.0
 DISK_HEADROOM_BYTES: Final = 64 * 1024 * 1024
 """Space that the WAL needs in addition to the next snapshot."""
-_EARLY_COMPACTION: Final = SettingValue(flag="--auto-compaction-near-quota", value="true")
+EARLY_COMPACTION: Final = SettingValue(flag="--auto-compaction-near-quota", value="true")
 QUOTA_WARNING: Final = 0.80
 QUOTA_CRITICAL: Final = 0.95
 CERTIFICATE_WARNING_SECONDS: Final = 14 * DAY
@@ -214,7 +214,7 @@ def _alarms(member: MemberHealth) -> Iterator[Problem]:
             command, heading = "df -h", "kvstorediskfull"
         elif _is_mostly_kept(member):
             advice, heading = f"{_NARROW_POLICY} {advice}", "a-writer-fills-the-history"
-        elif _EARLY_COMPACTION in member.settings:
+        elif EARLY_COMPACTION in member.settings:
             advice = (
                 "Early compaction is on (--auto-compaction-near-quota): if history fills the "
                 "store, writes resume automatically once it is five minutes old. Use 'kvstore top "
@@ -314,7 +314,7 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     is_critical = used > QUOTA_CRITICAL
     heading = "etcddatabasequotalowspace" if is_critical else "kvstorequotafillsup"
     description, command = _freeing_step(cluster, member)
-    if _EARLY_COMPACTION in member.settings and not _is_mostly_kept(member):
+    if EARLY_COMPACTION in member.settings and not _is_mostly_kept(member):
         description = f"Early compaction is on, and frees old history at 85%. {description}"
     yield Problem(
         id="quota-fills-up",

@@ -13,6 +13,7 @@ from kvstore.health.cluster_checks import (
 from kvstore.health.encryption import encryption_warnings
 from kvstore.health.exposure import exposure_warnings
 from kvstore.health.formatting import DAY, listed
+from kvstore.health.member_checks import EARLY_COMPACTION
 from kvstore.health.models import ClusterHealth, MemberHealth, Problem, warning
 from kvstore.util.revocations import GENERATED_CA
 
@@ -75,6 +76,8 @@ def _no_backup(cluster: ClusterHealth, members: list[MemberHealth]) -> Iterator[
 
 
 def _no_compaction(members: list[MemberHealth]) -> Iterator[Problem]:
+    if any(EARLY_COMPACTION in member.settings for member in members):
+        return
     retentions = {_settings(member).get(RETENTION_FLAG) for member in members} - {None}
     ages = [m.compaction_age_seconds for m in members if m.compaction_age_seconds is not None]
     if retentions != {"0"} or (ages and min(ages) < COMPACTION_SECONDS):

@@ -200,8 +200,7 @@ def test_member_names_the_cause_if_subpath_is_ignored(project: Project) -> None:
 def test_cluster_and_gateways_survive_interruptions_and_a_lost_volume(
     project: Project, request: pytest.FixtureRequest
 ) -> None:
-    compaction = "RETENTION=24h COMPACT_NEAR_QUOTA=true"
-    project.run("docker compose build node1", f"{compaction} docker compose up --build --detach")
+    project.run("docker compose build node1", "RETENTION=24h docker compose up --build --detach")
     project.wait_healthy(*NODES)
     project.run(f"{CURL} -X PUT 127.0.0.1:2379/{KEY} -d hello")
     project.run(f"{IN_NODE} env EDITOR='sed -i s/hello/hello!/' kvstore edit demo/greeting")

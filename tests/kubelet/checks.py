@@ -150,7 +150,7 @@ class TestDefaults:
 
     def test_upgrade_fails_no_write(self, release: Release) -> None:
         with release.traffic():
-            release.upgrade(f"{SMALL},autoCompactionRetention=24h,autoCompactionNearQuota=true")
+            release.upgrade(f"{SMALL},autoCompactionRetention=24h")
 
     def test_lost_pod_and_lost_volume_fail_no_write(self, release: Release) -> None:
         with release.traffic():

@@ -35,6 +35,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> I
     flags = [f"--{side}{it}" for side in ("", "peer-") for it in (*options, "client-cert-auth")]
     directory = tmp_path_factory.mktemp("cluster")
     tls = authority.client("test")
+    flags.append("--auto-compaction-near-quota=false")
     with closing(Cluster(directory, flags=flags, tls=tls, peers_too=True)) as members:
         members.start()
         yield members

@@ -184,9 +184,9 @@ spec:
             - name: KVSTORE_AUTO_COMPACTION_RETENTION
               value: {{ include "kvstore.string" . }}
             {{- end }}
-            {{- if $v.autoCompactionNearQuota }}
+            {{- if not $v.autoCompactionNearQuota }}
             - name: KVSTORE_AUTO_COMPACTION_NEAR_QUOTA
-              value: "true"
+              value: "false"
             {{- end }}
             {{- if $v.auth.client.useAutoTLS }}
             - name: KVSTORE_AUTO_TLS

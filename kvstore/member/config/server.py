@@ -209,7 +209,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     ] = "0"
     auto_compaction_near_quota: Annotated[
         bool, Setting("At 85% of the quota, compact the oldest history, except the last 5 minutes.")
-    ] = False
+    ] = True
     strict_reconfig_check: Annotated[
         bool, Setting("Reject membership changes that would cause quorum loss.")
     ] = True

@@ -22,8 +22,7 @@ def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -
     card = page.locator("section.card", has=page.get_by_role("heading", name=leader.name))
     expect(card.locator(".role")).to_have_text("leader")
     expect(card.get_by_role("img", name=re.compile("^size in the last"))).to_be_visible()
-    for title in ("No backup has been taken", "Automatic compaction is off"):
-        expect(page.locator(".problem", has_text=title)).to_be_visible()
+    expect(page.locator(".problem", has_text="No backup has been taken")).to_be_visible()
 
     leader.kill()
     expect(card.locator(".role")).to_contain_text("unreachable for")

@@ -301,9 +301,14 @@ def test_running_members_are_not_to_be_started() -> None:
     assert "Fix the rejected connections with n3. If stopped, start n2 " in result.advice
 
 
-def configured(number: int, retention: str = "0", **fields: Any) -> MemberHealth:
-    setting = SettingValue(flag="--auto-compaction-retention", value=retention)
-    return a_member(number, settings=(setting,), **fields)
+def configured(
+    number: int, retention: str = "0", near_quota: str = "false", **fields: Any
+) -> MemberHealth:
+    settings = (
+        SettingValue(flag="--auto-compaction-retention", value=retention),
+        SettingValue(flag="--auto-compaction-near-quota", value=near_quota),
+    )
+    return a_member(number, settings=settings, **fields)
 
 
 @pytest.mark.parametrize(
@@ -311,6 +316,7 @@ def configured(number: int, retention: str = "0", **fields: Any) -> MemberHealth
     [
         ([configured(1, "60s"), configured(2, "60s")], []),
         ([configured(1), configured(2)], ["no-compaction"]),
+        ([configured(1, near_quota="true"), configured(2, near_quota="true")], []),
         ([configured(1), configured(2, compaction_age_seconds=300.0)], []),
         ([configured(1, compaction_age_seconds=2.0 * DAY)], ["no-compaction"]),
         ([configured(1), configured(2, "60s")], ["settings-differ"]),

@@ -201,4 +201,4 @@ def test_finding_outlasts_a_rolling_restart(
         for host in voters:
             assert await observe(host) == condition.expected
 
-    run_scenario(work, 1, auto_compaction_retention="0")
+    run_scenario(work, 1, auto_compaction_retention="0", auto_compaction_near_quota=False)

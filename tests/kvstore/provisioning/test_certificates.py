@@ -84,18 +84,18 @@ def test_new_member_inherits_names_encryption_and_client_certificates(run, fake,
 
 
 @pytest.mark.parametrize(
-    ("removed", "retention", "is_early"),
+    ("removed", "added", "retention", "is_early"),
     [
-        ("nothing", "24h", True),
-        ("auto-compaction-near", "24h", False),
-        ("auto-compaction", "0", False),
+        ("nothing", "", "24h", True),
+        ("auto-compaction-near", "", "24h", True),
+        ("auto-compaction", "auto-compaction-near-quota: false\n", "0", False),
     ],
     ids=["new", "older cluster", "kube-apiserver"],
 )
-def test_new_member_compacts_like_the_others(run, fake, prod, removed, retention, is_early):
+def test_new_member_compacts_like_the_others(run, fake, prod, removed, added, retention, is_early):
     for path in prod.glob("*/kvstore.yaml"):
         lines = path.read_text().splitlines(keepends=True)
-        path.write_text("".join(line for line in lines if not line.startswith(removed)))
+        path.write_text("".join(line for line in lines if not line.startswith(removed)) + added)
     fake.responses["member_list"] = MemberListResponse()
     fake.responses["member_add"] = MemberAddResponse(member=Member(ID=3))
     assert run("init", "member", str(prod), "n3=10.0.0.3")[0] == 0

@@ -76,7 +76,7 @@ def writer_loops_with_early_compaction(site: Site) -> Script:
         "from kvstore.member.node.maintenance import early_compaction\n"
         "early_compaction.KEEP_SECONDS = 1.0\n"
     )
-    flags = ["--auto-compaction-near-quota", f"--quota-backend-bytes={1 << 20}"]
+    flags = [f"--quota-backend-bytes={1 << 20}"]
     site.start(size=1, flags=flags, trace=lambda _: hooked(site.directory))
     site.value = bytes(100_000)
     yield

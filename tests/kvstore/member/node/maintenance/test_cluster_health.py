@@ -248,7 +248,7 @@ async def test_crash_counts_as_a_leader_change_but_a_restart_does_not(cluster: C
     assert await counts() == [1, 1, 1]
 
 
-@scenario()
+@scenario(auto_compaction_near_quota=False)
 async def test_members_report_their_settings_and_compactions(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     warnings = [each.id for each in setup_warnings(await ask(leader))]

@@ -25,7 +25,7 @@ def early_compactions(cluster: Cluster) -> int:
 
 
 @pytest.mark.long
-@scenario(1, quota_backend_bytes=QUOTA, auto_compaction_near_quota=True)
+@scenario(1, quota_backend_bytes=QUOTA)
 async def test_careless_writer_never_fills_the_store(cluster: Cluster) -> None:
     """The leader changes and restarts on the way. A policy's history survives."""
     leader = await cluster.wait_leader()
@@ -58,7 +58,7 @@ async def fill(cluster: Cluster) -> None:
             await leader.put(b"key", VALUE)
 
 
-@scenario(1, quota_backend_bytes=QUOTA, auto_compaction_near_quota=True)
+@scenario(1, quota_backend_bytes=QUOTA)
 async def test_recent_history_is_kept_until_it_is_older(cluster: Cluster) -> None:
     await fill(cluster)
     await asyncio.sleep(KEEP_SECONDS - 3)
@@ -109,7 +109,7 @@ def test_restart_during_the_alarm_does_not_repeat_the_wait(
         await cluster.wait(lambda: not cluster[0].machine.alarms, seconds_max=30)
         await cluster[0].put(b"key", VALUE)
 
-    run_scenario(work, 1, quota_backend_bytes=QUOTA, auto_compaction_near_quota=True)
+    run_scenario(work, 1, quota_backend_bytes=QUOTA)
 
 
 @pytest.mark.parametrize("is_on", [False, True])
@@ -125,8 +125,8 @@ def test_diagnosis_of_the_alarm_reports_whether_early_compaction_is_on(is_on: bo
     run_scenario(work, 1, quota_backend_bytes=QUOTA, auto_compaction_near_quota=is_on)
 
 
-@scenario(1, quota_backend_bytes=QUOTA)
-async def test_history_is_not_compacted_early_by_default(cluster: Cluster) -> None:
+@scenario(1, quota_backend_bytes=QUOTA, auto_compaction_near_quota=False)
+async def test_early_compaction_can_be_turned_off(cluster: Cluster) -> None:
     await fill(cluster)
     await asyncio.sleep(3 * KEEP_SECONDS)
     assert [host.machine.store.oldest_revision for host in cluster.up] == [1] * 3
