@@ -128,7 +128,8 @@ def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
     response.prefix, response.restored_revision = plan.prefix, draft.restored_revision
     response.revision = response.base_revision = plan.revision
     response.etag = state_tag(draft.listing) if draft.listing else ""
-    response.changes = [_described(draft, each, reveal=request.reveal) for each in plan.changes]
+    reveal = request.reveal or not plan.policies.has_secrets
+    response.changes = [_described(draft, each, reveal=reveal) for each in plan.changes]
     response.kept = [each.key for each in plan.kept_keys]
     response.is_emptying, response.is_filling = plan.is_emptying, plan.is_filling
     response.policies = list(plan.policies)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from itertools import accumulate
 from typing import Final, TypeAlias
 
@@ -94,16 +95,22 @@ def restored_hint(
     If ``may_have_own`` is false, the key's ``marker_prefix`` is known to have had no keys.
     """
 
-    def is_removed(marker: TypeMarker) -> bool:
-        return existed(marker.key) and not exists(marker.key)
+    def is_removed(marker: bytes) -> bool:
+        return existed(marker) and not exists(marker)
 
     kind = marked_type(key, existed) if may_have_own else ""
-    if kind and is_removed(TypeMarker(key, kind)):
+    if kind and is_removed(TypeMarker(key, kind).key):
         hint = hint._replace(kind=kind)
-    levels = [name + b"/" for name in key.split(b"/", _LEVELS_MAX)[:-1]]
-    if any(is_removed(TypeMarker(each, DOTTED)) for each in accumulate(levels, initial=b"")):
+    if any(map(is_removed, _dotted_markers(key[: key.rfind(b"/") + 1]))):
         hint = hint._replace(dotted=True)
     return hint
+
+
+@lru_cache(maxsize=1)
+def _dotted_markers(folder: bytes) -> list[bytes]:
+    """Return the markers that would make a folder's keys dotted. Keys come folder by folder."""
+    levels = [name + b"/" for name in folder.split(b"/", _LEVELS_MAX)[:-1]]
+    return [TypeMarker(each, DOTTED).key for each in accumulate(levels, initial=b"")]
 
 
 def is_restored_as_hint(key: bytes, value: bytes, reverted: Collection[bytes]) -> bool:

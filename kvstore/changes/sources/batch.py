@@ -54,8 +54,8 @@ async def run_batch(
         )
     if not request.force and any(it.kind in _HARMS for it in response.notices):
         await _check_allowed(host, writes)
-        check_types(response)
         check_unbroken(response)
+        check_types(response)
     response.transactions = 1
     if not request.dry_run:
         success = [*batch.success, *map(_put_if_new, marks)]

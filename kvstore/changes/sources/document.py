@@ -29,7 +29,8 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
-from kvstore.documents.properties import dotted_key, list_name
+from kvstore.documents.properties import list_name
+from kvstore.documents.variable_names import variable_name
 from kvstore.documents.whole_file import is_whole_file
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes
@@ -218,8 +219,10 @@ def _properties(key: bytes, value: bytes) -> list[bytes]:
     return [key]
 
 
-def _property_of(name: bytes) -> str:
-    return list_name(dotted_key(name).decode(errors="surrogateescape"))
+def _property_of(name: bytes) -> bytes:
+    """Return what all spellings share, such as ``db/max-pool`` and ``DB_MAXPOOL``."""
+    outer = list_name(name.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+    return variable_name(outer).replace(b"_", b"")
 
 
 def _guards(

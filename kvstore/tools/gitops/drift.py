@@ -15,7 +15,7 @@ import kvstore.types as t
 from kvstore.changes.plan import Plan
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
-from kvstore.documents.planning.baseline import STAMP_ID
+from kvstore.documents.planning.baseline import STAMP_ID, SourceHistory
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import DIRTY, SourceKeys
 from kvstore.errors import KvError
@@ -45,13 +45,16 @@ class Drift(NamedTuple):
         """Name the stale keys, and the fix."""
         problem = (
             f"after {label} was exported. Export it again (with --reveal to update a secret, or "
-            "--prune to remove a deleted key) and repeat any edits to these keys"
+            "--prune to remove a deleted key) and repeat any edits to these keys, or"
         )
         if source.history is not None:
-            problem = f"in commits that {label} lacks. Merge them first, as with 'git pull'"
+            problem = (
+                f"in commits that {label} lacks. Merge them first, as with 'git pull'. If they "
+                "were amended or abandoned,"
+            )
         return (
             f"{some_of(list(map(escape_bytes, self.stale_keys)))} changed "
-            f"{problem}, or pass --force to overwrite the changes"
+            f"{problem} pass --force to overwrite the changes"
         )
 
 
@@ -75,9 +78,7 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
         if earlier:
             *earlier, version = earlier
         elif version is not None and _is_emergency(version):
-            earlier = [
-                it for it in versions_of(store, change.key) if it.revision < version.revision
-            ]
+            earlier = _versions_before(store, change.key, version)
         if version is not None and _is_seen_in_stamp(version, source):
             continue
         if version is not None and not force and _is_pending_fix(change, version, earlier, source):
@@ -88,7 +89,7 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
                 t.Notice.info(t.NoticeKind.PLAN, f"keeping an emergency fix: {kept}; {advice}")
             )
             continue
-        when = _unseen(change, version, earlier, source)
+        when = _unseen(store, change, version, earlier, source)
         if when and not force:
             stale_keys.append(change.subject)
         if when := when or _bypassed(version, source):
@@ -124,6 +125,10 @@ def versions_of(store: Store, key: bytes, after: int = 0) -> list[t.KeyVersion]:
                 return versions
             request.after = page.versions[-1].revision
     return []
+
+
+def _versions_before(store: Store, key: bytes, version: t.KeyVersion) -> list[t.KeyVersion]:
+    return [each for each in versions_of(store, key) if each.revision < version.revision]
 
 
 def _is_emergency(version: t.KeyVersion) -> bool:
@@ -176,6 +181,7 @@ def _value(version: t.KeyVersion) -> bytes | None:
 
 
 def _unseen(
+    store: Store,
     change: PlannedChange,
     version: t.KeyVersion | None,
     earlier: Sequence[t.KeyVersion],
@@ -193,12 +199,32 @@ def _unseen(
     if is_respelled or history.has_commit(commit) is not False:
         return ""
     # A squashed or rebased branch has other commits, but the same values.
-    if history.had_value(name, _value(version)) is not False:
+    if (had_value := history.had_value(name, _value(version))) is None:
         return ""
+    if had_value:
+        earlier = earlier or _versions_before(store, change.key, version)
+        if not _is_unseen_rollback(history, name, change.value, [*earlier, version]):
+            return ""
     # Adding a key undoes its deletion only if the files had the key before that.
     if version.deleted and not (earlier and history.had_value(name, earlier[-1].value)):
         return ""
     return f"in commit {commit[:12]}"
+
+
+def _is_unseen_rollback(
+    history: SourceHistory, name: bytes, wanted: bytes | None, versions: Sequence[t.KeyVersion]
+) -> bool:
+    """Check whether the files had a key's current value only before their last applied commit."""
+    *earlier, current = versions
+    between: list[bytes | None] = []
+    for version in reversed(earlier):
+        if history.has_commit(commit := version.commit.removesuffix(DIRTY)):
+            # A branch that changed a value and changed it back leaves no trace in its squash.
+            if _value(version) == _value(current) and wanted not in between:
+                return False
+            return history.had_value(name, _value(current), after_commit=commit) is False
+        between.append(_value(version))
+    return False
 
 
 def _bypassed(version: t.KeyVersion | None, source: SourceKeys) -> str:

@@ -180,6 +180,53 @@ def test_squashed_or_rebased_branch_passes(db, first, merge):
     assert stored(db) == {"mode": "two", "rps": "60"}
 
 
+@pytest.mark.parametrize("middle", [{"rps": 200}, {}])
+@pytest.mark.parametrize("is_applied", [True, False])
+def test_stale_clone_does_not_undo_a_rollback(db, first, middle, is_applied):
+    first.commit(mode="one", **middle)
+    second = first.clone()
+    if not is_applied:
+        commit(first.top, {"README": "unrelated"})
+    assert first.apply() == first.apply(mode="one", rps=100) == (0, "")
+    code, err = second.apply()
+    assert (code, stored(db)["rps"]) == (1, "100")
+    assert "app/rps changed in commits that" in err
+    git(second.top, "pull", "--ff-only")
+    assert (second.apply(mode="one", rps=200), stored(db)["rps"]) == ((0, ""), "200")
+
+
+def squash(clone):
+    git(clone.top, "switch", "main")
+    git(clone.top, "merge", "--squash", "feature")
+    commit(clone.top, {"README": "squashed"})
+
+
+@pytest.mark.parametrize("values", [[100], [50, 200]])
+def test_squashed_rollback_passes(db, first, values):
+    first.apply(mode="one", rps=200)
+    git(first.top, "switch", "--create", "feature")
+    for value in values:
+        assert first.apply(mode="one", rps=value) == (0, "")
+    squash(first)
+    assert (first.apply(mode="one", rps=60), stored(db)["rps"]) == ((0, ""), "60")
+
+
+def test_error_for_an_amended_commit_names_force(db, first):
+    git(first.top, "switch", "--create", "feature")
+    first.apply(mode="one", rps=40)
+    first.commit(mode="one", rps=45)
+    squash(first)
+    code, err = first.apply()
+    assert (code, stored(db)["rps"]) == (1, "40")
+    assert "If they were amended or abandoned, pass --force" in err
+    assert (first.apply("--force")[0], stored(db)["rps"]) == (0, "45")
+
+
+def test_apply_after_an_own_commit_reads_no_history(first, monkeypatch):
+    monkeypatch.delattr(drift, "versions_of")
+    assert first.apply(mode="one", rps=200) == first.apply(mode="one", rps=100) == (0, "")
+
+
 def test_clone_without_evidence_overwrites(db, first, monkeypatch):
     first.commit(mode="two", rps=100)
     shallow = first.clone("--depth=1")

@@ -97,7 +97,31 @@ REVERTING = Rule(
 )
 
 
-@rows(BREAKING, REVERTING)
+def serve_strings(site):
+    site.db.apply("shop/", {"host": "db1", "name": "shop", "port": 80})
+    site.client.policy_set(t.Policy(b"shop/", schema=json.dumps({"required": ["host"]})))
+    site.rest("GET", "/v1/config?prefix=shop/&format=json")
+
+
+DELETING = Rule(
+    name="deletion of an imported string",
+    prepare=serve_strings,
+    ways={
+        "rest": lambda site, key: site.rest("DELETE", f"/v1/kv/{key}"),
+        "python": lambda site, key: site.python(lambda db: db.delete(key)),
+        "cli": lambda site, key: site.cli(f"del {key}"),
+        "console": lambda site, key: site.change(
+            t.ChangeRequest(batch=t.BatchRequest(success=[op.delete(key)]))
+        ),
+    },
+    outcomes=[
+        Rejected("required", "shop/host", "reads shop/ in json format"),
+        Done("optional", "shop/name", {"shop/name": None}),
+    ],
+)
+
+
+@rows(BREAKING, REVERTING, DELETING)
 def test_rule(row, site):
     row.check(site)
 
@@ -149,8 +173,8 @@ def test_command_in_the_error_forgets_the_reader_until_it_reads_again(site):
     assert site.cli("readers mail/ --forget 127.0.0.1") == "forgot 0 readers\n"
     assert site.rest("DELETE", "/v1/readers/shop/?address=192.0.2.1") == {"forgotten": 0}
     assert site.cli(command) == "forgot 1 reader\n"
-    site.rest("PUT", "/v1/kv/shop/port", "many")
-    site.rest("PUT", "/v1/kv/shop/port", "81")
+    for port in ("many", 81):
+        site.rest("PATCH", "/v1/config?prefix=shop/", {"port": port})
     site.server.advance(1)
     site.rest("GET", READ)
     with pytest.raises(RejectedError, match=NAMED):

@@ -92,6 +92,51 @@ def test_only_the_tag_of_a_read_allows_deleting_most_keys(site):
     assert site.contents() == {"config/a": "1"}
 
 
+def test_empty_prune_does_not_allow_deleting_most_keys(site):
+    site.db.apply("shop/", {"a": "1", "b": "1", "c": "1"})
+    with pytest.raises(RejectedError, match=r"409.*prune=true"):
+        site.rest("PUT", "/v1/config?prefix=shop/&prune=", {"d": "1"})
+    site.rest("PUT", "/v1/config?prefix=shop/&prune=", {"a": "1", "b": "1"})
+    assert site.contents() == {"shop/a": "1", "shop/b": "1"}
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "body"),
+    [
+        ("DELETE", "/v1/kv/shop?prefix&force", b""),
+        ("POST", "/v1/txn?all", {"then": [{"delete": "", "prefix": True}]}),
+    ],
+)
+def test_empty_value_does_not_turn_off_a_safeguard(site, method, target, body):
+    given = {"shop/port": "80", "shop-admin/port": "81"}
+    for key, value in given.items():
+        site.db.put(key, value)
+    with pytest.raises(RejectedError, match=r"400.*is empty; use \w+=true"):
+        site.rest(method, f"{target}=", body)
+    assert site.contents() == given
+    site.rest(method, target, body)
+    assert site.contents() == {}
+
+
+def test_empty_value_does_not_revert_all_keys(site):
+    revision = site.db.put("shop/port", "80")
+    site.db.put("shop/port", "81")
+    with pytest.raises(RejectedError, match=r"400.*is empty; use all=true"):
+        site.rest("POST", f"/v1/revert/?revision={revision}&all=")
+    site.rest("POST", f"/v1/revert/?revision={revision}&all=true")
+    assert site.contents() == {"shop/port": "80"}
+
+
+def test_properties_that_become_variables_do_not_count(site):
+    site.db.apply("shop/", {"server": {"port": 80, "host": "a"}, "db": {"max-pool": 5, "url": "b"}})
+    target = "/v1/config?prefix=shop/&format=env"
+    with pytest.raises(RejectedError, match="3 of the 4"):
+        site.rest("PUT", target, "SERVER_PORT=80\nMAIL_HOST=a\n")
+    site.rest("PUT", target, "SERVER_PORT=80\nSERVER__HOST=a\nDB_MAXPOOL=5\nDB_URL=b\n")
+    assert site.db.get("shop/server/port") is None
+    assert site.db.get("shop/SERVER_PORT").text == "80"
+
+
 def test_properties_of_a_whole_file_count(site):
     document = {"host": "db1", "port": 80, "tls": True}
     site.rest("PUT", "/v1/config?prefix=config/shop/&whole", document)

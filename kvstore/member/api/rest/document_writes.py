@@ -15,7 +15,7 @@ from kvstore.member.api.rest import uploads
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import opaque_tags
-from kvstore.member.api.rest.query import Bytes, Flag, Query, Seconds, Syntax
+from kvstore.member.api.rest.query import Bytes, Flag, Override, Query, Seconds, Syntax
 from kvstore.member.api.rest.request import RestRequest, bad_request
 from kvstore.member.api.rest.route import (
     JSON,
@@ -53,7 +53,7 @@ _Text = Annotated[str, Syntax(_text, {"type": "string"})]
 class _WriteQuery(Query, frozen=True):
     prefix: Annotated[Bytes, "the prefix of the document's keys, which is required"] = b""
     dry_run: Annotated[Flag, "only check the write, and return its changes"] = False
-    force: Annotated[Flag, "write it even if that breaks a reader"] = False
+    force: Annotated[Override, "write it even if that breaks a reader"] = False
     steps: Annotated[_Text, "start a rollout with these steps (comma-separated) instead"] = ""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
     timeout: Annotated[Seconds, "with 'steps', how long canaries may take to confirm"] = 60.0
@@ -136,7 +136,8 @@ class RestDocumentWrites(Handlers):
         file_format = query.format or _format_of(uploads.media_type_of(request))
         write = _write_of(request, query, _ALIASES.get(file_format, file_format))
         write.profile, write.keep, write.stored = query.profile, not query.prune, query.stored
-        write.whole, write.prune = query.whole, query.prune and "prune" in query.given
+        # An empty value may be an unset variable, so it does not allow deleting most keys.
+        write.whole, write.prune = query.whole, query.prune and bool(query.given.get("prune"))
         if write.format != "json" and uploads.may_have_lost_lines(request):
             result = await self._apply_line(write, caller)
         else:

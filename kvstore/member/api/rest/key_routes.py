@@ -19,7 +19,7 @@ from kvstore.member.api.rest.prefixes import (
     delete_below,
     lines,
 )
-from kvstore.member.api.rest.query import Flag, LeaseId, Query, Seconds
+from kvstore.member.api.rest.query import Flag, LeaseId, Override, Query, Seconds
 from kvstore.member.api.rest.request import (
     PATH,
     Range,
@@ -61,7 +61,7 @@ _StoredJson = dict | list[Any] | str | float | bool | None  # type: ignore[type-
 class _PutQuery(Query, frozen=True):
     ttl: Annotated[Seconds, "expire the key after this duration, unless it is written again"] = 0
     lease: Annotated[LeaseId, "attach the key to this lease (decimal, or hexadecimal with 0x)"] = 0
-    force: Annotated[Flag, "write it even if that breaks a reader or the key's type"] = False
+    force: Annotated[Override, "write it even if that breaks a reader or the key's type"] = False
 
     modes = (Mode("", "lease|ttl force", "store the value"),)
 

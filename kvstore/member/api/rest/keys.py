@@ -271,7 +271,7 @@ class ValueWrite:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
         types, key = self._service.types, self.key
-        if self._is_checked or types.has_type(key) or types.may_add_boolean(key, body):
+        if self._is_checked or types.has_hint(key) or types.may_add_boolean(key, body):
             txn = TxnRequest(success=[RequestOp(request_put=write)])
             begin_checked(self._service, txn, caller, reply, force=self._force)
             return None

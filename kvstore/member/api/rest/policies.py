@@ -13,7 +13,7 @@ from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.errors import CORS, RestViolation, rest_violations
 from kvstore.member.api.rest.fields import Base64, Count, Maybe, Skipped, plain, text_field
 from kvstore.member.api.rest.preconditions import reject_conditions
-from kvstore.member.api.rest.query import Bytes, Flag, Query, Serializable
+from kvstore.member.api.rest.query import Bytes, Flag, Override, Query, Serializable
 from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.route import REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_as_of, json_response, revision_of, sliced
@@ -43,7 +43,7 @@ class _ListQuery(Query, frozen=True):
 
 
 class _SetQuery(Query, frozen=True):
-    force: Annotated[Flag, "set the policy even if existing values violate it"] = False
+    force: Annotated[Override, "set the policy even if existing values violate it"] = False
     dry_run: Annotated[Flag, "only report violations and the rules that keys lose"] = False
 
 

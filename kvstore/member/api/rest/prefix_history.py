@@ -15,6 +15,7 @@ from kvstore.member.api.rest.query import (
     Bytes,
     Flag,
     Number,
+    Override,
     Query,
     Seconds,
     Serializable,
@@ -75,8 +76,8 @@ class _StateQuery(_PointQuery, frozen=True):
 
 
 class _RevertQuery(_PointQuery, frozen=True):
-    all_: Annotated[Flag, "restore all keys; the prefix must then be empty"] = False
-    force: Annotated[Flag, "revert even if that breaks a reader"] = False
+    all_: Annotated[Override, "restore all keys; the prefix must then be empty"] = False
+    force: Annotated[Override, "revert even if that breaks a reader"] = False
     steps: Annotated[Bytes, "start a rollout with these steps (comma-separated) instead"] = b""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
     no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False

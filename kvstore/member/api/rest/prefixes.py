@@ -13,7 +13,7 @@ from kvstore.member.api.response import HttpResponse, Outcome, PendingCall
 from kvstore.member.api.rest.errors import JSON_HEAD, NO_SNIFF, READ_HEAD, error_fields
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.preconditions import Tags, parse_tags, precondition_error
-from kvstore.member.api.rest.query import Flag, Query
+from kvstore.member.api.rest.query import Override, Query
 from kvstore.member.api.rest.request import RestRequest, bad_request, below, decode_key
 from kvstore.member.api.rest.serialize import as_of, record, revision_of, slices
 from kvstore.member.api.rest.watch import Streaming
@@ -49,8 +49,8 @@ class Deleted(msgspec.Struct):
 class DeletionQuery(Query, frozen=True):
     """The parameters that widen the deletion of a prefix."""
 
-    all_: Annotated[Flag, "let an empty prefix delete all keys"] = False
-    force: Annotated[Flag, "allow deleting a folder's neighbors, or breaking a reader"] = False
+    all_: Annotated[Override, "let an empty prefix delete all keys"] = False
+    force: Annotated[Override, "allow deleting a folder's neighbors, or breaking a reader"] = False
 
 
 async def check_deletions(

@@ -61,11 +61,13 @@ class Syntax(NamedTuple):
         parse: Converts the decoded value. Its second argument names the parameter in errors.
         schema: The JSON Schema of the value.
         repeats: If not 0, the parameter is a list of about this many values at most.
+        may_be_empty: Whether ``name=`` is accepted. The name alone always is.
     """
 
     parse: Callable[[Any, str], object]
     schema: dict[str, Any]
     repeats: int = 0
+    may_be_empty: bool = True
 
     @property
     def is_required(self) -> bool:
@@ -132,6 +134,8 @@ def _time_or_age(value: bytes, what: str) -> int:
 _NUMBER: Final = {"type": "integer", "format": "int64", "minimum": 0, "maximum": INT64_MAX}
 
 Flag: TypeAlias = Annotated[bool, Syntax(_flag, {"type": "boolean"})]
+Override: TypeAlias = Annotated[bool, Syntax(_flag, {"type": "boolean"}, may_be_empty=False)]
+"""A flag that turns off a safeguard, which an unset variable in ``force=$FORCE`` must not do."""
 Number: TypeAlias = Annotated[int, Syntax(_number, _NUMBER)]
 Bytes: TypeAlias = Annotated[bytes, Syntax(lambda value, _: value, {"type": "string"})]
 UnixMs: TypeAlias = Annotated[int, Syntax(_unix_ms, {"type": "string", "format": "date-time"})]
@@ -261,7 +265,7 @@ class QueryParser:
         for pair in pairs:
             if not pair:
                 continue
-            name, _, value = pair.partition("=")
+            name, equals, value = pair.partition("=")
             parameter = self.parameters.get(name)
             if parameter is None:
                 names = ", ".join(self.parameters) or "no parameters"
@@ -269,6 +273,8 @@ class QueryParser:
                 raise bad_request(f"unknown parameter {name!r}; {hint}supported: {names}")
             if name in given:
                 raise bad_request(f"duplicate parameter {name!r}")
+            if equals and not value and not parameter.syntax.may_be_empty:
+                raise bad_request(f"{parameter.label} is empty; use {name}=true or {name}=false")
             # As in forms, a plus sign is a space, and a literal plus is %2B.
             given[name] = percent_decoded(value.replace("+", " "), parameter.label)
         return given

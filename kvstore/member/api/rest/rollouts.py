@@ -15,7 +15,7 @@ from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
 from kvstore.member.api.rest.checked_keys import check_readers
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
-from kvstore.member.api.rest.query import Flag, Query, Wait, duration
+from kvstore.member.api.rest.query import Flag, Override, Query, Wait, duration
 from kvstore.member.api.rest.reporters import Name, ReporterQuery, decode_name
 from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.rollout_actions import (
@@ -76,7 +76,7 @@ class _RolloutsQuery(Query, frozen=True):
 
 class _StartQuery(Query, frozen=True):
     dry_run: Annotated[Flag, "only check the rollout"] = False
-    force: Annotated[Flag, "start it even if its commit would break a reader"] = False
+    force: Annotated[Override, "start it even if its commit would break a reader"] = False
 
 
 class Report(Body):

@@ -35,6 +35,8 @@ async def secret_write_warnings(
 ) -> list[str]:
     """Return the warnings for the secret keys that some writes create or change."""
     store = backend.machine.store
+    if not store.policies:
+        return []
     written = (put.key for put in puts if not put.ignore_value)
     keys = list(islice(filter(store.policies.is_secret, written), FOLDER_FILES_MAX))
     if not keys:

@@ -64,7 +64,7 @@ class TypeCheck:
 
     def is_checked(self, key: bytes, value: bytes = b"") -> bool:
         """Return whether REST and Python write a key through the engine."""
-        return is_always_checked(key) or self.has_type(key) or self.may_add_boolean(key, value)
+        return is_always_checked(key) or self.has_hint(key) or self.may_add_boolean(key, value)
 
     def may_add_boolean(self, key: bytes, value: bytes) -> bool:
         """Return whether ``boolean_hint`` has a result for some caller. This is a hot path."""
@@ -87,10 +87,10 @@ class TypeCheck:
                 return Hint("boolean").encode()
         return ""
 
-    def has_type(self, key: bytes) -> bool:
-        """Return whether a key has a recorded type. This is a hot path."""
+    def has_hint(self, key: bytes) -> bool:
+        """Return whether a key has a recorded type or position. This is a hot path."""
         store = self._applier.machine.store
-        return key in store.hints and bool(current_type(store, key))
+        return key in store.hints and bool(current_hint(store, key) or current_type(store, key))
 
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""
