@@ -1,10 +1,8 @@
 """The errors with which the engine rejects a change."""
 
+from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes, some_of
-
-FORCE = "pass --force, or 'force' over REST and in Python"
-"""How to override a check. The engine does not know which of them its caller uses."""
 
 _TOO_LARGE = (ErrorKind.TOO_MANY_OPS, ErrorKind.REQUEST_TOO_LARGE, ErrorKind.RESPONSE_TOO_LARGE)
 _TOO_LARGE_TO_RECEIVE = ("grpc: received message larger than", "kvstore: more than")
@@ -20,6 +18,13 @@ class ChangeConflictError(KvError):
 def conflict(kind: ErrorKind, detail: str) -> ChangeConflictError:
     """Return a conflict that clients can recognize by its kind."""
     return ChangeConflictError(kind.detailed(detail).message)
+
+
+def how_to_force(request: t.ChangeRequest) -> str:
+    """Say how the caller overrides a check."""
+    if request.for_console:
+        return 'select "Force this change"'
+    return "pass --force, or 'force' over REST and in Python"
 
 
 def keys_changed(keys: list[bytes], progress: str = "nothing was written") -> KvError:

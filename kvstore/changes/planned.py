@@ -196,9 +196,9 @@ async def _check(
     if not (is_rollout or is_comparison):
         _check_method(host, request, plan, response)
     if not request.force:
-        check_unbroken(response)
+        check_unbroken(request, response)
         if len(batches) > 1 and not (request.revert and request.revert.backup):
-            await check_atomic(host, [change.key for change in plan.changes], len(batches))
+            await check_atomic(host, request, [change.key for change in plan.changes], len(batches))
     return batches
 
 

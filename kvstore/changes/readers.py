@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from kvstore import types as t
 from kvstore.changes.consequences import KeyChanges, Reader
 from kvstore.changes.consequences.reader import checked
-from kvstore.changes.errors import FORCE, conflict, is_too_large
+from kvstore.changes.errors import conflict, how_to_force, is_too_large
 from kvstore.changes.host import Host
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import NoticeKind
@@ -73,27 +73,29 @@ async def _effects(
             )
 
 
-def check_unbroken(response: t.ChangeResponse) -> None:
+def check_unbroken(request: t.ChangeRequest, response: t.ChangeResponse) -> None:
     """Turn the notices about readers whose document becomes unreadable into a rejection."""
     broken = [each for each in response.notices if each.kind == NoticeKind.BROKEN_READER]
     if broken:
         response.notices = [each for each in response.notices if each not in broken]
         more = f", and {len(broken) - 1} more would break" if broken[1:] else ""
-        detail = f"{broken[0].text}. Nothing was written{more}; to write it anyway, {FORCE}"
-        raise conflict(ErrorKind.BREAKS_READER, detail)
+        detail = f"{broken[0].text}. Nothing was written{more}; to write it anyway"
+        raise conflict(ErrorKind.BREAKS_READER, f"{detail}, {how_to_force(request)}")
 
 
-def check_types(response: t.ChangeResponse) -> None:
+def check_types(request: t.ChangeRequest, response: t.ChangeResponse) -> None:
     """Turn the notices about puts that do not fit the types of their keys into a rejection."""
     mistyped = [each for each in response.notices if each.kind == NoticeKind.WRONG_TYPE]
     if mistyped:
         response.notices = [each for each in response.notices if each not in mistyped]
         more = ", and other values do not fit either" if mistyped[1:] else ""
-        detail = f"{mistyped[0].text}. Nothing was written{more}; to write it anyway, {FORCE}"
-        raise conflict(ErrorKind.WRONG_TYPE, detail)
+        detail = f"{mistyped[0].text}. Nothing was written{more}; to write it anyway"
+        raise conflict(ErrorKind.WRONG_TYPE, f"{detail}, {how_to_force(request)}")
 
 
-async def check_atomic(host: Host, keys: Sequence[bytes], transactions: int) -> None:
+async def check_atomic(
+    host: Host, request: t.ChangeRequest, keys: Sequence[bytes], transactions: int
+) -> None:
     """Reject several transactions if a known reader could see the state between them."""
     for each in await known_readers(Reader(host.send), common_prefix(keys)):
         layers = tuple(each.prefixes)
@@ -102,7 +104,8 @@ async def check_atomic(host: Host, keys: Sequence[bytes], transactions: int) -> 
                 ErrorKind.PARTIAL_UPDATE,
                 f"it needs {transactions} transactions, and {escape_text(each.display_name)} reads "
                 f"{' + '.join(map(escape_bytes, layers))}. Nothing was written; make the change in "
-                "parts that are each valid, raise --max-request-bytes, or pass --force",
+                "parts that are each valid, raise the members' --max-request-bytes, or "
+                f"{how_to_force(request)}",
             )
 
 

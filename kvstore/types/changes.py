@@ -149,6 +149,7 @@ class ChangeRequest(Record):
         returns_rejection: If a check rejects the plan, return both instead of an error.
         merge_base: The revision at which a document's text was read. Unless ``if_match`` holds,
             merge the edit by key with the changes since. A conflict needs ``planned``.
+        for_console: An error names the console's controls instead of a command's flags.
     """
 
     prefix: bytes = b""
@@ -171,6 +172,7 @@ class ChangeRequest(Record):
     reveal: bool = False
     returns_rejection: bool = False
     merge_base: Int64 = 0
+    for_console: bool = False
 
     @property
     def is_read_only(self) -> bool:

@@ -54,8 +54,8 @@ async def run_batch(
         )
     if not request.force and any(it.kind in _HARMS for it in response.notices):
         await _check_allowed(host, writes)
-        check_unbroken(response)
-        check_types(response)
+        check_unbroken(request, response)
+        check_types(request, response)
     response.transactions = 1
     if not request.dry_run:
         success = [*batch.success, *map(_put_if_new, marks)]
@@ -95,11 +95,12 @@ async def _check_deletions(
     send: Send, request: t.ChangeRequest, operations: Iterable[t.RequestOp]
 ) -> None:
     """Reject the deletion of a prefix that covers more keys than it names."""
+    force = "'kvstore del --force'" if request.for_console else "--force ('force' in the API)"
     for delete in filter(None, (each.request_delete_range for each in operations)):
         if (delete.key, delete.range_end) == (b"\0", t.OPEN_END):
             check_all_keys(b"", all_keys=request.all_keys, spelling="'all_keys'")
         if not request.force:
-            await check_neighbors(send, delete, force="--force ('force' in the API)")
+            await check_neighbors(send, delete, force=force)
 
 
 def _operations(branch: list[t.RequestOp]) -> Iterator[t.RequestOp]:

@@ -50,7 +50,7 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     names = {key: _renamed(key, source, target) for key in sources.items}
     listed = {key: names[key] for key, it in sources.items.items() if not is_marker(key, it.value)}
     policies = await Policies.for_keys(host.send, [source, target])
-    _check(listed, targets, policies, copy)
+    _check(listed, targets, policies, copy, for_console=request.for_console)
 
     changes = _writes(names, sources, targets)
     removals = [
@@ -139,7 +139,12 @@ def _not_found(source: bytes, copy: t.CopySource) -> KvError:
 
 
 def _check(
-    names: Mapping[bytes, bytes], targets: Listing, policies: Policies, copy: t.CopySource
+    names: Mapping[bytes, bytes],
+    targets: Listing,
+    policies: Policies,
+    copy: t.CopySource,
+    *,
+    for_console: bool,
 ) -> None:
     if any(key.startswith(t.SYSTEM_PREFIX) for pair in names.items() for key in pair):
         raise ChangeConflictError(f"the keys under {t.SYSTEM_PREFIX.decode()} are reserved")
@@ -153,7 +158,8 @@ def _check(
     is_secret = policies.is_secret
     exposed = [key for key, new in names.items() if is_secret(key) and not is_secret(new)]
     if exposed and not copy.unmask:
+        unmask = 'select "Unmask secrets"' if for_console else "pass --unmask"
         raise ChangeConflictError(
             f"nothing was written: {some_keys(exposed)} would not be secret under the new name; "
-            "give the target a policy with --secret first (see 'kvstore policy'), or pass --unmask"
+            f"give the target a secret policy first, or {unmask}"
         )

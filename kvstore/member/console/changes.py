@@ -42,6 +42,7 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
         KvError: The change is malformed or rejected.
     """
     request = decode(t.ChangeRequest, body, VALUES_MAX)
+    request.for_console = True
     for operation in request.batch.success if request.batch and request.all_keys else ():
         if deletion := operation.request_delete_range:
             check_all_keys(deletion.key.removeprefix(b"\0"), all_keys=True, spelling="'all_keys'")

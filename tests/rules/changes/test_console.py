@@ -27,6 +27,18 @@ def test_large_change_is_split_unless_a_reader_would_see_half_of_it(site):
     assert len(site.contents()) == 5
 
 
+def test_rejection_names_the_control_that_overrides_it(site):
+    site.db.apply("shop/", {"port": 80, "pin": "1"})
+    site.client.policy_set(t.Policy(b"shop/pin", secret=True))
+    put = t.ChangeRequest(batch=t.BatchRequest(success=[op.put("shop/port", "many")]))
+    with pytest.raises(RejectedError, match=r'anyway, select "Force this change"$'):
+        site.change(put)
+    with pytest.raises(RejectedError, match=r'or select "Unmask secrets"$'):
+        site.change(t.ChangeRequest(b"shop/pin", copy=t.CopySource(b"pin")))
+    with pytest.raises(RejectedError, match="anyway, pass --force"):
+        site.cli("put shop/port many")
+
+
 @pytest.mark.parametrize(("limit", "enough"), [("KEYS_MAX", 2), ("BYTES_MAX", 3)])
 def test_large_change_reads_stored_keys_up_to_the_limits(site, monkeypatch, limit, enough):
     site.db.txn(then=[op.put("mail/a", "1"), op.put("mail/b", "22")])
