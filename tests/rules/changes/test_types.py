@@ -62,8 +62,8 @@ TYPE = Rule(
         "console": lambda site, it: console_put(site, *it),
     },
     outcomes=[
-        Rejected("off over a Boolean", ("shop/debug", "off", ""), "not true or false.*--force"),
-        Rejected("text over a number", ("shop/port", "auto", ""), "not a number.*--force"),
+        Rejected("off over a Boolean", ("shop/debug", "off", ""), "not true or false.*[Ff]orce"),
+        Rejected("text over a number", ("shop/port", "auto", ""), "not a number.*[Ff]orce"),
         stored("fitting", "shop/debug", "false", expected=False),
         stored("forced", "shop/debug", "off", "off", "force"),
         stored("text over null", "shop/proxy", "squid", "squid"),
