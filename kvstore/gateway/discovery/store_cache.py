@@ -9,8 +9,10 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -59,7 +61,7 @@ class PrefixCache:
     Args:
         db: The store.
         prefix: The key prefix, such as ``services/``.
-        on_changed: Called with the initial contents and with each change.
+        on_changed: Called with the initial contents, and with the changes of whole revisions.
         overrides: Values to save in place of the cached ones: the last valid versions of invalid
             documents.
 
@@ -192,12 +194,11 @@ class PrefixCache:
             self._on_snapshot(update)
             return
         self._note_recovery()
-        for change in update:
-            self.revision = change.revision
-            value = None if change.item is None else change.item.value
-            if change.item is not None:
-                self.leases[change.key_bytes] = change.item.lease
-            self._apply({change.key_bytes: value}, is_event=True)
+        for batch in _batches(update):
+            self.revision = batch[-1].revision
+            self.leases.update((each.key_bytes, each.item.lease) for each in batch if each.item)
+            values = {each.key_bytes: each.item.value if each.item else None for each in batch}
+            self._apply(values, is_event=True)
 
     def _on_snapshot(self, snapshot: Resynced) -> None:
         self._note_recovery()
@@ -233,6 +234,22 @@ class PrefixCache:
         for key, value in changes.items():
             if value is None:
                 self.leases.pop(key, None)
+
+
+def _batches(changes: list[Change]) -> Iterator[list[Change]]:
+    """Group whole revisions, so that an index is rebuilt once for all of them.
+
+    A key occurs once in a batch, because its next version must directly follow the previous one.
+    """
+    batch: dict[bytes, Change] = {}
+    for _, group in groupby(changes, attrgetter("revision")):
+        by_key = {each.key_bytes: each for each in group}
+        if any(key in batch for key in by_key):
+            yield list(batch.values())
+            batch = {}
+        batch |= by_key
+    if batch:
+        yield list(batch.values())
 
 
 async def confirm(db: AsyncStore, followed: Sequence[PrefixCache]) -> None:

@@ -102,6 +102,14 @@ def test_invalid_documents_are_all_reported_and_nothing_is_stored(run, db, folde
     assert "expected files ending in .yaml" in run("gateway", "apply", "-f", str(empty))[2]
 
 
+def test_more_documents_than_a_transaction_holds_are_stored_in_one_revision(run, db, tmp_path):
+    for number in range(129):
+        (tmp_path / f"r{number}.yaml").write_text(f"path: /{number}\nservice: web\n")
+    assert run("gateway", "apply", "-f", str(tmp_path))[0] == 0
+    revisions = [item.revision for item in db.items("gateway/routes/")]
+    assert revisions == revisions[:1] * 129
+
+
 def test_transaction_limit_counts_only_changed_documents(run, db, tmp_path, monkeypatch):
     without_batches(monkeypatch, db)
     for number in range(129):

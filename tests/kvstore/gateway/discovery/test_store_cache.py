@@ -140,6 +140,23 @@ async def test_state_is_reloaded_from_a_cluster_that_was_restored_during_an_outa
     assert caplog.text.count("resumed following services/") == 1
 
 
+async def test_revisions_are_applied_together_unless_a_key_repeats() -> None:
+    applied: list[tuple[dict[bytes, bytes | None], int]] = []
+    with MemoryServer() as server:
+        async with server.aconnect() as db:
+            await db.txn(then=[op.put("r/a", "1"), op.put("r/b", "1")])
+            await db.put("r/c", "1")
+            await db.txn(then=[op.put("r/d", "1"), op.delete("r/a")])
+            async with db.watch("r/", after=1) as watch:
+                changes = [await anext(watch) for _ in range(5)]
+        cache = PrefixCache(db, "r/", lambda new, revision, _: applied.append(({**new}, revision)))
+    cache._on_update(changes)
+    assert applied == [
+        ({b"r/a": b"1", b"r/b": b"1", b"r/c": b"1"}, 3),
+        ({b"r/d": b"1", b"r/a": None}, 4),
+    ]
+
+
 async def test_change_that_cannot_be_applied_is_followed_by_a_reload(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
