@@ -43,7 +43,7 @@ _FLOAT: Final = re.compile(
 _NUMBER_PARTS: Final = re.compile(r"(?:\+|(-))?0*([0-9]*)(\.[0-9]*)?(.*)")
 BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
 _TYPED_IN_YAML_1_1: Final = re.compile(
-    r"""(?P<boolean>yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF)
+    r"""(?P<boolean>y|Y|n|N|yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF)
     | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{4}-[0-9]{1,2}-[0-9]{1,2}[Tt\ ]+[0-9]+:[0-9]+:[0-9]+
       (?:\.[0-9]*)?(?:\ *(?:Z|[-+][0-9]{1,2}(?::?[0-9]{2})?))?
     | [-+]?(?:

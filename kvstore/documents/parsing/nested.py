@@ -70,6 +70,11 @@ class FormatError(Exception):
         self.line = line
 
 
+def is_letter(node: Node | Entry) -> bool:
+    """Check for ``y`` or ``n``, which as a name or in a list is hardly ever meant as a Boolean."""
+    return isinstance(node, Scalar) and node.text in (b"y", b"Y", b"n", b"N")
+
+
 def too_deep(line: int = 0) -> FormatError:
     """Return the error for excessive nesting."""
     return FormatError(f"nested more than {DEPTH_MAX} levels deep", line)

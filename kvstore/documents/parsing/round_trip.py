@@ -8,7 +8,15 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from kvstore.documents.layers import EXTENSIONS, typed_value
-from kvstore.documents.parsing.nested import AMBIGUOUS, TOO_LARGE, Entry, Node, Scalar, Table
+from kvstore.documents.parsing.nested import (
+    AMBIGUOUS,
+    TOO_LARGE,
+    Entry,
+    Node,
+    Scalar,
+    Table,
+    is_letter,
+)
 from kvstore.documents.values import parse_scalar, unquoted_kind, without_newline
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.util.quoting import escape_bytes, some_of
@@ -77,7 +85,7 @@ def _kind(key: bytes, node: Node, *, is_flat: bool) -> str:
 
 def caveats_of(node: Node | Entry) -> Iterator[str]:
     """Yield the reasons why the names and values in a node read back differently."""
-    if isinstance(node, Scalar | Entry) and node.caveat:
+    if isinstance(node, Scalar | Entry) and node.caveat and not is_letter(node):
         yield node.caveat
     children = node.entries if isinstance(node, Table) else node if isinstance(node, list) else ()
     for child in [node.value] if isinstance(node, Entry) else children:

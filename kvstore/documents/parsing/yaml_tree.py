@@ -14,6 +14,7 @@ from kvstore.documents.parsing.nested import (
     Node,
     Scalar,
     Table,
+    is_letter,
     literal_scalar,
     unquoted,
 )
@@ -89,5 +90,6 @@ def _entry(key: yaml_reader.Scalar, value: yaml_reader.Node) -> Entry:
     if key.text.startswith("\u00a0"):
         raise key.error("indent with regular spaces, not no-break spaces")
     name = _converted(key)
-    caveat = _TYPED_NAME if isinstance(name, Scalar) and (name.literal or name.caveat) else ""
+    is_typed = isinstance(name, Scalar) and (name.literal or name.caveat) and not is_letter(name)
+    caveat = _TYPED_NAME if is_typed else ""
     return Entry(scalar_bytes(key), _converted(value), key.line, caveat)

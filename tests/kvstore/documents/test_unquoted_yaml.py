@@ -8,7 +8,8 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.parsing.reader import read_file
 from tests.support.write_plans import Prefix
 
-SCALARS = ["no", "OFF", "0755", "1_000", "12:30", "2027-01-01", "2027-01-01 10:00:00 +1", "0b11"]
+BOOLEANS = ["no", "OFF", "y", "N"]
+SCALARS = [*BOOLEANS, "0755", "1_000", "12:30", "2027-01-01", "2027-01-01 10:00:00 +1", "0b11"]
 
 
 @pytest.mark.parametrize("whole", [False, True])
@@ -44,6 +45,10 @@ def test_list_in_a_whole_file_stays_unquoted():
     assert not prefix.plan(text.encode(), "yaml", whole=True).plan.notices
     prefix.write(text, "yaml", whole=True)
     assert prefix.merged("yaml") == text
+
+
+def test_letter_in_a_list_or_as_a_name_is_text():
+    assert not Prefix().plan(b"axes: [x, y]\ny: 1\n", "yaml").plan.notices
 
 
 def test_plain_override_stays_a_string():
