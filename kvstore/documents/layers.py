@@ -45,7 +45,7 @@ UNCHECKED: Final = object()
 """A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
 
 _LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")
-_DESCRIPTIONS: Final = {
+KIND_DESCRIPTIONS: Final = {
     "boolean": "true or false",
     "json": "a list or an object",
     "null": "null",
@@ -453,8 +453,8 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
             typed_value(value.decode(), kind, tick)
     except ValueError:
         return (
-            f"the value is not {_DESCRIPTIONS[kind]}, which is the key's type, so documents have "
-            "it as a string; correct it, or apply a file with the new type"
+            f"the value is not {KIND_DESCRIPTIONS[kind]}, which is the key's type, so documents "
+            "have it as a string; correct it, or apply a file with the new type"
         )
     return ""
 

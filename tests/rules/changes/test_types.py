@@ -114,6 +114,24 @@ def test_key_whose_value_does_not_fit_accepts_another(site):
     reads_as("shop/debug", "on", site, None)
 
 
+@pytest.mark.parametrize("way", ["cli", "console"])
+def test_override_must_fit_the_type_that_it_inherits_for_a_known_reader(site, way):
+    put, url = partial(TYPE.ways[way], site), "/v1/config?prefix=shop/&prefix=prod/&format="
+    with_documents(site)
+    site.db.put("prod/", "")
+    site.rest("GET", f"{url}properties")
+    put(("prod/port", "${PORT}", ""))
+    site.rest("GET", f"{url}json")
+    with pytest.raises(RejectedError, match=r"not true or false, unlike shop/debug.*--force"):
+        put(("prod/debug", "off", ""))
+    for name, text in ("debug", "false"), ("port", "auto"), ("name", "off"), ("proxy", "off"):
+        put((f"prod/{name}", text, ""))
+    expected = {"debug": False, "port": "auto", "name": "off", "proxy": "off"}
+    assert site.rest("GET", f"{url}json") == expected
+    put(("prod/debug", "off", "force"))
+    assert site.rest("GET", f"{url}json")["debug"] == "off"
+
+
 def test_schema_decides_the_type_of_a_new_key(site):
     site.db.apply("shop/", SHOP)
     site.client.policy_set(t.Policy(b"shop/", schema='{"properties": {"a": {"type": "string"}}}'))

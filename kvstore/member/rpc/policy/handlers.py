@@ -269,6 +269,7 @@ class PolicyHandlers:
             effects = await check(readers, request, caller, identity, self.view_violations)
             warnings += effects.warnings
             response.broken = effects.broken
+            response.mistyped += effects.mistyped
         warnings += await secret_write_warnings(self._backend, puts, identity)
         response.warnings = warnings
         return response

@@ -49,6 +49,8 @@ SHARED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 _STEP: Final = 64
 _ITEM_BYTES: Final = 200
+_TYPED_FORMATS: Final = ("json", "yaml")
+"""In the other formats, and in typed settings, the program parses the text itself."""
 
 ViewViolations: TypeAlias = Callable[..., Awaitable[list[t.Violation]]]
 """A ``FindViolations`` that also takes a ``proposed`` policy."""
@@ -76,6 +78,8 @@ class ReaderCheck:
         self._hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
         self._may_be_applied = request.types_only and not request.lists_broken
         self._lists_broken = request.lists_broken
+        # A plan comes from a file or a patch, which may change a type.
+        self._checks_types = request.types_only and request.lists_broken
         deleted = [(each.key, each.range_end) for each in request.deletes]
         written = [(key, b"") for key in self._puts]
         if self._policy is not None:
@@ -96,6 +100,7 @@ class ReaderCheck:
         warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
         broken: list[str] = []
         unmasked: dict[bytes, bytes] = {}
+        mistyped: dict[bytes, str] = {}
         for position, group in enumerate(groups):
             if position == SELECTIONS_MAX or clock() > deadline:
                 skipped = counted(sum(map(len, groups[position:])), "more reader")
@@ -117,8 +122,10 @@ class ReaderCheck:
                 else:
                     warnings.append(line)
             unmasked |= await self._unmasked(first)
+            mistyped |= await self._mistyped(first)
         warnings[:0] = describe_unmasked(unmasked, self._access.backend.machine.policies.match)
-        return t.PolicyValidateResponse(warnings=warnings, broken=broken)
+        misfits = list(mistyped.values())[:NAMES_MAX]
+        return t.PolicyValidateResponse(warnings=warnings, broken=broken, mistyped=misfits)
 
     def _forget_advice(self, group: list[t.ConfigReader]) -> str:
         """Give the command that forgets some readers, unless one of them is running."""
@@ -143,6 +150,22 @@ class ReaderCheck:
                 raise
             # ``_effect`` reports the layers that cannot be checked.
             return {}
+
+    async def _mistyped(self, reader: t.ConfigReader) -> dict[bytes, str]:
+        """Describe the puts that no longer fit the type that their keys inherit for a reader."""
+        if not self._checks_types or reader.format not in _TYPED_FORMATS:
+            return {}
+        try:
+            snapshot, after = await self._outcome(tuple(reader.prefixes))
+            if not (mistyped := await self._overrides.find_mistyped(after.layers, reader.format)):
+                return {}
+            before = await self._values(snapshot, {}, {})
+            known = await self._overrides.find_mistyped(before.layers, reader.format)
+        except KvError as error:
+            if ErrorKind.STOPPED.matches(error):
+                raise
+            return {}
+        return {key: line for key, line in mistyped.items() if key not in known}
 
     def _affected(
         self, readers: Sequence[t.ConfigReader], budget: Budget

@@ -1,4 +1,4 @@
-"""Finds the written values that a reader overrides, and those that override its secrets."""
+"""Finds the written values that a reader overrides, and those that override a secret or a type."""
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
@@ -7,8 +7,11 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from kvstore import types as t
 from kvstore.changes.unmasked import masking_advice
+from kvstore.documents.hints import Hint
+from kvstore.documents.layers import INHERITED_KINDS, KIND_DESCRIPTIONS
 from kvstore.documents.merging import Setting
 from kvstore.documents.properties import Path
+from kvstore.documents.values import without_newline
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.rollouts.visibility import Visibility
@@ -54,10 +57,22 @@ class OverrideCheck:
     ) -> dict[bytes, bytes]:
         """Return the secret key that each written key overrides, unless that is secret too."""
         visible = self._visible(layers)
-        later = tuple(layer.prefix for layer in visible[1:])
-        if not any(key.startswith(later) for key in self._written):
+        if not self._may_override(visible):
             return {}
         return await self._search(visible, format_name, partial(self._select_unmasked, visible))
+
+    async def find_mistyped(
+        self, layers: Sequence[t.ConfigLayer], format_name: str
+    ) -> dict[bytes, str]:
+        """Describe each written key without a type that turns an earlier value into a string."""
+        visible = self._visible(layers)
+        if not self._may_override(visible):
+            return {}
+        return await self._search(visible, format_name, partial(self._select_mistyped, visible))
+
+    def _may_override(self, layers: Sequence[t.ConfigLayer]) -> bool:
+        later = tuple(layer.prefix for layer in layers[1:])
+        return any(key.startswith(later) for key in self._written)
 
     def _visible(self, layers: Sequence[t.ConfigLayer]) -> list[t.ConfigLayer]:
         return [layer for layer in layers if self._visibility.may_read([layer.prefix])]
@@ -101,6 +116,30 @@ class OverrideCheck:
                     if key in self._written
                 }
         return overrides
+
+    def _select_mistyped(
+        self, layers: Sequence[t.ConfigLayer], settings: Sequence[Setting], limit: TimeLimit
+    ) -> dict[bytes, str]:
+        untyped = {
+            key: without_newline(item.value.decode(errors="replace"))
+            for each in layers
+            for item in each.items
+            if (key := each.prefix + item.key) in self._written and not Hint.decode(item.hint).kind
+        }
+        mistyped: dict[bytes, str] = {}
+        for setting in settings:
+            limit.tick()
+            if not setting.overrides or (key := setting.keys[0]) not in untyped:
+                continue
+            earlier = setting.overrides[0]
+            # A file's property differs from its key's text, and may have any type.
+            if setting.value == untyped[key] and (kind := INHERITED_KINDS.get(type(earlier.value))):
+                mistyped[key] = (
+                    f"{key_text(key)}: the value is not {KIND_DESCRIPTIONS[kind]}, unlike "
+                    f"{key_text(earlier.keys[0])}, which it overrides, so documents have it as a "
+                    "string; correct it, or apply a file with the new type"
+                )
+        return mistyped
 
     def _select_unmasked(
         self, layers: Sequence[t.ConfigLayer], settings: Sequence[Setting], limit: TimeLimit
