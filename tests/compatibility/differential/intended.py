@@ -25,6 +25,11 @@ INTENDED: Final[list[Intended]] = [
         r"^GET /v1/config\?(prefix=layers/yaml/|.*&prefix=layers/yaml/).*&format=(json|yaml)$",
         "The number 1.10 keeps its digits.",
     ),
+    Intended(
+        r"^kvstore (render - --format yaml --prefix|explain) layers/yaml/",
+        "The number 1.10 keeps its digits.",
+        added=r"(?<=1\.1)0",
+    ),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
     Intended(
         r"^(GET|HEAD) /v1/config\?(?!.*(wait|digest)=).*revision=2",

@@ -400,7 +400,8 @@ def test_unwritable_directory_is_logged_and_reads_continue(
 ):
     (tmp_path / "host1/copies").rmdir()
     for _ in range(2):
-        assert fresh(api, "config?prefix=unwritable/&format=json").json() == {}
+        path = "config?prefix=unwritable/&optional=unwritable/&format=json"
+        assert fresh(api, path).json() == {}
     assert caplog.text.count("cannot update the copies") == 1
 
 

@@ -168,6 +168,8 @@ class Documents(RuleBasedStateMachine):
         key = self.leaf(index)[0]
         self.db.delete(key)
         self.site.cli("history", f"--restore={self.past[-1][0]}", key)
+        # Deleting the only key has marked the layer as empty.
+        self.db.delete(self.prefix)
 
     @rule()
     def rename(self):

@@ -40,7 +40,7 @@ PRINTED: Final = {
     "See where a value comes from": r'db.host = "db2".*from shop/prod/.*overrides "db1"',
     "Copy a prefix": r"shop/prod/db/host -> shop/staging/db/host\n1 key copied",
     "Compare two environments": r"db\.host(?=.*db2)(?=.*db3)",
-    "Edit or export a configuration as a file": r"1 changed.*db:\n  host: db1\n  port: 6432$",
+    "Edit or export a configuration as a file": r"1 changed.*db:\n  host: db1\n  port: 6432\n#",
     "Pass keys as environment variables": r"^db1$",
     "Deploy a new version that needs a key which the old version rejects": r"^OK\ndb1\n10$",
     "Validate values with a schema": r"Policy set$",
