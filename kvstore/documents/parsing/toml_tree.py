@@ -61,7 +61,7 @@ def read_toml(text: str) -> Node:
 
 def _float(written: str) -> Scalar:
     number = unquoted(written.replace("_", "").removeprefix("+"))
-    return number if number.literal else number._replace(caveat=NOT_FINITE)
+    return number if number.literal or number.caveat else number._replace(caveat=NOT_FINITE)
 
 
 def _node(value: Any) -> Node:

@@ -30,7 +30,7 @@ def test_deleting_a_document_names_a_request_that_works() -> None:
 
         await client("DELETE", target.replace("PREFIX", "shop"))
 
-        assert (await client("GET", JSON)).json == {}
+        assert "no keys under shop/" in (await client("GET", JSON)).json["message"]
         assert (await client("GET", "/v1/kv/shop-prod/port")).status == 200
 
     run_scenario(work, 1)

@@ -37,5 +37,5 @@ def test_agent_keeps_and_refreshes_a_copy_with_its_separator(query: str) -> None
     request = make_mocked_request("GET", URL + query, {"Authorization": "Bearer token"})
     read = Read(request, Mock())
     assert read.is_kept
-    source = Mock(subject=read.subject, is_required=False, etag="")
+    source = Mock(subject=read.subject, optional=(), etag="")
     assert refresh_request(source, is_idle=False).target.endswith(f"&format={query}")
