@@ -1,5 +1,6 @@
 """A web service whose settings change while it runs. Requires FastAPI.
 
+kvstore put config/shop/greeting Hello
 uvicorn examples.settings_service:app
 kvstore put config/shop/greeting "Good morning"
 curl http://127.0.0.1:8000/
@@ -18,7 +19,7 @@ from kvstore.client import AsyncLiveSettings
 
 
 class Shop(BaseModel):
-    greeting: str = Field(default="Hello", min_length=1)
+    greeting: str = Field(min_length=1)
 
 
 @asynccontextmanager

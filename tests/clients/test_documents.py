@@ -130,7 +130,7 @@ def test_head_and_large_events_over_a_socket(url: str) -> None:
     target = f"{url}/v1/config?prefix=large/&format=env"
     with connect(url) as db, opener.open(f"{target}&watch", timeout=SECONDS) as stream:
         events = (json.loads(line[5:]) for line in stream if line.startswith(b"data:"))
-        assert next(events)["document"] == ""
+        assert "no keys under large/" in next(events)["error"]["message"]
         for value in ("small", "x" * 1_000_000):
             db.put("large/a", value)
             assert next(events)["document"] == read_url(target).decode() == f"A='{value}'\n"

@@ -63,9 +63,7 @@ def test_traefik_routes_to_spring_which_has_the_file_in_order(
         [*KVSTORE, "apply", "-y", "--endpoints", url, "--prefix=traefik/", routes], check=True
     )
     (file := tmp_path / "shop.yaml").write_text(SHOP)
-    # Spring reads properties, which keep the digits, but the write cannot know that.
-    (warning,) = json.loads(curl("-T", file, f"{document}yaml"))["warnings"]
-    assert warning.startswith("config/shop/version: JSON and YAML documents drop")
+    assert json.loads(curl("-T", file, f"{document}yaml"))["warnings"] == []
 
     (settings := tmp_path / "application.properties").write_text(
         f"spring.config.import={document}properties[.properties]\n"

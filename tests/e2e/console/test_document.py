@@ -59,7 +59,8 @@ def test_readers_are_listed_and_named_in_warnings(shop: Shop) -> None:
     base = f"{shop.prefix}base/"
     schema = '{"properties": {"rps": {"type": "integer"}}}'
     shop.root.policy_set(t.Policy(base.encode(), schema=schema))
-    shop.send("ann", "GET", f"/v1/config?prefix={base}&prefix={shop.prefix}&format=json")
+    layers = f"prefix={base}&optional={base}&prefix={shop.prefix}"
+    shop.send("ann", "GET", f"/v1/config?{layers}&format=json")
     page = shop.open("ann", "document")
     expect(page.get_by_role("table", name="Readers")).to_contain_text(shop.prefix)
     expect(page.get_by_text("The list is complete since")).to_be_visible()

@@ -33,6 +33,7 @@ FORKING = """
 import os, sys, threading, kvstore
 changed = threading.Event()
 db = kvstore.connect(sys.argv[1])
+db.put("app/", "")
 with db.settings(dict[str, int], "app/", instance="a", on_change=lambda _: changed.set()):
     if child := os.fork():
         os.waitpid(child, 0)

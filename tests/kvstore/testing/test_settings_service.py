@@ -42,6 +42,8 @@ def app(kvstore_server, monkeypatch, tmp_path):
 
 
 async def test_settings_change_while_the_service_runs(app, kvstore_server):
+    async with kvstore_server.aconnect() as db:
+        await db.put("config/shop/greeting", "Hello")
     async with app.lifespan(app), kvstore_server.aconnect() as db:
         assert await app.routes["/"]() == {"greeting": "Hello"}
         revision = await db.put("config/shop/greeting", "Good morning")

@@ -233,6 +233,8 @@ def test_no_request_changes_a_protected_key(calls: list[tuple[tuple[str, Any], b
         host = await cluster.wait_leader()
         for key in (b"shop/db", b"shop/notes/a", RECORD):
             await host.put(key, b"1")
+        # Without a value here, anyone could mark the layer as empty.
+        await host.put(b"shop/", b"a: 1")
         await host.call("lease_grant", t.LeaseGrantRequest(600, LEASE))
         await set_policy(host, SHOP)
         await set_policy(host, t.Policy(b"shop/notes/"))
