@@ -15,6 +15,7 @@ CLIENT_FILES: Final = (
     "kvstore/atomic_file.py",
     "kvstore/client",
     "kvstore/documents/__init__.py",
+    "kvstore/documents/dotnet.py",
     "kvstore/documents/hints.py",
     "kvstore/documents/keys.py",
     "kvstore/documents/layers.py",

@@ -241,7 +241,8 @@ class PolicyHandlers:
     ) -> t.PolicyValidateResponse:
         response = t.PolicyValidateResponse(self._backend.header())
         readers = await self._readers.under(request.common_prefix)
-        access, warnings = self._access(identity), []
+        access = self._access(identity)
+        warnings: list[str] = []
         hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
 
         def may_read(key: bytes) -> bool:
