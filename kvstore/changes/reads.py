@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes.host import Host
+from kvstore.changes.send import Send
 from kvstore.client import prefix_end
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.client.prefix_history import read_pages
@@ -28,15 +29,20 @@ async def read_listing(host: Host, prefix: bytes) -> tuple[Listing, bool]:
     except KvError as error:
         if not is_unknown_call(error):
             raise
-    state = t.PrefixStateResponse()
-    request = t.RangeRequest(prefix or b"\0", prefix_end(prefix), _PAGE_KEYS)
+    return await read_range(host.send, prefix), False
+
+
+async def read_range(send: Send, prefix: bytes, revision: int = 0) -> Listing:
+    """Return a prefix's keys through etcd's API, which has no hints or authors."""
+    state = t.PrefixStateResponse(revision=revision)
+    request = t.RangeRequest(prefix or b"\0", prefix_end(prefix), _PAGE_KEYS, revision)
     while True:
-        page = await host.send(calls.RANGE, request)
+        page = await send(calls.RANGE, request)
         assert page.header is not None, "response has no header"
         state.revision = state.revision or page.header.revision
         state.keys += [t.PastKey(pair.key, version_of(pair)) for pair in page.kvs]
         if not page.more:
-            return Listing.of(state), False
+            return Listing.of(state)
         request = replace(request, key=page.kvs[-1].key + b"\0", revision=state.revision)
 
 

@@ -12,8 +12,8 @@ from typing import Any
 import click
 
 from kvstore import types as t
-from kvstore.changes.client import run_change
 from kvstore.changes.policies import Policies
+from kvstore.cli.common.changing import make_change
 from kvstore.cli.common.consequences import warn_about_rollouts
 from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
@@ -330,9 +330,7 @@ def _restore(store: Store, key: bytes, revision: int, *, force: bool) -> None:
         write_lines(f"{name} already has that value: nothing was written")
         return
     request = t.ChangeRequest(batch=batch_of([change], [change.condition()]), force=force)
-    response = run_change(store.transport, request)
-    write_lines(*map(str, response.notices), stream=sys.stderr)
-    result = response.result
+    result = make_change(store.transport, request).result
     assert result is not None, "a batch has a result"
     if not result.succeeded or result.header is None:
         raise click.ClickException(f"{name} changed concurrently: nothing was written")

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
 
-from kvstore.client import Client, Item, Store
+from kvstore.changes.reads import read_range
+from kvstore.client import Client, Store
 from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.client.prefix_history import read_pages, state_request
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import SYSTEM_PREFIX, PrefixStateRequest
+from kvstore.types import PrefixStateRequest
 
 
 def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing:
@@ -28,10 +29,7 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
     except KvError as error:
         if not is_unknown_call(error):
             raise
-    # etcd lacks this call, and has no hints.
-    items = store.items(prefix, revision=_revision(store, at))
-    by_key = _by_key(items)
-    return Listing(items.revision, by_key)
+    return run(read_range(store.transport.invoke, prefix, _revision(store, at)))
 
 
 @contextmanager
@@ -57,7 +55,3 @@ def _revision(store: Store, at: int | datetime) -> int:
     match = Client.of(store.transport).revisions(time=at).asked
     assert match is not None, "the request has a time"
     return match.revision
-
-
-def _by_key(items: Iterable[Item]) -> dict[bytes, Item]:
-    return {each.key_bytes: each for each in items if not each.key_bytes.startswith(SYSTEM_PREFIX)}
