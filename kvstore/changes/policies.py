@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kvstore.client.lowlevel import is_emergency, is_unknown_call
 from kvstore.errors import ErrorKind, KvError
@@ -15,6 +15,7 @@ from kvstore.types import (
     calls,
     real_key,
     rollout_required,
+    rules_by_prefix,
     strictest_rollout_policy,
 )
 from kvstore.types.policy_change import rename_losses
@@ -24,6 +25,8 @@ from kvstore.util.quoting import escape_bytes, some_of
 if TYPE_CHECKING:
     from kvstore.changes.send import Send
     from kvstore.documents.schema_shape import Shape
+
+_NO_POLICY: Final = Policy()
 
 
 class Policies:
@@ -38,6 +41,7 @@ class Policies:
     ) -> None:
         self._source = also_masking
         self._by_prefix = {policy.prefix: policy for policy in policies}
+        self._rules = rules_by_prefix(self._by_prefix.values())
         self._lengths = sorted(set(map(len, self._by_prefix)), reverse=True)
 
     def __iter__(self) -> Iterator[Policy]:
@@ -73,13 +77,22 @@ class Policies:
             for length in self._lengths:
                 if (policy := self._by_prefix.get(key[:length])) is not None:
                     return policy
-        return Policy()
+        return _NO_POLICY
+
+    def rules(self, key: bytes) -> Policy:
+        """Return a key's ``accumulated_rules``."""
+        nearest = self.match(key)
+        return self._rules[nearest.prefix] if nearest is not _NO_POLICY else nearest
+
+    def secret_prefix(self, key: bytes) -> bytes | None:
+        """Return the longest prefix of a key whose own policy is secret, if any."""
+        return next((each.prefix for each in reversed(self._covering(key)) if each.secret), None)
 
     def is_secret(self, key: bytes) -> bool:
-        """Check whether the value of a key, or of a rollout candidate, must be masked."""
+        """Check whether a policy masks the value of a key, or of a rollout candidate."""
         if self._source is not None and self._source.is_secret(key):
             return True
-        return self.match(real_key(key)).secret
+        return self.rules(real_key(key)).secret
 
     def rollout_policy(self, key: bytes) -> Policy | None:
         """Return the strictest policy that requires a rollout for a key, if any."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import is_too_large
@@ -40,10 +42,11 @@ async def check_schemas(host: Host, draft: Draft) -> list[str]:
     except KvError as error:
         if not (host.may_split and is_too_large(error)):
             raise
-    changes = [each for each in plan.changes if checks_values(plan.policies.match(each.key))]
+    changes = [each for each in plan.changes if checks_values(plan.policies.rules(each.key))]
     await _validate_in_parts(host, changes)
     lacked: list[t.Violation] = []
-    for policy in dict.fromkeys(plan.policies.match(change.key) for change in changes):
+    described = (plan.policies.rules(change.key).prefix for change in changes)
+    for policy in map(plan.policies.rules, dict.fromkeys(described)):
         if not (policy.schema and draft.checks_whole):
             continue
         stored = await _read_scope(host, policy), await Policies.read(host.send, policy.prefix)
@@ -84,7 +87,9 @@ def _check_locally(
     for key, value in values.items():
         is_covered = key.startswith(policy.prefix) and not key.startswith(t.SYSTEM_PREFIX)
         if value is not None and is_covered:
-            scope.add(key, value, policies.match(key), hints.get(key, ""))
+            scope.add(key, value, policies.rules(key), hints.get(key, ""))
+    if any(t.is_secret_value(policies, key, value) for key, value in scope.own.items()):
+        policy = replace(policy, secret=True)
     limit = TimeLimit(LOCAL_SECONDS)
     try:
         validator = PolicyValidator(policy, limit)

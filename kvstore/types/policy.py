@@ -24,7 +24,7 @@ def real_key(key: bytes) -> bytes:
 
 
 class Policy(FrozenRecord, frozen=True):
-    """The rules for the keys under a prefix. The longest matching prefix wins.
+    """The rules for the keys under a prefix, which add to those of enclosing policies.
 
     Attributes:
         schema: A JSON Schema that describes the prefix as one object; empty for none.

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types.policy import Policy, PolicyAction, PolicyChangeRequest, PolicyLoss
+from kvstore.types.policy_rules import ACCUMULATING_RULES, accumulated_rules
 from kvstore.util.durations import format_duration
 
 __all__ = [
@@ -108,22 +109,34 @@ def _losses(
         remaining: Those that cover it afterward.
         policies: The current policies, including the nested ones.
     """
-    before, after = _innermost(matching), _innermost(remaining)
-    exists = bool(matching) and before.prefix == prefix
+    before, after = accumulated_rules(prefix, matching), accumulated_rules(prefix, remaining)
+    exists = bool(matching) and matching[-1].prefix == prefix
     subject = f"Keys under {_quoted(prefix)}" if prefix else "Keys without a more specific policy"
-    source = "" if exists else f" of the policy on {_quoted(before.prefix)}"
-    losses = [
-        PolicyLoss(rule, f"{subject} lose {name}{source}: {effect}.")
-        for rule, name, effect in _lost_rules(prefix, before, after)
-    ]
+    losses = []
+    for rule, name, effect in _lost_rules(prefix, before, after):
+        owner = _owner(rule, matching).prefix
+        source = "" if owner == prefix else f" of the policy on {_quoted(owner)}"
+        losses.append(PolicyLoss(rule, f"{subject} lose {name}{source}: {effect}."))
     losses += [
         PolicyLoss(rule, f"{subject} lose {name}: {effect}.")
         for rule, name, effect in _lost_rollout_rules(before, remaining)
     ]
-    if exists and before.quota_bytes and not (after.prefix == prefix and after.quota_bytes):
+    if (
+        exists
+        and before.quota_bytes
+        and not any(each.prefix == prefix and each.quota_bytes for each in remaining)
+    ):
         quota = f"the quota of {before.quota_bytes:,} bytes{_nested_text(prefix, policies)}"
         losses.append(PolicyLoss("quota", f"{subject} lose {quota}."))
     return losses
+
+
+def _owner(rule: str, matching: Sequence[Policy]) -> Policy:
+    """Return the policy that a key gets a rule from, given the rule's ID in a ``PolicyLoss``."""
+    field = "format" if rule == "gateway" else rule
+    if field not in ACCUMULATING_RULES:
+        return matching[-1]
+    return next(each for each in reversed(matching) if getattr(each, field))
 
 
 def _lost_rollout_rules(
@@ -150,14 +163,14 @@ def rename_losses(
         matching: The policies that cover the old name, outermost first.
         remaining: Those that cover the new one.
     """
-    before, after = _innermost(matching), _innermost(remaining)
+    before, after = accumulated_rules(old, matching), accumulated_rules(new, remaining)
     if old.removeprefix(before.prefix) == new.removeprefix(after.prefix):
         # The same schema then describes the key in the same way.
         after = replace(after, prefix=before.prefix)
     for rule, name, effect in _lost_rules(old, before, after):
         # The versions so far stay with the old name.
         result = "fewer of the future versions are kept" if rule == "history" else effect
-        yield f"{name} of the policy on {_quoted(before.prefix)}: {result}"
+        yield f"{name} of the policy on {_quoted(_owner(rule, matching).prefix)}: {result}"
     has_new_quota = any(each.quota_bytes for each in remaining if each not in matching)
     for policy in (each for each in matching if each not in remaining):
         source = f"of the policy on {_quoted(policy.prefix)}"

@@ -231,7 +231,7 @@ def _skips_secrets(store: Store, request: t.SearchRequest, areas: list[Area]) ->
     return any(
         policy.secret
         for low, high in areas
-        for policy in store.policies.overlapping(low, high or t.OPEN_END)
+        for policy in store.policies.with_enclosing(low, high or t.OPEN_END)
     )
 
 

@@ -35,7 +35,7 @@ CHECKED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 class Value(NamedTuple):
-    """A value to validate, with its key, the key's policy and its hint.
+    """A value to validate, with its key, the key's accumulated rules and its hint.
 
     Attributes:
         stored_file: The whole file that the value replaces, if any.

@@ -16,7 +16,7 @@ from kvstore.documents.output import encode_document
 from kvstore.documents.schema_shape import Shape
 from kvstore.shared.policy.layer_cache import CachedStacks, LayerCache
 from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.types import Policy, Violation
+from kvstore.types import Policy, Violation, schema_rules
 
 if TYPE_CHECKING:
     from kvstore.shared.policy.validator import PolicyValidator
@@ -43,7 +43,7 @@ class _Mount(NamedTuple):
     Attributes:
         prefix: The prefix of the keys that form that part.
         path: Where the part is.
-        nested: The prefixes and paths of the longer policies, which govern their own keys.
+        nested: The prefixes and paths of the longer schemas, which govern their own keys.
     """
 
     policy: Policy
@@ -151,13 +151,11 @@ def _mounts(
     limit: TimeLimit,
 ) -> Iterator[_Mount]:
     """Yield the schemas for a layer's keys, the outermost first."""
-    ordered = sorted(policies, key=lambda each: each.prefix)
+    ordered = schema_rules(policies)
     enclosing = [each for each in ordered if layer.startswith(each.prefix)][-1:]
     inner = [each for each in ordered if each.prefix.startswith(layer) and each.prefix != layer]
     # A layer that ends within a name is not a level of the enclosing policy's document.
-    enclosing = [
-        each for each in enclosing if each.schema and (each.prefix == layer or layer[-1:] == b"/")
-    ]
+    enclosing = [each for each in enclosing if each.prefix == layer or layer[-1:] == b"/"]
     shape = validator_of(enclosing[0]).shape_at(layer) if enclosing else Shape(())
     paths = {
         each.prefix: shape.path_of(
@@ -165,7 +163,7 @@ def _mounts(
         )
         for each in inner
     }
-    for policy in enclosing + [each for each in inner if each.schema]:
+    for policy in enclosing + inner:
         limit.tick()
         prefix = max(policy.prefix, layer, key=len)
         nested = {at: path for at, path in paths.items() if at.startswith(prefix) and at != prefix}

@@ -1,6 +1,6 @@
-"""The keys that a policy's schema describes: all but locks, folders and nested policies.
+"""The keys that a policy's schema describes: all but locks, folders and nested schemas.
 
-A key belongs to the policy with the longest matching prefix. With policies on ``shop/`` and
+A key belongs to the nearest policy that has a schema. With schemas on ``shop/`` and
 ``shop/db/``, the scope of ``shop/`` has::
 
     shop/port       in ``own``, with its value
@@ -32,7 +32,7 @@ class PrefixValues:
     Attributes:
         own: The values that the policy governs. Each key is under its prefix, and none is a folder.
         hints: The nonempty hints. Each of its keys is in ``own``.
-        nested: An ordered set of what longer policies govern, which only counts as present: such a
+        nested: An ordered set of what longer schemas govern, which only counts as present: such a
             policy's prefix if it ends with a slash, or else each of its keys. None is in ``own``,
             and their values are not kept, so a violation cannot quote them.
         is_inherited: Whether the values come from another layer, which the policy does not govern.
@@ -49,7 +49,7 @@ class PrefixValues:
         self.size_bytes = 0
 
     def add(self, key: bytes, value: bytes, owner: Policy | None, hint: str = "") -> None:
-        """Add a key with the policy that matches it. Keys outside the prefix are ignored."""
+        """Add a key with its accumulated rules. Keys outside the prefix are ignored."""
         if (
             owner is None
             or not owner.prefix.startswith(self._prefix)

@@ -1,4 +1,4 @@
-"""The policy table: longest-prefix lookup, and the space used under each prefix."""
+"""The policy table: the policies and rules of a key, and the space used under each prefix."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
@@ -11,7 +11,14 @@ from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import PolicyChanges
 from kvstore.store.mvcc.policy_timeline import PolicyTimeline
 from kvstore.store.mvcc.revision_log import version_bytes
-from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy, real_key, strictest_rollout_policy
+from kvstore.types import (
+    SYSTEM_PREFIX,
+    KeyValue,
+    Policy,
+    real_key,
+    strictest_rollout_policy,
+    with_nested_policy,
+)
 
 # These limits are checked at apply time, so changing one requires a new state format.
 POLICIES_MAX: Final = 4096
@@ -58,9 +65,10 @@ def keeps_history(policy: Policy) -> bool:
 
 
 class _Entry(msgspec.Struct, gc=False):
-    """A policy, the size of all versions under its prefix, and the closest enclosing policy."""
+    """A policy, its accumulated rules, the size of its versions, and the enclosing policy."""
 
     policy: Policy
+    rules: Policy
     used_bytes: int = 0
     parent: "_Entry | None" = None
 
@@ -118,16 +126,26 @@ class PolicyTable:
         return policy if policy is not None and policy.prefix == prefix else None
 
     def match(self, key: bytes) -> Policy | None:
-        """Return the policy with the longest prefix of a key. Reserved keys have none."""
+        """Return the policy with the longest prefix of a key. Reserved keys have none.
+
+        Apply depends on this result. To check or mask a value, use ``rules``.
+        """
         if self._bounds is not None and not bisect_right(self._bounds, key) & 1:
             return None
         entry = self._find(key)
         return None if entry is None else entry.policy
 
+    def rules(self, key: bytes) -> Policy | None:
+        """Return a key's ``accumulated_rules``, or None if it has no policy."""
+        if self._bounds is not None and not bisect_right(self._bounds, key) & 1:
+            return None
+        entry = self._find(key)
+        return None if entry is None else entry.rules
+
     def is_secret(self, key: bytes) -> bool:
-        """Return whether to mask the value of a key or of its rollout candidate."""
-        policy = self.match(real_key(key))
-        return policy is not None and policy.secret
+        """Return whether a policy masks the value of a key or of its rollout candidate."""
+        rules = self.rules(real_key(key))
+        return rules is not None and rules.secret
 
     def overlapping(self, key: bytes, range_end: bytes) -> list[Policy]:
         """Return the policies that may apply to a key in a range, sorted by prefix."""
@@ -148,12 +166,11 @@ class PolicyTable:
         return enclosing + [entry.policy for entry in self._entries[start:stop]]
 
     def with_enclosing(self, key: bytes, range_end: bytes) -> list[Policy]:
-        """Like ``overlapping``, but add the enclosing policies that require a rollout."""
+        """Like ``overlapping``, but add all enclosing policies, whose rules accumulate."""
         policies = self.overlapping(key, range_end)
         entry = self._find(policies[0].prefix) if policies else None
         while entry is not None and (entry := entry.parent) is not None:
-            if entry.policy.require_rollout:
-                policies.insert(0, entry.policy)
+            policies.insert(0, entry.policy)
         return policies
 
     def rollout_policy(self, key: bytes, range_end: bytes = b"") -> Policy | None:
@@ -240,7 +257,8 @@ class PolicyTable:
         if self.get(policy.prefix) is not None:
             self.remove(policy.prefix)
         position = bisect_left(self._prefixes, policy.prefix)
-        entry = _Entry(policy, used_bytes, self._find(policy.prefix))
+        parent = self._find(policy.prefix)
+        entry = _Entry(policy, _rules_under(parent, policy), used_bytes, parent)
         self._relink(position, policy.prefix, entry.parent, entry)
         self._prefixes.insert(position, policy.prefix)
         self._entries.insert(position, entry)
@@ -259,12 +277,17 @@ class PolicyTable:
         self.requires_rollouts -= entry.policy.require_rollout
 
     def _relink(self, start: int, prefix: bytes, old: _Entry | None, new: _Entry | None) -> None:
-        """Change the parent of the entries under a prefix, which begin at ``start``."""
+        """Update the parents and rules of the entries under a prefix, which begin at ``start``."""
         for entry in self._entries[start:]:
             if not entry.policy.prefix.startswith(prefix):
                 break
             if entry.parent is old:
                 entry.parent = new
+            entry.rules = _rules_under(entry.parent, entry.policy)
+
+
+def _rules_under(parent: _Entry | None, policy: Policy) -> Policy:
+    return policy if parent is None else with_nested_policy(parent.rules, policy)
 
 
 def _contains(prefix: bytes, high: bytes | None) -> bool:

@@ -45,7 +45,7 @@ def guarantees(policies: list[t.Policy], key: bytes) -> set[tuple[Any, ...]]:
     table = PolicyTable()
     for each in policies:
         table.put(each, 0)
-    policy = table.match(key) or t.Policy()
+    policy = table.rules(key) or t.Policy()
     rules: dict[tuple[Any, ...], object] = {
         ("schema", policy.prefix, policy.schema): policy.schema,
         ("gateway",): policy.format,
@@ -98,8 +98,6 @@ def test_new_nested_policy_names_the_policy_that_it_overrides() -> None:
     assert messages(SET, [ALL], prefix=b"app/\x1b\xff", schema="{}", require_message=True) == [
         r'Keys under "app/\x1b\xff" lose the schema of the policy on "app/": another schema '
         "replaces it.",
-        r'Keys under "app/\x1b\xff" lose the secret masking of the policy on "app/": values are '
-        "no longer masked.",
     ]
 
 

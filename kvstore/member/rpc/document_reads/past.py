@@ -46,7 +46,7 @@ async def read_past(
             for each in page.keys:
                 key, version = each.key, each.past
                 assert version is not None, "only existing keys are listed"
-                if is_lock_key(key, version.lease) and checks_values(policies.match(key)):
+                if is_lock_key(key, version.lease) and checks_values(policies.rules(key)):
                     continue
                 name, is_secret = key[len(prefix) :], policies.is_secret(key)
                 layer.items.append(t.ConfigItem(name, version.value, is_secret, version.hint))

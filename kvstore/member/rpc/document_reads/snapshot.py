@@ -231,7 +231,7 @@ class Snapshot:
             for record in stored.records
             # Locks and elections are exempt from validation, so instances must not get them.
             if not is_lock_key(record.key, record.lease)
-            or not checks_values(policies.match(record.key))
+            or not checks_values(policies.rules(record.key))
         }
         values |= changes
         layer = t.ConfigLayer(prefix)

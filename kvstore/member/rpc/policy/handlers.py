@@ -208,7 +208,7 @@ class PolicyHandlers:
                 stored_file(store, key),
             )
             for put in request.puts
-            if (policy := policies.match(key := t.real_key(put.key))) is not None
+            if (policy := policies.rules(key := t.real_key(put.key))) is not None
             and checks_values(policy)
             and not put.ignore_value
         ]

@@ -82,7 +82,9 @@ class PutCheck:
             is_typed = not apparent_type(put.value) or self.inherits_type(
                 put.key, readers, may_read
             )
-            policies = dict.fromkeys(filter(None, map(store.policies.match, comparison.after)))
+            policies = dict.fromkeys(
+                each for key in comparison.after for each in store.policies.with_enclosing(key, b"")
+            )
             read = {
                 each.format for each in readers if put.ignore_value and put.key in each.prefixes
             }

@@ -25,7 +25,7 @@ async def secret_policy_warnings(
     for layer in sorted(layers):
         if overlaps(policy.prefix, [layer]):
             prefix = max(layer, policy.prefix, key=len)
-            keys |= dict.fromkeys(await _governed_keys(backend, policy, prefix))
+            keys |= dict.fromkeys(await _keys_under(backend, prefix))
     public = [key for key in keys if not backend.machine.store.policies.is_secret(key)]
     return secret_warnings(instances, list(keys)) + worker_warnings(instances, public)
 
@@ -84,17 +84,12 @@ async def _instances(
     return visible, hidden
 
 
-async def _governed_keys(backend: Backend, policy: t.Policy, prefix: bytes) -> list[bytes]:
-    """List the keys under a prefix that no nested policy governs, up to a folder's limit."""
+async def _keys_under(backend: Backend, prefix: bytes) -> list[bytes]:
+    """List the keys under a prefix, up to a folder's limit."""
     keys: list[bytes] = []
-    match = backend.machine.policies.match
     async with aclosing(chunks(backend, prefix)) as pages:
         async for records in pages:
-            keys += [
-                each.key
-                for each in records
-                if len((match(each.key) or policy).prefix) <= len(policy.prefix)
-            ]
+            keys += [each.key for each in records]
             if len(keys) >= FOLDER_FILES_MAX:
                 break
     return keys

@@ -70,11 +70,18 @@ def distinct(violations: Iterable[t.Violation]) -> list[t.Violation]:
 
 def policies_of(backend: Backend, layers: Layers, proposed: t.Policy | None) -> list[t.Policy]:
     """Return the policies of some layers' keys, as if a proposed one were set."""
-    overlapping = backend.machine.policies.overlapping
-    policies = {each.prefix: each for layer in layers for each in overlapping(*range_of(layer))}
+    covering = backend.machine.policies.with_enclosing
+    policies = {each.prefix: each for layer in layers for each in covering(*range_of(layer))}
     if proposed is not None and overlaps(proposed.prefix, layers):
         policies[proposed.prefix] = proposed
     return [policies[prefix] for prefix in sorted(policies)]
+
+
+def _describing(policies: Sequence[t.Policy], layers: Layers) -> list[t.Policy]:
+    """Return the schemas' rules, without those that a nearer schema replaces in every layer."""
+    schemas = t.schema_rules(policies)
+    nearest = {t.accumulated_rules(layer, schemas).prefix for layer in layers}
+    return [each for each in schemas if each.prefix in nearest or each.prefix.startswith(layers)]
 
 
 class WriteViolations(NamedTuple):
@@ -133,9 +140,8 @@ class SpanningCheck:
     ) -> list[t.Violation]:
         """Return the violations in the values of an instance, as if a proposed policy were set."""
         violations = []
-        for policy in policies_of(self._backend, layers, proposed):
-            if policy.schema:
-                violations += await self.of_policy(policy, layers)
+        for policy in _describing(policies_of(self._backend, layers, proposed), layers):
+            violations += await self.of_policy(policy, layers)
         return violations
 
     async def unsupplied(
@@ -251,11 +257,13 @@ class SpanningCheck:
                 name = key
                 if scope.is_inherited:
                     name = target + key[len(source) :]
-                    is_masked = is_masked or policies.is_secret(key) or not self._may_quote(key)
-                match = policies.match(name)
-                is_nested = match is not None and len(match.prefix) > len(policy.prefix)
+                    is_masked = is_masked or not self._may_quote(key)
+                rules = policies.rules(name) or policy
+                is_nested = bool(rules.schema) and len(rules.prefix) > len(policy.prefix)
+                if scope.is_inherited or not is_nested:
+                    is_masked = is_masked or t.is_secret_value(policies, key, value)
                 hints[name] = self._hints.get(key) or hints.get(name, "")
-                scope.add(name, value, match if is_nested else policy, hints[name])
+                scope.add(name, value, rules if is_nested else policy, hints[name])
                 if not position % _CHUNK_KEYS:
                     await asyncio.sleep(0)
             scopes.append(scope)
@@ -309,7 +317,8 @@ class SpanningCheck:
         )
 
     def _policies(self, ranges: Iterable[tuple[bytes, bytes]]) -> list[t.Policy]:
-        """Return the policies with a schema that apply to a key in some ranges."""
-        overlapping = self._backend.machine.policies.overlapping
-        policies = {each.prefix: each for keys in ranges for each in overlapping(*keys)}
-        return [policies[prefix] for prefix in sorted(policies) if policies[prefix].schema]
+        """Return the accumulated rules of each schema that applies to a key in some ranges."""
+        table = self._backend.machine.policies
+        nearest = {each.prefix for keys in ranges for each in table.overlapping(*keys)}
+        described = {each.prefix for each in map(table.rules, nearest) if each and each.schema}
+        return list(filter(None, map(table.rules, sorted(described))))

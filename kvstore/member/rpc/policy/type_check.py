@@ -137,7 +137,7 @@ class TypeCheck:
             if is_whole_file(put.key, put.value) or kind == "json" or type_warning(kind, put.value):
                 record = None if put.key in hints else store.get(put.key)
                 replaced = None if record is None else record.value
-                suspects.append(_Suspect(put, kind, store.policies.match(put.key), replaced))
+                suspects.append(_Suspect(put, kind, store.policies.rules(put.key), replaced))
         return suspects
 
     async def _check_on_thread(self, suspects: list[_Suspect], client: str) -> Misfits:

@@ -269,11 +269,11 @@ def values_to_validate(
                     _allow_without_message(each)
             continue
         key = t.real_key(operation.key)
-        policy = policies.match(key)
+        policy = policies.rules(key)
         if policy is None or (policy.format and key.startswith(_GATEWAY_STATUS)):
             continue
-        if not caller.message:
-            _allow_without_message(policy)
+        if policy.require_message and not caller.message:
+            _allow_without_message(policies.match(key) or policy)
         # Approximate: puts under other policies in the same transaction count too.
         cost += request_cost(operation) + (hint_bytes(hints[key]) if key in hints else 0)
         full = policies.over_quota(key, cost)
