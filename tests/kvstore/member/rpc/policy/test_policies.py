@@ -62,7 +62,10 @@ async def test_schema_applies_to_every_write_path(cluster: Cluster) -> None:
     await host.call("put", t.PutRequest(b"shop/port", ignore_value=True))
     assert (await host.delete(b"shop/port")).deleted == 1
     await set_policy(host, t.Policy(b"shop/notes/"))
-    await host.put(b"shop/notes/a", b"the longest prefix wins")
+    error = await rejection(host, "put", t.PutRequest(b"shop/notes/a", b"text"))
+    assert ErrorKind.POLICY_VIOLATION.matches(error)
+    await set_policy(host, t.Policy(b"shop/notes/", "true"))
+    await host.put(b"shop/notes/a", b"the nearest schema applies")
 
 
 @scenario(1, 2, 3)

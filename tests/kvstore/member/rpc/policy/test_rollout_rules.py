@@ -231,7 +231,7 @@ requests = st.one_of(
 def test_no_request_changes_a_protected_key(calls: list[tuple[tuple[str, Any], bool]]) -> None:
     async def run(cluster: Cluster) -> None:
         host = await cluster.wait_leader()
-        for key in (b"shop/db", b"shop/notes/a", RECORD):
+        for key in (b"shop/", b"shop/db", b"shop/notes/a", RECORD):
             await host.put(key, b"1")
         # Without a value here, anyone could mark the layer as empty.
         await host.put(b"shop/", b"a: 1")
