@@ -91,3 +91,7 @@ def test_document_looks_handwritten() -> None:
 @pytest.mark.parametrize("text", ["8080,8443", "1,2,3", "0,15,30", "-1,5", "1,5.5", "0x1,f"])
 def test_digits_with_commas_are_quoted_for_ruby(text):
     assert written({"a": text, "b": "eu,us"}) == f'a: "{text}"\nb: eu,us\n'
+
+
+def test_time_with_a_negative_year_is_quoted_for_ruby():
+    assert written({"a": "-2027-01-01T01:02:03Z"}) == 'a: "-2027-01-01T01:02:03Z"\n'
