@@ -45,6 +45,8 @@ LEASE_SECONDS: Final = 20
 RENEWAL_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0
 WRITE_ATTEMPTS_MAX: Final = 5
+_ALIAS_MARK: Final = "~"
+"""Separates a node's name from the suffix that sets it apart. ``--node`` cannot contain it."""
 
 
 def _new_lease_id() -> int:
@@ -100,6 +102,21 @@ class LocalService:
             checks[""] = CheckState(f"registration:{name}", "Registration", "critical", "", output)
         return Instance(self.node, self.definition, list(checks.values()))
 
+    def is_taken(self, item: KeyValue) -> bool:
+        """Return whether its key holds the instance of another agent with the same node name."""
+        other = decode_instance(item)
+        if other is None or not item.lease or other.node.name != self.node.name:
+            return False
+        has_moved = other.node.address != self.node.address
+        if item.lease == self.lease:
+            # A clone has the same leases. After a restart, the address may be a former one.
+            return has_moved and not self.is_restored
+        # With equal addresses, it is this agent's own from before it lost its files, unless it
+        # has replaced what this agent wrote since.
+        own, theirs = self.definition, other.service
+        is_elsewhere = has_moved or (theirs.Address, theirs.Port) != (own.Address, own.Port)
+        return is_elsewhere or bool(self.published)
+
     def trusts(self, token: str) -> bool:
         """Return whether a token is the registrant's."""
         return hmac.compare_digest(token.encode(errors="replace"), self.token.encode())
@@ -120,14 +137,19 @@ class Registry:
     def __init__(self, cluster: Cluster, node: Node, directory: DataDirectory) -> None:
         self._cluster = cluster
         self._node = node
+        self._alias: Node | None = None
+        """The node under which services are listed if another agent has their keys."""
         self._directory = directory
         self._prober = Prober()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.services: dict[str, LocalService] = {}
         for saved in directory.services():
             # The key of a former node name must expire with its lease.
-            lease = saved.lease if saved.node == node.name else _new_lease_id()
-            service = LocalService(node, saved.service, saved.token, lease)
+            own = node
+            if saved.node.startswith(node.name + _ALIAS_MARK):
+                own = self._alias = Node(saved.node, node.address)
+            lease = saved.lease if saved.node == own.name else _new_lease_id()
+            service = LocalService(own, saved.service, saved.token, lease)
             service.saved, service.is_restored = saved, True
             service.is_drained, service.revision = saved.is_drained, 1
             service.rejection = "" if saved.rejection is UNSET else saved.rejection
@@ -208,7 +230,8 @@ class Registry:
             old = self.services.get(definition.ID)
             if old is None and len(self.services) >= SERVICES_MAX:
                 raise AgentError(f"the agent already has {SERVICES_MAX} services", 429)
-            new = LocalService(self._node, definition, token, _new_lease_id())
+            node = self._node if old is None else old.node
+            new = LocalService(node, definition, token, _new_lease_id())
             if old is not None:
                 await self._authorize(token, old)
                 new.lease = old.lease if old.key == new.key else new.lease
@@ -229,7 +252,7 @@ class Registry:
         async with self._lock(service_id):
             old = self.service(service_id)
             await self._authorize(token, old)
-            new = LocalService(self._node, old.definition, old.token, old.lease)
+            new = LocalService(old.node, old.definition, old.token, old.lease)
             new.checks = {name: check for name, check in old.checks.items() if name != remove}
             new.is_resuming = not add and remove == maintenance_check(service_id).id
             await self._install(old, new, add)
@@ -396,26 +419,47 @@ class Registry:
 
     async def _publish(self, service: LocalService, seconds: float | None = None) -> None:
         """Renew or recreate the lease, and write the key if it is missing or outdated."""
-        transport = self._cluster.store(service.token).transport
         if not await self._renew(service, seconds):
             if service.is_restored:
                 self._distrust(service)
-            grant = LeaseGrantRequest(LEASE_SECONDS, service.lease)
-            try:
-                await transport.invoke(calls.LEASE_GRANT, grant, idempotent=True, seconds=seconds)
-            except KvError as error:
-                if error != ErrorKind.LEASE_EXIST.error():
-                    raise
+            await self._grant(service, seconds)
         for _ in range(WRITE_ATTEMPTS_MAX):
             if await self._write(service, seconds):
                 return
         raise ErrorKind.TOO_MANY_REQUESTS.error()
+
+    async def _grant(self, service: LocalService, seconds: float | None) -> None:
+        transport = self._cluster.store(service.token).transport
+        grant = LeaseGrantRequest(LEASE_SECONDS, service.lease)
+        try:
+            await transport.invoke(calls.LEASE_GRANT, grant, idempotent=True, seconds=seconds)
+        except KvError as error:
+            if error != ErrorKind.LEASE_EXIST.error():
+                raise
+
+    async def _step_aside(self, service: LocalService, seconds: float | None) -> None:
+        """Leave a service's key to another agent, and use a node name that no other has.
+
+        The name changes, and not only the key, because Consul's clients identify an instance by its
+        node and ID. The lease changes, because a clone of this machine has the same one.
+        """
+        if self._alias is None or self._alias == service.node:
+            name = self._node.name + _ALIAS_MARK + secrets.token_hex(4)
+            self._alias = Node(name, self._node.address)
+        taken = service.key.decode()
+        service.node, service.key = self._alias, key_of(self._alias, service.definition)
+        service.lease, service.published, service.revision = _new_lease_id(), b"", 0
+        log.info("another agent has %r; using %r", taken, service.key.decode())
+        await self._grant(service, seconds)
 
     async def _write(self, service: LocalService, seconds: float | None) -> bool:
         """Update the key, or return False if it changed after it was read, as by a drain."""
         transport = self._cluster.store(service.token).transport
         snapshot = await self._cluster.read(service.token, Range(service.key), seconds=seconds)
         items = snapshot.items
+        if items and service.is_taken(items[0]):
+            await self._step_aside(service, seconds)
+            return False
         if items:
             service.is_drained = has_manual_drain(service.key, items[0].value)
         elif service.revision:
@@ -431,9 +475,6 @@ class Registry:
         if is_own and value == service.published and accepts_edit(instance, items[0]):
             required = items[0].value
         if not is_own or required != items[0].value:
-            if items and not is_own and service.published:
-                key = service.key.decode()
-                log.warning("%r was overwritten; give each agent its own --node", key)
             service.published = b""
             request = TxnRequest(
                 [op.at_revision(service.key, items[0].mod_revision if items else 0)],

@@ -52,7 +52,7 @@ log: Final = logging.getLogger("kvstore.agent")
     "--node",
     metavar="NAME",
     envvar="KVSTORE_AGENT_NODE",
-    help="A name that no other agent has.  [default: the host name]",
+    help="The name of this machine or pod.  [default: the host name]",
 )
 @click.option(
     "--advertise",

@@ -714,3 +714,45 @@ def test_renamed_node_does_not_renew_its_former_key(store: Cluster, db: Store, t
         current = wait_for("the new key", lambda: db.get("services/job/host2:job"), SECONDS)
     assert former is not None
     assert former.lease != current.lease
+
+
+def _addresses(db: Store) -> dict[str, str]:
+    return {item.key: json.loads(item.value)["address"] for item in db.items("services/twin/")}
+
+
+def test_agents_with_one_node_name_keep_both_instances(db: Store, store: Cluster, tmp_path: Path):
+    with agent_thread(tmp_path / "a", store.urls) as first:
+        first.register(Name="twin", Port=81)
+        with agent_thread(tmp_path / "b", store.urls) as second:
+            second.register(Name="twin", Port=82)
+        own, other = both = _addresses(db)
+        assert list(both.values()) == ["127.0.0.1:81", "127.0.0.1:82"]
+        assert (own, other.partition("~")[0]) == ("services/twin/host1:twin", "services/twin/host1")
+        assert len({each["Node"] for each in first.get("catalog/service/twin").json()}) == 2
+        with agent_thread(tmp_path / "b", store.urls) as second:
+            second.register(Name="twin", Port=83)
+            assert _addresses(db) == {own: "127.0.0.1:81", other: "127.0.0.1:83"}
+            assert second.put("agent/service/deregister/twin").status == 200
+        assert _addresses(db) == {own: "127.0.0.1:81"}
+
+
+def test_agent_that_lost_its_files_takes_its_own_key_back(
+    db: Store, store: Cluster, tmp_path: Path
+):
+    for directory in ("lost", "new"):
+        with agent_thread(tmp_path / directory, store.urls) as api:
+            api.register(Name="twin", Port=81)
+    assert _addresses(db) == {"services/twin/host1:twin": "127.0.0.1:81"}
+
+
+def test_agent_leaves_its_key_and_lease_to_a_clone_of_its_machine(
+    db: Store, store: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.2)
+    with agent_thread(tmp_path, store.urls) as api, store.client() as client:
+        api.register(Name="twin", Port=81)
+        [item] = client.get(b"services/twin/host1:twin").kvs
+        client.put(item.key, item.value.replace(b"127.0.0.1", b"127.0.0.2"), lease=item.lease)
+        wait_for("both are listed", lambda: len(_addresses(db)) == 2, SECONDS)
+        assert list(_addresses(db).values()) == ["127.0.0.2:81", "127.0.0.1:81"]
+        assert len({each.lease for each in db.items("services/twin/")}) == 2
