@@ -1,7 +1,8 @@
-"""The detection of mappings that other customers of an issuer can meet.
+"""The rules that keep the other customers of a public issuer out, in the store and the gateway.
 
 A public issuer signs JWTs with any audience for anyone who has an account. A mapping is safe only
-if one of its conditions names something that a customer owns.
+if one of its conditions names something that a customer owns. Any other is *void*: it matches no
+token. Members decide that when they verify a token, so the state machine does not depend on it.
 """
 
 import re
@@ -45,6 +46,8 @@ _PUBLIC: Final = {
             "sub": r"project_path:[^*/]+/|project_id:\d+:|\d+$",
             **dict.fromkeys(("project_path", "namespace_path", "groups_direct"), r"[^*/]+(/|$)"),
             **dict.fromkeys(("project_id", "namespace_id", "user_id", "email"), _EXACT),
+            **dict.fromkeys(("job_project_path", "job_namespace_path"), r"[^*/]+(/|$)"),
+            **dict.fromkeys(("job_project_id", "job_namespace_id"), _EXACT),
         },
     ),
     **dict.fromkeys(
@@ -84,21 +87,74 @@ _ANY_PROJECT: Final = re.compile(r"\*+$|(repo:|project_path:)\*|\*+:(ref|environ
 """Matches the start of a pattern that leaves the project open."""
 
 
-def shared_mapping_warning(issuer: TrustedIssuer) -> str:
-    """Return a warning if other customers or projects can meet a mapping, or an empty string."""
-    owners = _PUBLIC.get(issuer.issuer.removesuffix("/"))
-    shared = [each for each in issuer.mappings if not _names_owner(issuer, each, owners)]
+def is_public(iss: str) -> bool:
+    """Return whether an ``iss`` value belongs to a known public issuer."""
+    return _owners_of(iss) is not None
+
+
+def identifies_customer(iss: str, claim: str, value: str | None = None) -> bool:
+    """Return whether only one customer of a public issuer can have a claim with this value.
+
+    Without a value, return whether the claim has such values.
+    """
+    owners = _owners_of(iss)
+    pattern = owners and owners.claims.get(claim)
+    return bool(pattern and (value is None or re.match(pattern, value)))
+
+
+def can_name_groups(iss: str, claim: str) -> bool:
+    """Return whether a public issuer's claim is safe as a group, unlike an account named staff."""
+    is_qualified = claim.endswith("_id") or claim in ("email", "hd", "project_path", "repository")
+    return is_qualified and identifies_customer(iss, claim)
+
+
+def customer_claims(iss: str) -> str:
+    """Name the claims that best identify a customer of a public issuer."""
+    return _PUBLIC[iss.removesuffix("/")].example
+
+
+def is_void(issuer: TrustedIssuer, mapping: RoleMapping) -> bool:
+    """Return whether a mapping grants nothing, because any customer of its issuer can meet it."""
+    owners = _owners_of(issuer.issuer)
+    return owners is not None and not _names_owner(issuer, mapping, owners)
+
+
+def void_mappings(issuer: TrustedIssuer) -> list[RoleMapping]:
+    """Return the mappings of an issuer that grant nothing."""
+    return [each for each in issuer.mappings if is_void(issuer, each)]
+
+
+def void_reason(issuer: TrustedIssuer, mapping: RoleMapping) -> str:
+    """Return why a mapping is void, and how to fix it."""
+    owners = _PUBLIC[issuer.issuer.removesuffix("/")]
+    return (
+        f"any customer of {issuer.issuer} can meet the mapping for {_shown(issuer, mapping)}, so "
+        "it cannot grant roles; add a claim that identifies your organization or project, such as "
+        f"{owners.example}{owners.note}"
+    )
+
+
+def mapping_note(issuer: TrustedIssuer) -> str:
+    """Describe the last mapping that is void, or that admits all projects of a private issuer."""
+    if is_public(issuer.issuer):
+        void = void_mappings(issuer)
+        return void_reason(issuer, void[-1]) if void else ""
+    shared = [each for each in issuer.mappings if not _names_owner(issuer, each, None)]
     if not shared:
         return ""
-    # The last one, so that a mapping that was just added is the one named.
-    conditions = ", ".join(f"{name}={pattern}" for name, pattern in _conditions(issuer, shared[-1]))
     others = f" (and {len(shared) - 1} more)" if len(shared) > 1 else ""
-    example = f", such as {owners.example}{owners.note}" if owners else ""
     return (
-        f"any {'customer' if owners else 'project'} of {issuer.issuer} can meet the mapping for "
-        f"{conditions}{others}; replace it with one that also has a claim that identifies your "
-        f"organization or project{example}"
+        f"any project of {issuer.issuer} can meet the mapping for {_shown(issuer, shared[-1])}"
+        f"{others}; to admit fewer, add a claim that identifies your organization or project"
     )
+
+
+def _owners_of(iss: str) -> _Owners | None:
+    return _PUBLIC.get(iss.removesuffix("/"))
+
+
+def _shown(issuer: TrustedIssuer, mapping: RoleMapping) -> str:
+    return ", ".join(f"{name}={pattern}" for name, pattern in _conditions(issuer, mapping))
 
 
 def _names_owner(issuer: TrustedIssuer, mapping: RoleMapping, owners: _Owners | None) -> bool:

@@ -60,11 +60,12 @@ def test_omitted_settings_are_kept_until_they_are_unset(issuer, run):
     assert "sign_in" not in stored()
 
 
-def test_mapping_on_a_branch_alone_warns(issuer, run):
+def test_mapping_on_a_branch_alone_is_rejected(issuer, run):
     run("role", "add", "web")
     issuer(
         "set ci --issuer https://token.actions.githubusercontent.com --audience a --keys-file keys"
     )
     assert not issuer("map ci --claim repository_id=456 --claim ref=main --role web")
-    assert "any customer of" in issuer("map ci --claim ref=main --role web")
-    assert "for workflow=ship (and 1 more)" in issuer("map ci --claim workflow=ship --role web")
+    assert "any customer of" in issuer("map ci --claim ref=main --role web", 1)
+    (stored,) = json.loads(run("issuer", "get", "ci", "-w", "json")[1])["issuers"]
+    assert len(stored["mappings"]) == 1

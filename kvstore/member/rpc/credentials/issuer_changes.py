@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind
+from kvstore.shared.issuers.public_issuers import void_mappings, void_reason
 from kvstore.shared.issuers.trusted import settings_of
 from kvstore.store.auth.service_accounts import check_issuer
 from kvstore.types.credentials import HIDDEN_SECRET, TrustedIssuer
@@ -33,8 +34,14 @@ def issuer_to_store(
                 "be one identity; give each signer its own 'iss' (in Kubernetes, with the API "
                 "server's --service-account-issuer)"
             )
+    current = stored.get(issuer.name)
+    # Stored ones may stay, so that they can be replaced one at a time.
+    kept = void_mappings(current) if current else []
+    for mapping in void_mappings(issuer):
+        if mapping not in kept:
+            raise ErrorKind.INVALID_CREDENTIAL.detailed(void_reason(issuer, mapping))
     try:
-        issuer = _with_sign_in(issuer, stored.get(issuer.name))
+        issuer = _with_sign_in(issuer, current)
         settings_of(issuer)
     except ValueError as error:
         raise ErrorKind.INVALID_CREDENTIAL.detailed(str(error)) from None

@@ -23,7 +23,7 @@ from kvstore.shared.issuers.jwt import (
     verify_token,
 )
 from kvstore.shared.issuers.oidc import Provider
-from kvstore.shared.issuers.public_issuers import shared_mapping_warning
+from kvstore.shared.issuers.public_issuers import customer_claims, is_void, mapping_note
 from kvstore.shared.issuers.trusted import matches, settings_of
 from kvstore.shared.runtime.fd_limits import is_caused_by_fd_limit
 from kvstore.store.auth.identity import SEPARATOR, Identity
@@ -199,7 +199,7 @@ class IssuerVerifier:
         client, scopes = trusted.sign_in, "cannot check the scopes: no response yet"
 
         def fetched() -> None:
-            warnings = (shared_mapping_warning(trusted), self._keys_problem(trusted), scopes)
+            warnings = (mapping_note(trusted), self._keys_problem(trusted), scopes)
             then("; ".join(filter(None, warnings)))
 
         async def check(client: SignIn) -> None:
@@ -259,10 +259,14 @@ class IssuerVerifier:
 def _principal(trusted: TrustedIssuer, subject: str, claims: Mapping[str, Any]) -> str:
     if not subject.isprintable():
         raise invalid("The token's subject contains control characters.")
-    matched = [at for at, each in enumerate(trusted.mappings) if matches(each, subject, claims)]
+    met = {at: each for at, each in enumerate(trusted.mappings) if matches(each, subject, claims)}
+    matched = [at for at, each in met.items() if not is_void(trusted, each)]
     if not matched:
         denied = ErrorKind.PERMISSION_DENIED.error()
         denied.hint = f"No mapping of issuer {trusted.name} matches {subject}."
+        if met:
+            example = customer_claims(trusted.issuer)
+            denied.hint += f" A mapping is ignored unless it has a claim such as {example}."
         names = {claim.name for mapping in trusted.mappings for claim in mapping.claims}
         for name in sorted(names):
             if is_unverified(claims, name):

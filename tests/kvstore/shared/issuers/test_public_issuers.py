@@ -1,9 +1,9 @@
-"""Warnings about role mappings that any customer of a public issuer can match."""
+"""Role mappings that any customer of a public issuer can match."""
 
 import pytest
 
 from kvstore import types as t
-from kvstore.shared.issuers.public_issuers import shared_mapping_warning
+from kvstore.shared.issuers.public_issuers import mapping_note, void_mappings
 from tests.kvstore.member.rpc.credentials.support import ISS
 
 GITHUB = "https://token.actions.githubusercontent.com"
@@ -33,7 +33,11 @@ GITHUB = "https://token.actions.githubusercontent.com"
         (ISS, "sub=*@example.org", False),
     ],
 )
-def test_mappings_without_an_owner_are_reported(iss: str, conditions: str, is_shared: bool) -> None:
+def test_mappings_without_an_owner_are_void_only_for_public_issuers(
+    iss: str, conditions: str, is_shared: bool
+) -> None:
     claims = dict(each.split("=") for each in conditions.split())
     mapping = t.RoleMapping(claims.pop("sub", ""), [t.ClaimMatch(*pair) for pair in claims.items()])
-    assert bool(shared_mapping_warning(t.TrustedIssuer("ci", iss, mappings=[mapping]))) is is_shared
+    issuer = t.TrustedIssuer("ci", iss, mappings=[mapping])
+    assert void_mappings(issuer) == ([mapping] if is_shared and iss != ISS else [])
+    assert bool(mapping_note(issuer)) is is_shared

@@ -5,6 +5,7 @@ import errno
 import json
 import os
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -14,7 +15,7 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member import metrics
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
-from kvstore.member.rpc.credentials import issuers
+from kvstore.member.rpc.credentials import issuer_changes, issuers
 from kvstore.shared.issuers import jwks_fetch
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS
 from tests.kvstore.gateway.auth.support import private_key, public_jwk
@@ -248,3 +249,24 @@ async def test_unverified_address_gets_no_roles(cluster: Cluster) -> None:
     await trust(host, root, by_address, t.RoleMapping("eve", [], ["app"]))
     await host.call("put", put, unverified)
     assert await error_of(host, "put", t.PutRequest(b"other"), unverified) == DENIED
+
+
+@scenario(1)
+async def test_stored_mapping_that_any_customer_can_meet_grants_nothing(cluster: Cluster) -> None:
+    root, host = await set_up(cluster), cluster[0]
+    github = "https://token.actions.githubusercontent.com"
+    anyone = t.RoleMapping("", [t.ClaimMatch("ref", "main")], ["root"])
+    own = t.RoleMapping("", [t.ClaimMatch("repository_id", "456")], ["app"])
+
+    def request(*mappings: t.RoleMapping) -> t.IssuerSetRequest:
+        issuer = t.TrustedIssuer("ci", github, ["shop"], keys=key_set(0), mappings=list(mappings))
+        return t.IssuerSetRequest(issuer)
+
+    assert "any customer of" in str(await error_of(host, "issuer_set", request(anyone), root))
+    with patch.object(issuer_changes, "void_mappings", return_value=[]):
+        await host.call("issuer_set", request(anyone), root)
+    assert "cannot grant" in (await host.call("issuer_set", request(anyone, own), root)).warning
+    await assert_rejected(cluster, jwt(host, iss=github, ref="main", repository_id="999"), DENIED)
+    ours = jwt(host, iss=github, ref="main", repository_id="456")
+    await host.put(b"app/k", b"v", caller=ours)
+    await assert_rejected(cluster, ours, DENIED, b"other")
