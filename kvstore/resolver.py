@@ -2,7 +2,8 @@
 
 Each name has at most one lookup in flight, on a thread of its own, so that no name delays another.
 A lookup outlives a caller that times out, and the next caller gets its result. While DNS fails, a
-name keeps its last addresses (RFC 8767). It loses them only if DNS reports that it does not exist.
+name keeps its last addresses (RFC 8767). It loses them only if DNS reports that it does not exist,
+or, for one port, if a caller knows that the server there is new (``Resolver.expire``).
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -77,11 +78,17 @@ class Name:
     """The lookup in flight."""
     failures: tuple[tuple[str, int], ...] = ()
     """The addresses and ports that have failed, oldest first."""
+    moved_ports: dict[int, object] = field(default_factory=dict)
+    """The ports for which ``addresses`` are too old, each with a token for its latest move."""
 
     @property
     def may_have_moved(self) -> bool:
         """Whether it has only the addresses from before a call of ``Resolver.expire``."""
         return bool(self.addresses) and self.checked_at == -math.inf
+
+    def addresses_for(self, port: int) -> tuple[str, ...]:
+        """Return the addresses, unless they are from before the server on this port arrived."""
+        return () if port in self.moved_ports else self.addresses
 
     def ordered(self, port: int, preferred: str) -> list[str]:
         """Return the addresses, with the preferred one first and the latest failure last.
@@ -89,7 +96,7 @@ class Name:
         Raises:
             socket.gaierror: The name has no address.
         """
-        if addresses := self.addresses:
+        if addresses := self.addresses_for(port):
             ranks = {each: rank for rank, each in enumerate(self.failures, 1)}
             return sorted(addresses, key=lambda a: (a != preferred, ranks.get((a, port), 0)))
         if self.error is None:
@@ -225,13 +232,15 @@ class Resolver:
                 self._look_up(name)
             with self._lock:
                 name.checked_at = -math.inf if name.is_expired else self.clock()
-                name.refresh_seconds = REFRESH_SECONDS if name.addresses else RETRY_SECONDS
+                is_known = name.addresses and not name.moved_ports
+                name.refresh_seconds = REFRESH_SECONDS if is_known else RETRY_SECONDS
                 lookup, name.lookup = name.lookup, None
             if lookup is not None:
                 lookup.set_result(None)
 
     def _look_up(self, name: Name) -> None:
-        name.is_expired = False
+        with self._lock:
+            name.is_expired, moves = False, dict(name.moved_ports)
         try:
             name.addresses, name.error = self.lookup(name.host), None
             name.is_reported = False
@@ -239,11 +248,16 @@ class Resolver:
             name.error = error.errno, error.strerror or str(error)
             if error.errno in _NO_SUCH_NAME:
                 name.addresses = ()
+        else:
+            with self._lock:
+                name.moved_ports = dict(name.moved_ports.items() - moves.items())
 
-    def _begin(self, host: str, seconds: float) -> tuple[Name, futures.Future[None] | None, float]:
+    def _begin(
+        self, host: str, port: int, seconds: float
+    ) -> tuple[Name, futures.Future[None] | None, float]:
         """Return the name, the lookup to wait for, and how long to wait."""
         name, lookup = self.peek(host)
-        if name.addresses:
+        if name.addresses_for(port):
             return name, lookup, min(STALE_WAIT_SECONDS, seconds / 4)
         return name, name.lookup, seconds
 
@@ -253,7 +267,7 @@ class Resolver:
         Raises:
             socket.gaierror: The name has no address; ``DnsUnavailableError`` if it may exist.
         """
-        name, lookup, seconds = self._begin(host, seconds)
+        name, lookup, seconds = self._begin(host, port, seconds)
         if lookup is not None:
             with contextlib.suppress(TimeoutError):
                 lookup.result(seconds)
@@ -267,7 +281,7 @@ class Resolver:
 
         if _is_simulated():
             return [host]
-        name, lookup, seconds = self._begin(host, seconds)
+        name, lookup, seconds = self._begin(host, port, seconds)
         if lookup is not None:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
@@ -289,11 +303,16 @@ class Resolver:
         addresses = self.known(host)
         return bool(addresses) and address not in addresses
 
-    def expire(self, host: str) -> None:
-        """Mark a name that may have moved as stale, so that callers wait briefly for a lookup."""
+    def expire(self, host: str, moved_port: int | None = None) -> None:
+        """Mark a name that may have moved as stale, so that callers wait briefly for a lookup.
+
+        Callers for ``moved_port`` get only the result of a lookup that begins after this call.
+        """
         if name := self._names.get(host):
             with self._lock:
                 name.checked_at, name.is_expired = -math.inf, True
+                if moved_port is not None:
+                    name.moved_ports[moved_port] = object()
 
     def report_failure(self, host: str, port: int, address: str) -> None:
         """Try this address last from now on, and check soon whether the name has moved."""

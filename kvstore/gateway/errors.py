@@ -4,6 +4,7 @@ import time
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
+from http.client import responses
 
 import msgspec
 
@@ -19,6 +20,7 @@ class GatewayError(msgspec.Struct, frozen=True, gc=False):
         lines: Additional header lines, each ending in CRLF.
         service: The requested service, if it is known.
         foreign: The head and body of an auth service's response, which replace the gateway's own.
+        request_id: The ID under which the log has the cause, if the client does not get it.
     """
 
     status: int
@@ -28,11 +30,23 @@ class GatewayError(msgspec.Struct, frozen=True, gc=False):
     service: str = ""
     route: str = ""
     foreign: tuple[bytes, bytes] | None = None
+    request_id: str = ""
 
     @property
     def is_error(self) -> bool:
         """Whether the status is a client or server error."""
         return self.status >= HTTPStatus.BAD_REQUEST
+
+    def for_public(self, request_id: str) -> "GatewayError":
+        """Return the error without any name, address or cause from behind the gateway."""
+        # The title of a 401 says only what is wrong with the client's own credentials.
+        is_own = self.status == HTTPStatus.UNAUTHORIZED and self.foreign is None
+        return msgspec.structs.replace(
+            self,
+            title=self.title if is_own else responses.get(self.status, "Error"),
+            detail=f"The gateway's operator can find the cause under request ID {request_id}.",
+            request_id=request_id,
+        )
 
 
 def date_line() -> bytes:

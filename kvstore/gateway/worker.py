@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import random
 import socket
@@ -35,6 +36,7 @@ from kvstore.gateway.discovery.instances import (
     names_of,
     read_instance,
 )
+from kvstore.gateway.discovery.short_hosts import ShortHosts
 from kvstore.gateway.discovery.store_cache import CacheFile, PrefixCache, confirm
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets, ListenOptions
@@ -125,6 +127,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
         buffers: The buffers through which workers share state.
         process: This worker's index. Worker 0 runs the health checks.
         trusted_proxies: The proxies whose ``X-Forwarded-For`` is trusted.
+        trusted_headers: The identity headers that are forwarded only from those proxies.
         instance_tls: The TLS configuration for instances, or None to trust the system's CAs.
         shutdown_delay: Seconds to keep accepting connections on shutdown, while reporting not
             ready.
@@ -143,6 +146,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     process: int = 0
     shutdown_delay: float = 0.0
     trusted_proxies: Networks = ()
+    trusted_headers: frozenset[bytes] = frozenset()
     instance_tls: OutgoingTls | None = None
     dns: DnsSockets | None = None
 
@@ -166,6 +170,7 @@ class Worker:
         self._dispatcher.is_tracing = tracing.is_configured
         self.proxy = Proxy(self._registry, self._dispatcher)
         self.proxy.trusted_proxies = settings.trusted_proxies
+        self._dispatcher.trusted_headers = settings.trusted_headers
         if settings.instance_tls is not None:
             self._dispatcher.balancer.tls = settings.instance_tls
         self.proxy.is_loaded = self._dispatcher.balancer.has_started = False
@@ -195,7 +200,16 @@ class Worker:
                 for prefix in DOCUMENTS
             ),
         ]
-        self._cache_file = None if settings.copy is None else CacheFile(settings.copy, self._caches)
+        self._short_hosts = ShortHosts(db, self._on_short_hosts)
+        self.proxy.on_short_host = self._short_hosts.add
+        self._all_caches = [*self._caches, self._short_hosts.cache]
+        """Also the one that routing can start without, and that no command waits for."""
+        self._cache_files: list[CacheFile] = []
+        if settings.copy is not None:
+            self._cache_files = [
+                CacheFile(settings.copy, self._caches),
+                CacheFile(settings.copy.with_suffix(".hosts"), [self._short_hosts.cache]),
+            ]
         self.proxy.rate_limits = RateLimits(settings.counters)
         self._dispatcher.queues.counts = RequestCounts(settings.buffers.requests, settings.process)
         self._dispatcher.balancer.trials = settings.buffers.trials
@@ -271,13 +285,24 @@ class Worker:
     def _on_gateways(self, count: int) -> None:
         self.proxy.rate_limits.gateways = self._dispatcher.queues.counts.gateways = count
 
+    def _on_short_hosts(self, hosts: frozenset[bytes]) -> None:
+        table = self.proxy.table
+        self.proxy.table = dataclasses.replace(
+            table, services=table.services.with_short_hosts(hosts)
+        )
+
     def _on_services(self, changes: Mapping[bytes, bytes | None], _: int, is_event: bool) -> None:
         entries: Entries = {
             key: None if value is None else read_instance(key, value)
             for key, value in changes.items()
         }
         # Before ``adjust``, because a kept instance returns without having left the routing table.
-        expire_host_names(entries, self._caches[0].previous)
+        cache = self._caches[0]
+        expire_host_names(
+            entries,
+            cache.previous,
+            lambda key: not is_event or cache.is_recovering or self._expired.follows_outage(key),
+        )
         if self._is_serving:
             entries = self._expired.adjust(entries, is_event=is_event)
         self._route_to(entries)
@@ -305,14 +330,15 @@ class Worker:
         with suppress(TimeoutError):
             async with asyncio.timeout(START_SECONDS):
                 await self._registration.begun.wait()
-        tasks += [asyncio.create_task(each.follow()) for each in self._caches]
+        tasks += [asyncio.create_task(each.follow()) for each in self._all_caches]
+        tasks.append(asyncio.create_task(self._short_hosts.run()))
         tasks.append(asyncio.create_task(self._documents.resolve()))
-        tasks.append(asyncio.create_task(confirm(self._db, self._caches)))
+        tasks.append(asyncio.create_task(confirm(self._db, self._all_caches)))
         traffic, changed = self._dispatcher.traffic, self._registration.changed
         tasks.append(asyncio.create_task(traffic.follow(self._db.transport, changed.set)))
         with suppress(TimeoutError):
             async with asyncio.timeout(START_SECONDS):
-                for each in self._caches:
+                for each in self._all_caches:
                     await each.begun.wait()
                 await self._documents.is_resolved.wait()
         return tasks
@@ -324,6 +350,8 @@ class Worker:
         """
         for each in self._caches:
             await each.known.wait()
+        if self._caches[0].is_current:
+            await self._short_hosts.cache.begun.wait()
         await asyncio.gather(self._health(), self._await_first_checks())
 
     async def _await_first_checks(self) -> None:
@@ -426,13 +454,12 @@ class Worker:
 
     async def _serve(self, sockets: ListeningSockets) -> None:
         self._address = str(sockets)
-        if self._cache_file is not None:
-            self._cache_file.restore()
+        for file in self._cache_files:
+            file.restore()
         tasks = await self._catch_up()
         tune_gc()
         tasks.append(asyncio.create_task(self._records.cycles.run()))
-        if self._cache_file is not None:
-            tasks.append(asyncio.create_task(self._cache_file.run()))
+        tasks += [asyncio.create_task(file.run()) for file in self._cache_files]
         tasks.append(asyncio.create_task(self._begin_to_route()))
         tasks.append(asyncio.create_task(self._expired.run()))
         tasks.append(asyncio.create_task(BacklogLimit(self._servers).run()))
@@ -463,8 +490,7 @@ class Worker:
         with suppress(TimeoutError):
             async with asyncio.timeout(DEREGISTER_SECONDS):
                 await asyncio.gather(*tasks, return_exceptions=True)
-        if self._cache_file is not None:
-            await self._cache_file.save()
+        await asyncio.gather(*(file.save() for file in self._cache_files))
         self._dispatcher.close()
         self._registry.close()
         await asyncio.to_thread(self._records.close, FLUSH_SECONDS)

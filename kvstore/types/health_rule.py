@@ -36,6 +36,8 @@ from kvstore.types.service_health import (
 )
 
 GATEWAYS: Final = b"gateway/members/"
+SHORT_HOSTS: Final = GATEWAYS + b"short-hosts"
+"""The only key there that is no record. Gateways may write under no other prefix."""
 SERVICES: Final = "services/"
 
 

@@ -74,6 +74,23 @@ def test_expired_name_ignores_the_lookup_that_was_already_in_flight(names, monke
     assert RESOLVER.peek("db.test")[1] is None
 
 
+@pytest.mark.parametrize("dns", ["fails", "hangs"])
+def test_moved_port_gets_only_a_later_result_and_other_ports_keep_theirs(names, dns):
+    names.set("db.test", ONE)
+    names.records["db.test"] = ()
+    gate = names.hold("db.test")
+    if dns == "fails":
+        gate.set()
+    RESOLVER.expire("db.test", 80)
+    with pytest.raises(resolver.DnsUnavailableError):
+        RESOLVER.resolve("db.test", 80, 60 if dns == "fails" else 0.01)
+    assert RESOLVER.resolve("db.test", 81, 0.01) == [ONE]
+    names.records["db.test"] = (TWO,)
+    names.now += resolver.RETRY_SECONDS
+    gate.set()
+    assert RESOLVER.resolve("db.test", 80, 60) == [TWO]
+
+
 def test_lookup_is_repeated_only_once(names, monkeypatch):
     def lookup(host: str) -> tuple[str, ...]:
         RESOLVER.expire(host)

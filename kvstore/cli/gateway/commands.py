@@ -138,6 +138,13 @@ def gateway() -> None:
     "10.0.0.0/8.  [default: none]",
 )
 @click.option(
+    "--trusted-headers",
+    metavar="NAME,…",
+    default="",
+    help="Identity headers that are forwarded from --trusted-proxies only, such as "
+    "X-Forwarded-User.  [default: none]",
+)
+@click.option(
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for a cache that lets the gateway start without the store.  [default: none]",
@@ -161,6 +168,7 @@ def run(
     shutdown_delay: float | None,
     workers: int | None,
     trusted_proxies: str,
+    trusted_headers: str,
     data_dir: Path | None,
     access_log: str,
     log_level: str,
@@ -182,12 +190,13 @@ def run(
     from kvstore.cli.serve.serve import loop_factory
     from kvstore.gateway import worker
     from kvstore.gateway.listeners import for_each_process
-    from kvstore.gateway.proxy.client_ip import read_networks
+    from kvstore.gateway.proxy.client_ip import read_networks, read_trusted_headers
     from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX
     from kvstore.gateway.proxy.rate_limit import MEMORY_BYTES
     from kvstore.gateway.shared_memory import SharedBuffers
 
     proxies = read_networks(part for part in trusted_proxies.split(",") if part.strip())
+    headers = read_trusted_headers(filter(str.strip, trusted_headers.split(",")), proxies)
     listen = listen if listen or listen_public else [DEFAULT_ADDRESS]
     _check_writable(access_log, data_dir)
     shared, admin_sockets = _open_sockets(listen, listen_public, listen_metrics, tls, proxies)
@@ -212,6 +221,7 @@ def run(
         shutdown_delay=shutdown_delay,
         instance_tls=instance_tls,
         trusted_proxies=proxies,
+        trusted_headers=headers,
         dns=_dns_sockets(listen_dns, dns_zone),
     )
     # This imports the event loop. Workers share only the modules that are loaded before they fork.

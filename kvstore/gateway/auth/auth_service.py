@@ -50,7 +50,8 @@ _NOT_PASSED: Final = ReservedHeaders(
         *(b"expect", b"forwarded", b"host", b"keep-alive", b"path_info", b"proxy-authenticate"),
         *(b"proxy-authorization", b"proxy-connection", b"script_name", b"set-cookie", b"te"),
         *(b"trailer", b"transfer-encoding", b"upgrade"),
-    }
+    },
+    prefixes=(),
 )
 """The headers that the gateway sets, or that determine how a request is read."""
 
@@ -91,6 +92,11 @@ class AuthService(msgspec.Struct, frozen=True, gc=False):
     def route(self) -> str:
         """The route name of its checks in logs, metrics and spans. No route's name has a slash."""
         return f"issuers/{self.name}"
+
+    @property
+    def identity_headers(self) -> frozenset[bytes]:
+        """The names that an instance may take for this service's word, whether passed or not."""
+        return self.headers | ({self.user_header} - CREDENTIAL_HEADERS - {b""})
 
     def consumer(
         self,
@@ -142,7 +148,7 @@ class AuthServices:
 
     def passed_headers(self, groups: Collection[str]) -> frozenset[bytes]:
         """Return the headers of the auth services that grant, or may grant, any of these groups."""
-        valid = [each.headers for each in self.granting(groups)]
+        valid = [each.identity_headers for each in self.granting(groups)]
         invalid = [it.headers for it in self.invalid if any(group in it.text for group in groups)]
         return frozenset[bytes]().union(*valid, *invalid)
 
@@ -214,12 +220,13 @@ def scan_auth_services(documents: Iterable[bytes]) -> tuple[InvalidAuthService, 
         words = set(_HEADER.findall(text))
         if "service" in words or words.isdisjoint(("issuer", "audience")):
             names = (word.lower().encode() for word in words.difference(FIELDS))
-            headers = frozenset(name for name in names if not _is_reserved(name))
+            headers = frozenset(name for name in names if not is_reserved(name))
             scanned.append(InvalidAuthService(text, headers))
     return tuple(scanned)
 
 
-def _is_reserved(name: bytes) -> bool:
+def is_reserved(name: bytes) -> bool:
+    """Return whether the gateway sets a header, or it determines how a request is read."""
     return bool(_NOT_PASSED[name]) or normalized(name).startswith((b"grpc-", b"sec-websocket-"))
 
 
@@ -235,7 +242,7 @@ def _passed_headers(document: Section) -> frozenset[bytes]:
         document.reject("headers", f"at most {PASSED_HEADERS_MAX} headers are allowed")
     names = [_header_name(document, "headers", text) for text in spellings]
     for text, name in zip(spellings, names, strict=True):
-        if _is_reserved(name):
+        if is_reserved(name):
             document.reject(
                 "headers",
                 f"{text} is reserved for the gateway or the protocol; use another header",

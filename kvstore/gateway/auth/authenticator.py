@@ -6,7 +6,8 @@ document configures it; otherwise it is passed through to the instance.
 
 Instances may have credentials of their own, so an invalid credential is rejected only on routes
 with access rules. On an open route, a known key or token still identifies the consumer, and others
-are passed through. Passwords are not checked on open routes, because checks are slow.
+are passed through. Passwords are not checked on open routes, because checks are slow. A browser
+sends them there too, so Basic credentials with a consumer's name are dropped.
 
 On a route that is *delegated* to an auth service, unknown credentials may be that service's, so
 they are passed through too. The gateway's own keys and passwords must not be, so passwords are
@@ -322,6 +323,11 @@ class Authenticator:
             return None
         scheme, _, credential = (head.first(AUTHORIZATION) or b"").partition(b" ")
         return self._check_of(credential.strip()) if scheme.lower() == b"basic" else None
+
+    def has_consumer_login(self, head: RequestHead) -> bool:
+        """Return whether a request's Basic credentials name a consumer that has a password."""
+        check = self.password_check(head)
+        return check is not None and check.name in self._password_hashes
 
     def _check_of(self, credential: bytes) -> PasswordCheck | None:
         """Return the check of Basic credentials, or None if they are malformed."""

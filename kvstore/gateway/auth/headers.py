@@ -36,6 +36,17 @@ ALWAYS_SET: Final = (
 PROXY_HEADERS: Final = (b"x-forwarded-port", b"x-forwarded-server", b"x-real-ip")
 """Headers that the gateway does not set, but that instances commonly trust."""
 
+IDENTITY_PREFIXES: Final = (
+    *(b"remote-", b"x-auth-request-", b"x-authentik-", b"x-vouch-", b"x-webauth-"),
+    *(b"x-remote-user", b"x-remote-group", b"x-remote-extra-"),
+    *(b"x-forwarded-user", b"x-forwarded-preferred-username", b"x-forwarded-email"),
+    *(b"x-forwarded-group", b"x-forwarded-role", b"x-forwarded-access-token"),
+    *(b"x-forwarded-client-cert", b"x-forwarded-tls-client-cert"),
+)
+"""The starts of the names in which sign-in proxies identify a user. Applications trust them, so an
+auth service, a route or a trusted proxy may send them, but a client may not.
+"""
+
 _CACHE_SIZE_MAX: Final = 1_000
 """The cache size, bounded because clients choose the names."""
 
@@ -68,7 +79,7 @@ class ReservedHeaders(dict[bytes, bytes]):
         self,
         added: Iterable[bytes] = (),
         passed: Iterable[bytes] = (),
-        prefixes: Iterable[bytes] = (),
+        prefixes: Iterable[bytes] = IDENTITY_PREFIXES,
     ) -> None:
         super().__init__()
         self._passed = frozenset(map(normalized, passed))
@@ -91,8 +102,8 @@ class ReservedHeaders(dict[bytes, bytes]):
         """Remove reserved names from a client's headers or trailers.
 
         An exact match is dropped, because proxies and tools legitimately send ``x-request-id``. Any
-        other spelling has no legitimate use and is rejected with 400. Claim headers and passed
-        headers are dropped in every spelling.
+        other spelling has no legitimate use and is rejected with 400. Claim headers, identity
+        headers and passed headers are dropped in every spelling.
         """
         kept = tuple([field for field in headers if not self[field[0]]])
         if len(kept) != len(headers):

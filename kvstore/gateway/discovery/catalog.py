@@ -49,9 +49,10 @@ class KnownServices:
         by_name: Services by name.
         by_host: Services by host.
         by_part: Services by first path segment.
+        short_hosts: The hosts that have named a service, which may be unknown by now.
     """
 
-    __slots__ = ("by_host", "by_name", "by_part", "suffix")
+    __slots__ = ("by_host", "by_name", "by_part", "short_hosts", "suffix")
 
     def __init__(
         self,
@@ -59,11 +60,17 @@ class KnownServices:
         by_name: dict[str, KnownService] | None = None,
         by_host: dict[bytes, KnownService] | None = None,
         by_part: dict[bytes, KnownService] | None = None,
+        short_hosts: frozenset[bytes] = frozenset(),
     ) -> None:
         self.suffix = suffix
         self.by_name = by_name or {}
         self.by_host = by_host or {}
         self.by_part = by_part or {}
+        self.short_hosts = short_hosts
+
+    def with_short_hosts(self, hosts: frozenset[bytes]) -> KnownServices:
+        """Return a new catalog in which these are the hosts that have named a service."""
+        return KnownServices(self.suffix, self.by_name, self.by_host, self.by_part, hosts)
 
     def changed(
         self, changes: Mapping[bytes, ServiceInstance | InvalidInstance | None]
@@ -73,7 +80,11 @@ class KnownServices:
         for key, entry in changes.items():
             by_service.setdefault(_service_of(key), {})[key] = entry
         catalog = KnownServices(
-            self.suffix, self.by_name.copy(), self.by_host.copy(), self.by_part.copy()
+            self.suffix,
+            self.by_name.copy(),
+            self.by_host.copy(),
+            self.by_part.copy(),
+            self.short_hosts,
         )
         for name, entries in by_service.items():
             before = self.by_name.get(name)
@@ -128,7 +139,7 @@ class KnownServices:
         populated = [service for service in self.by_name.values() if service.entries]
         if len(self.by_name) - len(populated) <= EMPTY_SERVICES_MAX:
             return self
-        catalog = KnownServices(self.suffix)
+        catalog = KnownServices(self.suffix, short_hosts=self.short_hosts)
         for service in populated:
             catalog.add(service)
         return catalog
@@ -136,12 +147,15 @@ class KnownServices:
     def called(self, host: bytes, parts: Sequence[bytes]) -> tuple[str, bool]:
         """Return the service that a request names, and whether the host (not the path) names it.
 
-        The name is empty if there is none. A host under the suffix always names a service;
-        otherwise a call to a service that is down could reach one that matches the path prefix.
+        The name is empty if there is none. A host under the suffix always names a service, as does
+        one that has before. Otherwise a call to a service that is down could reach one that matches
+        the path prefix.
         """
         service = self.by_host.get(host)
         if service:
             return service.name, True
+        if host in self.short_hosts:
+            return host.decode("latin-1"), True
         name, _, suffix = host.decode("latin-1").partition(".")
         if suffix and suffix == self.suffix:
             return name, True

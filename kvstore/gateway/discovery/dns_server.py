@@ -139,12 +139,15 @@ class _InstanceHosts:
 
     def get(self, host: str) -> Addresses:
         name, lookup = RESOLVER.peek(host)
+        # An address record has no port, so it must be right for all of them.
+        addresses = () if name.moved_ports else name.addresses
         if lookup is not None:
-            self._missing[lookup] = STALE_WAIT_SECONDS if name.may_have_moved else LOOKUP_SECONDS
+            is_brief = addresses and name.may_have_moved
+            self._missing[lookup] = STALE_WAIT_SECONDS if is_brief else LOOKUP_SECONDS
         if name.error and not name.addresses and not name.is_reported:
             name.is_reported = True
             log.warning("cannot resolve the instance host %s; DNS has no address for it", host)
-        return tuple(filter(None, map(packed, name.addresses)))
+        return tuple(filter(None, map(packed, addresses)))
 
     def take_missing(self) -> _Lookups:
         """Return the lookups of the unknown or stale hosts requested since the last call."""

@@ -14,7 +14,7 @@ import msgspec
 from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, AuthService
 from kvstore.gateway.auth.authenticator import AUTHORIZATION
 from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.headers import ReservedHeaders, as_lines
+from kvstore.gateway.auth.headers import IDENTITY_PREFIXES, ReservedHeaders, as_lines
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import split_target
 from kvstore.gateway.proxy.cookies import AuthCookies
@@ -32,13 +32,12 @@ DENIAL_BYTES_MAX: Final = 256 * 1024
 
 _WITHHELD: Final = NOT_FORWARDED_IN_REQUESTS | {
     b"trailer",
-    # Auth services trust it, as they do the prefixes below.
-    b"x-auth-request-redirect",
     # These concern the client's resource. A web framework would respond to them with 304 or 416.
     *(b"if-match", b"if-modified-since", b"if-none-match", b"if-range", b"if-unmodified-since"),
     b"range",
 }
-_WITHHELD_PREFIXES: Final = (b"x-forwarded-", b"x-original-")
+_WITHHELD_PREFIXES: Final = (b"x-forwarded-", b"x-original-", *IDENTITY_PREFIXES)
+"""Auth services trust these."""
 
 _AMBIENT_SCHEMES: Final = (b"basic", b"digest", b"negotiate", b"ntlm")
 """The logins that a browser repeats automatically."""

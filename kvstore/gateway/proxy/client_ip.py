@@ -14,6 +14,7 @@ from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_netw
 from typing import Final, NamedTuple, TypeAlias
 
 from kvstore.errors import ConfigError
+from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, is_reserved
 from kvstore.shared.http.head_parser import HOST
 from kvstore.shared.http.peer import Peer
 from kvstore.shared.http.request_head import RequestHead
@@ -23,6 +24,7 @@ Networks: TypeAlias = tuple[IPv4Network | IPv6Network, ...]
 _ENTRY_BYTES_MAX: Final = 100
 """Longer than any address. It bounds the size of the cache."""
 _TLS_SCHEMES: Final = (b"https", b"wss")
+_HEADER_NAME: Final = re.compile(rb"[a-z0-9][a-z0-9_.-]*")
 _REQUEST_ID: Final = re.compile(rb"[\x21-\x7e]{1,200}")
 
 
@@ -34,6 +36,7 @@ class Origin(NamedTuple):
         host: A trusted proxy's ``X-Forwarded-Host``, or empty.
         port: A trusted proxy's ``X-Forwarded-Port``, or empty.
         request_id: A trusted proxy's ``X-Request-Id``, or empty.
+        is_trusted: Whether a trusted proxy sent the request's headers.
     """
 
     address: bytes
@@ -42,6 +45,7 @@ class Origin(NamedTuple):
     host: bytes = b""
     port: bytes = b""
     request_id: bytes = b""
+    is_trusted: bool = False
 
 
 def read_networks(strings: Iterable[str]) -> Networks:
@@ -60,6 +64,24 @@ def read_networks(strings: Iterable[str]) -> Networks:
                 f"{text!r}"
             ) from None
     return tuple(networks)
+
+
+def read_trusted_headers(names: Iterable[str], proxies: Networks) -> frozenset[bytes]:
+    """Parse the names of the identity headers that trusted proxies may send.
+
+    Raises:
+        ConfigError: A name is unusable, or no proxy is trusted.
+    """
+    headers = frozenset(name.strip().lower().encode(errors="replace") for name in names)
+    for name in sorted(headers):
+        if not _HEADER_NAME.fullmatch(name) or name in CREDENTIAL_HEADERS or is_reserved(name):
+            raise ConfigError(
+                "--trusted-headers: must be an identity header such as X-Forwarded-User, not "
+                f"{name.decode()!r}"
+            )
+    if headers and not proxies:
+        raise ConfigError("--trusted-headers requires --trusted-proxies with those that send them")
+    return headers
 
 
 def origin_of(peer: Peer, head: RequestHead, trusted: Networks) -> Origin:
@@ -84,6 +106,7 @@ def origin_of(peer: Peer, head: RequestHead, trusted: Networks) -> Origin:
         host if HOST.fullmatch(host) else b"",
         port if port.isdigit() else b"",
         request_id if _REQUEST_ID.fullmatch(request_id) else b"",
+        is_trusted=True,
     )
 
 

@@ -35,16 +35,22 @@ from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Waits
 from kvstore.shared.http.bodies import NO_BODY
+from kvstore.shared.http.h2.rate_limits import TokenBucket
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange
 from kvstore.shared.http.status import status_line
 from kvstore.shared.tracing.context import Context
 from kvstore.shared.tracing.propagation import Headers
+from kvstore.util.quoting import escape_text
 
 log = logging.getLogger("kvstore.gateway")
 
 _json: Final = msgspec.json.Encoder().encode
 TICK_SECONDS: Final = 0.5
+WITHHELD_LINES_BURST: Final = 100
+WITHHELD_LINES_PER_SECOND: Final = 5.0
+"""Without an access log, the limit on logged causes of public errors, for 4xx and for 5xx."""
+_SERVER_ERRORS: Final = 500
 _NO_CONTENT: Final = 204
 _UNAUTHENTICATED: Final = 401
 _PROBLEM: Final = b"Content-Type: application/problem+json\r\n"
@@ -75,6 +81,7 @@ class Dispatcher:
         draining_since: When the gateway began to shut down, on the loop's clock.
         is_tracing: Whether the gateway adds its span to each trace.
         revision: The store revision by which requests are routed.
+        trusted_headers: The identity headers that are forwarded only from trusted proxies.
     """
 
     def __init__(
@@ -102,6 +109,12 @@ class Dispatcher:
         self.draining_since = math.inf
         self.is_tracing = True
         self.revision = 0
+        self.trusted_headers: frozenset[bytes] = frozenset()
+        self._withheld_lines = {
+            is_server_error: TokenBucket(WITHHELD_LINES_BURST, WITHHELD_LINES_PER_SECOND)
+            for is_server_error in (False, True)
+        }
+        """Separate, so that a scanner's 404s do not crowd out the causes of a failure."""
         self._loop = loop
         self.draw = rng.random
         self._tasks: set[asyncio.Task[None]] = set()
@@ -133,6 +146,21 @@ class Dispatcher:
         if rejection.status == _UNAUTHENTICATED:
             head += self._registry.consumers.challenge_lines(request.head)
         return _respond(exchange, request, private_if_cookies(head + lines), body)
+
+    def withhold_cause(self, rejection: GatewayError, request_id: str) -> GatewayError:
+        """Return an error as a public client may see it, and log the rest."""
+        is_server_error = rejection.status >= _SERVER_ERRORS
+        # An auth service's denial explains itself.
+        needs_line = not self._records.has_access_log and rejection.foreign is None
+        if needs_line and self._withheld_lines[is_server_error].spend(self.now()):
+            log.log(
+                logging.WARNING if is_server_error else logging.INFO,
+                "request %s got %d: %s",
+                request_id,
+                rejection.status,
+                escape_text(f"{rejection.title}: {rejection.detail}"),
+            )
+        return rejection.for_public(request_id)
 
     def choose(self, decision: Decision, tried: Sequence[InstanceState]) -> InstanceState | None:
         """Choose an instance for a request, or return None if all have been tried."""
@@ -300,7 +328,7 @@ def closing_error_response(rejection: GatewayError) -> bytes:
 
 
 def _problem_json(rejection: GatewayError) -> bytes:
-    return (
-        _json({"status": rejection.status, "title": rejection.title, "detail": rejection.detail})
-        + b"\n"
-    )
+    problem = {"status": rejection.status, "title": rejection.title, "detail": rejection.detail}
+    if rejection.request_id:
+        problem["request_id"] = rejection.request_id
+    return _json(problem) + b"\n"

@@ -186,6 +186,10 @@ class ExpiredInstances:
                     values[key.decode()] = decode_stored(each.item.value, "the value")
         return values
 
+    def follows_outage(self, key: bytes) -> bool:
+        """Return whether a key was deleted during an outage, and its instance may still run."""
+        return key in self._candidates and self._candidates[key].follows_outage
+
     def failing(self) -> frozenset[InstanceId]:
         """Return the expired instances that failed their checks."""
         failing = (each for each in self._candidates.values() if self._is(each, KeptState.FAILING))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -23,9 +24,14 @@ from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
-from kvstore.gateway.proxy.request_headers import forwarded_request_headers, with_origin
+from kvstore.gateway.proxy.request_headers import (
+    forwarded_request_headers,
+    trusted_lines,
+    with_origin,
+)
 from kvstore.gateway.proxy.response_edits import response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.routing.matchers import host_of
 from kvstore.gateway.routing.policy import Decision, Policy, RateLimit
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
@@ -56,6 +62,8 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
         lines: The header lines to forward.
         authenticator: The authenticator, if its result is reusable; None to authenticate again.
         edits: The changes to the response headers, or None.
+        has_password: Whether ``lines`` omit Basic credentials that have a consumer's name.
+        overridden: The identity headers that even a trusted proxy cannot send.
     """
 
     decision: Decision
@@ -64,6 +72,8 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
     lines: bytes
     authenticator: Authenticator | None
     edits: HeaderEdits | None
+    has_password: bool
+    overridden: frozenset[bytes]
 
 
 class _Routed(msgspec.Struct, frozen=True, gc=False):
@@ -79,6 +89,7 @@ class Proxy:
     Attributes:
         trusted_proxies: The proxies whose forwarding headers are trusted.
         is_loaded: Whether services and documents are loaded. Until then, all requests get 503.
+        on_short_host: Called with a host such as ``cart`` when it names a service.
     """
 
     def __init__(self, registry: ConsumerRegistry, dispatcher: Dispatcher) -> None:
@@ -90,6 +101,7 @@ class Proxy:
         self.rate_limits = RateLimits()
         self.trusted_proxies: Networks = ()
         self.is_loaded = True
+        self.on_short_host: Callable[[bytes], None] | None = None
         self._reserved_headers: dict[tuple[frozenset[bytes], ...], ReservedHeaders] = {}
         """Keyed by the additional header names that a route and its auth services control."""
         self._similar: dict[_Similarity, _CachedHead] = {}
@@ -113,7 +125,7 @@ class Proxy:
     def on_request(self, exchange: Exchange, request: Request, is_public: bool = False) -> Relay:
         """Route, authenticate and forward a request. A public address serves only routes."""
         head = request.head
-        relay = Relay(self._dispatcher, exchange, request)
+        relay = Relay(self._dispatcher, exchange, request, is_public)
         if self.trusted_proxies:
             relay.origin = origin_of(exchange.peer, head, self.trusted_proxies)
         cached = request.decision
@@ -157,9 +169,11 @@ class Proxy:
             self._admit(relay, routed, consumer, is_public)
         return relay
 
-    def reject(self, exchange: Exchange, request: Request, response: GatewayError) -> Relay:
+    def reject(
+        self, exchange: Exchange, request: Request, response: GatewayError, is_public: bool
+    ) -> Relay:
         """Send and record the gateway's own response to a request, without routing it."""
-        relay = Relay(self._dispatcher, exchange, request)
+        relay = Relay(self._dispatcher, exchange, request, is_public)
         relay.origin = origin_of(exchange.peer, request.head, self.trusted_proxies)
         relay.reject(response)
         return relay
@@ -341,7 +355,10 @@ class Proxy:
             passed = decision.policy.passed | admission.service.headers
             policy = msgspec.structs.replace(decision.policy, passed=passed)
             decision = msgspec.structs.replace(decision, policy=policy)
-        lines = self._lines(relay.request, decision, consumer)
+        consumers = self._registry.consumers
+        # An auth service may have a user with a consumer's name.
+        has_password = admission is None and consumers.has_consumer_login(relay.request.head)
+        lines = self._lines(relay.request, decision, consumer, has_password=has_password)
         if isinstance(lines, GatewayError):
             relay.reject(lines)
             return
@@ -356,8 +373,11 @@ class Proxy:
                 decision, partial(self._on_buffered, relay, consumer, is_public, admission)
             )
             return
+        if not (decision.route or decision.prefix) and self.on_short_host is not None:
+            host = host_of(relay.request.head)
+            if host == decision.service.lower().encode():
+                self.on_short_host(host)
         number = 0 if self._table.has_drawn(decision) else self._table_number
-        consumers = self._registry.consumers
         # An admission belongs to the request and a certificate to the connection, and a password
         # must pass the registry's gate.
         is_cacheable = (
@@ -367,8 +387,16 @@ class Proxy:
             and not (consumer is not None and consumer.is_ambient)
             and consumers.is_cacheable
         )
+        policy = decision.policy
         cached = _CachedHead(
-            decision, number, consumer, lines, consumers if is_cacheable else None, relay.edits
+            decision,
+            number,
+            consumer,
+            lines,
+            consumers if is_cacheable else None,
+            relay.edits,
+            has_password,
+            policy.without if admission is None else policy.without | policy.passed,
         )
         relay.request.decision = cached
         is_shared = admission is None and relay.request.template is not None
@@ -392,6 +420,8 @@ class Proxy:
         request = relay.request
         lines = cached.lines + cached.decision.path_headers
         if relay.origin is not None:
+            if relay.origin.is_trusted and (trusted := self._dispatcher.trusted_headers):
+                lines += trusted_lines(request.head, trusted, cached.overridden)
             lines = with_origin(lines, relay.origin, relay.context.trace_id)
             return b"%b %b HTTP/1.1\r\n%b" % (request.head.method, cached.decision.target, lines)
         peer = relay.client.peer
@@ -405,7 +435,7 @@ class Proxy:
         )
 
     def _lines(
-        self, request: Request, decision: Decision, consumer: Consumer | None
+        self, request: Request, decision: Decision, consumer: Consumer | None, *, has_password: bool
     ) -> bytes | GatewayError:
         """Return the forwarded header lines that are constant for this request head."""
         policy: Policy = decision.policy
@@ -414,13 +444,17 @@ class Proxy:
             isinstance(cached, _CachedHead)
             and cached.decision.policy is policy
             and cached.consumer is consumer
+            and cached.has_password == has_password
         ):
             return cached.lines
         names = policy.without, policy.passed
         reserved = self._reserved_headers.get(names)
         if reserved is None:
-            reserved = self._reserved_headers[names] = ReservedHeaders(*names)
-        return forwarded_request_headers(request.head, decision, consumer, reserved)
+            passed = policy.passed | self._dispatcher.trusted_headers
+            reserved = self._reserved_headers[names] = ReservedHeaders(policy.without, passed)
+        return forwarded_request_headers(
+            request.head, decision, consumer, reserved, has_password=has_password
+        )
 
 
 def _similarity(request: Request, decision: Decision) -> _Similarity:

@@ -27,7 +27,9 @@ class ListenerHandler:
         proxy, port = self._proxy, self._options.redirect_port
         # A request that a trusted proxy received over HTTPS would be redirected forever.
         if port and not origin_of(exchange.peer, request.head, proxy.trusted_proxies).is_tls:
-            return proxy.reject(exchange, request, https_redirect(request.head, port))
+            return proxy.reject(
+                exchange, request, https_redirect(request.head, port), self._options.is_public
+            )
         return proxy.on_request(exchange, request, self._options.is_public)
 
     def error_response(self, error: HttpError) -> bytes:

@@ -18,8 +18,10 @@ from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedB
 from kvstore.gateway.proxy.request_headers import forwarded_trailers, has_connection_login
 from kvstore.gateway.proxy.response_headers import (
     MOVED,
+    SET_COOKIE,
     HeaderEdits,
     forwarded_response_head,
+    rewrite_cookie_paths,
     rewrite_location,
 )
 from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
@@ -76,6 +78,7 @@ class Relay:
     Attributes:
         began_ns: When the request head arrived, in Unix nanoseconds.
         edits: The changes to the response headers, which also apply to the gateway's errors.
+        is_public: Whether the request arrived on a public address.
         origin: The request's origin, or None if the gateway trusts no proxies.
         service: The requested service, or empty if it is unknown.
         last_activity: The time of the last activity, on the loop's clock.
@@ -114,6 +117,7 @@ class Relay:
         "consumer",
         "context",
         "edits",
+        "is_public",
         "last_activity",
         "origin",
         "request",
@@ -123,10 +127,13 @@ class Relay:
         "task",
     )
 
-    def __init__(self, dispatcher: Dispatcher, client: Exchange, request: Request) -> None:
+    def __init__(
+        self, dispatcher: Dispatcher, client: Exchange, request: Request, is_public: bool = False
+    ) -> None:
         self._dispatcher = dispatcher
         self.client = client
         self.request = request
+        self.is_public = is_public
         self.context = dispatcher.on_begun(self, request.head.headers)
         self.began_ns = dispatcher.wall_clock()
         self.last_activity = dispatcher.now()
@@ -383,7 +390,8 @@ class Relay:
 
     def _write_last(self, connection: ClientConnection | ClientStream, data: bytes) -> None:
         assert self._decision is not None, "a request is routed before it is sent"
-        trailers = forwarded_trailers(self._trailers, self._decision.policy)
+        trusted = self._dispatcher.trusted_headers
+        trailers = forwarded_trailers(self._trailers, self._decision.policy, trusted)
         connection.write(data, is_last=True, trailers=trailers)
 
     def on_body(self, data: bytes, *, is_last: bool) -> None:
@@ -464,6 +472,9 @@ class Relay:
             head = response.forwarded = forwarded_response_head(response, self.request.head.method)
         if status in MOVED:
             head = self._with_public_location(head)
+        decision = self._decision
+        if decision is not None and (decision.prefix or decision.base) and SET_COOKIE in head:
+            head = rewrite_cookie_paths(head, decision.prefix, decision.base)
         if self.edits is not None:
             head = self.edits.apply(head)
         if status == SWITCHING:
@@ -698,6 +709,9 @@ class Relay:
             self.status = rejection.status
             if rejection.is_error:
                 self._cause = f"{rejection.title}: {rejection.detail}"
+                if self.is_public:
+                    request_id = (self.origin and self.origin.request_id) or self.context.trace_id
+                    rejection = self._dispatcher.withhold_cause(rejection, request_id.decode())
             if self.edits is not None:
                 lines = self.edits.apply(rejection.lines)
                 rejection = msgspec.structs.replace(rejection, lines=lines)
@@ -710,7 +724,8 @@ class Relay:
         self._grpc_code = grpc_status.UNAVAILABLE
         self._finish()
         if self.request.is_grpc and self.request.head.minor and not self._has_length:
-            message = f"The instance or the gateway ended the call ({error}); retry it"
+            cause = "" if self.is_public else f" ({error})"
+            message = f"The instance or the gateway ended the call{cause}; retry it"
             self.client.end_response(grpc_status.status_lines(grpc_status.UNAVAILABLE, message))
         else:
             self.client.abort()

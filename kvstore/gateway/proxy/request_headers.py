@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.headers import ReservedHeaders, as_lines, without_claims
+from kvstore.gateway.auth.headers import ReservedHeaders, as_lines, normalized, without_claims
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.client_ip import Origin
 from kvstore.gateway.proxy.response_headers import NOT_FORWARDED
@@ -31,12 +31,17 @@ has_connection_login: Final = re.compile(rb"\nauthorization: (?i:ntlm|nego|kerbe
 
 
 def forwarded_request_headers(
-    head: RequestHead, decision: Decision, consumer: Consumer | None, reserved: ReservedHeaders
+    head: RequestHead,
+    decision: Decision,
+    consumer: Consumer | None,
+    reserved: ReservedHeaders,
+    *,
+    has_password: bool = False,
 ) -> bytes | GatewayError:
     """Return the header lines to forward, starting with ``Host``.
 
     The result is the same for every request with this head. ``CDN-Loop`` (RFC 8586) detects
-    forwarding loops.
+    forwarding loops. ``has_password`` says that ``Authorization`` may hold a consumer's password.
     """
     first = dict(reversed(head.headers))
     fields = reserved.strip(head.headers) if any(map(reserved.__getitem__, first)) else head.headers
@@ -49,6 +54,8 @@ def forwarded_request_headers(
         removed |= named_by_connection(head.headers)
     if consumer is not None:
         removed |= consumer.secrets
+    if has_password:
+        removed |= {b"authorization"}
     # Do not use Via, which makes servers such as nginx disable compression.
     loop = first.get(b"cdn-loop", b"")
     if loop.count(_OWN_NAME) >= GATEWAYS_MAX:
@@ -84,15 +91,26 @@ def _consumer_lines(consumer: Consumer | None, policy: Policy) -> bytes:
     return consumer.lines
 
 
-def forwarded_trailers(lines: bytes, policy: Policy) -> bytes:
+def forwarded_trailers(
+    lines: bytes, policy: Policy, trusted: frozenset[bytes] = frozenset()
+) -> bytes:
     """Return the request trailers to forward.
 
     Some servers merge trailers into the headers, so a client cannot send a field here that it
     cannot send as a header.
     """
-    reserved = ReservedHeaders(policy.without, policy.passed)
+    reserved = ReservedHeaders(policy.without, policy.passed | trusted)
     fields = [field for field in read_trailers(lines) if not reserved[field[0]]]
     return trailer_lines(fields, NOT_FORWARDED_IN_REQUESTS)
+
+
+def trusted_lines(
+    head: RequestHead, names: frozenset[bytes], overridden: frozenset[bytes]
+) -> bytes:
+    """Return a trusted proxy's identity headers, except those overridden in any spelling."""
+    omitted = {normalized(name) for name in overridden | named_by_connection(head.headers)}
+    fields = [each for each in head.headers if each[0] in names]
+    return as_lines(tuple([each for each in fields if normalized(each[0]) not in omitted]))
 
 
 def with_origin(lines: bytes, origin: Origin, trace_id: bytes) -> bytes:

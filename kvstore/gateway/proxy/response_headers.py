@@ -34,6 +34,9 @@ NOT_FORWARDED: Final = HOP_BY_HOP - {b"trailer"}
 MOVED: Final = frozenset({201, 301, 302, 303, 307, 308})
 """Statuses whose responses carry a ``Location``."""
 _LOCATION: Final = b"\r\nlocation: "
+SET_COOKIE: Final = b"\r\nset-cookie: "
+_COOKIE_LINE: Final = re.compile(rb"(?<=\nset-cookie: )[^\r]*")
+_COOKIE_PATH: Final = re.compile(rb"(;[ \t]*path[ \t]*=[ \t]*)(/[^; \t]*)", re.IGNORECASE)
 _URL: Final = re.compile(rb"https?://([^/?#\r]+)(?=/)")
 _SEGMENT_ENDS: Final = (b"/", b"?", b"#", b";", b"\r")
 
@@ -120,6 +123,21 @@ def rewrite_location(
         else:
             return head
     return head[:at] + _public_path(head[at:], prefix, base)
+
+
+def rewrite_cookie_paths(head: bytes, prefix: bytes, base: bytes) -> bytes:
+    """Move each cookie's ``Path`` as ``rewrite_location`` moves a location, unless it is ``/``."""
+    # The client chooses a prefix that has parameters, and a semicolon would start an attribute.
+    if b";" in prefix:
+        return head
+
+    def moved(attribute: re.Match[bytes]) -> bytes:
+        name, path = attribute.groups()
+        if path == b"/":
+            return attribute[0]
+        return name + _public_path(path + b";", prefix, base).removesuffix(b";")
+
+    return _COOKIE_LINE.sub(lambda cookie: _COOKIE_PATH.sub(moved, cookie[0]), head)
 
 
 def _public_path(location: bytes, prefix: bytes, base: bytes) -> bytes:

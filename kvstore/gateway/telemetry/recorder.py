@@ -52,6 +52,11 @@ class Recorder:
         self.cycles.freed_total = self.counts.leaked_objects
         self.cycles.skipped_total = self.counts.skipped_collections
 
+    @property
+    def has_access_log(self) -> bool:
+        """Whether each request gets a log line."""
+        return self._access_log is not None
+
     def begin(self, headers: Headers) -> Context:
         """Start a request's span and return its context.
 

@@ -19,6 +19,7 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.health_rule import (
     GATEWAYS,
     SERVICES,
+    SHORT_HOSTS,
     CheckResults,
     Verdicts,
     combine,
@@ -187,6 +188,7 @@ class Statuses:
 
     def _follow_gateways(self, revision: int) -> None:
         records = self._read(GATEWAYS, _GATEWAYS_END, revision, PROCESSES_MAX)
+        records = [each for each in records if each.key != SHORT_HOSTS]
         self._revision, self._by_range = revision, {}
         if records != self._records:
             self._records, known, self._parsed = records, self._parsed, {}

@@ -15,6 +15,8 @@ from kvstore.gateway.listeners import for_each_process, open_sockets
 @pytest.mark.parametrize(
     ("option", "reason"),
     [
+        ("--trusted-headers=X-Forwarded-User", "--trusted-headers requires --trusted-proxies"),
+        ("--trusted-headers=X-Consumer", "--trusted-headers: must be an identity header"),
         ("--trusted-proxies=lb", "--trusted-proxies: must be an IP address"),
         ("--listen-public=127.0.0.1:0,proxy-protocol", "requires --trusted-proxies"),
         ("--listen-public=127.0.0.1:0,redirect", "--listen-public: unknown option 'redirect'"),

@@ -166,3 +166,11 @@ async def test_name_that_may_have_moved_is_awaited_only_briefly(
     RESOLVER.expire("db.test")
     response = await dns.asyncquery.udp(dns.message.make_query("db.internal", "A"), HOST, 30, port)
     assert str(response.answer[0][0]) == "10.0.0.8"
+
+
+async def test_address_from_before_a_registration_is_not_served(names: Names, port: int):
+    names.set("db.test", "10.0.0.8")
+    names.records["db.test"] = ()
+    RESOLVER.expire("db.test", 5432)
+    response = await dns.asyncquery.udp(dns.message.make_query("db.internal", "A"), HOST, 30, port)
+    assert [str(each[0]) for each in response.answer] == ["db.test."]

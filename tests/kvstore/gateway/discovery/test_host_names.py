@@ -10,6 +10,7 @@ import pytest
 from kvstore import resolver
 from kvstore.gateway.discovery.host_names import expire_host_names
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+from kvstore.gateway.discovery.store_cache import PrefixCache
 from kvstore.gateway.proxy.health_checks import check_health
 from kvstore.gateway.proxy.load_balancer import LoadBalancer
 from kvstore.resolver import RESOLVER
@@ -64,6 +65,24 @@ async def test_old_address_gets_no_request_after_a_new_registration(
     assert len(instance.heads) == 1
 
 
+@pytest.mark.parametrize("is_outage", [False, True])
+async def test_while_dns_fails_only_an_instance_that_returns_with_the_store_keeps_its_address(
+    names: Names, gateways: Gateways, instance: FakeInstance, monkeypatch, is_outage: bool
+) -> None:
+    address = f"{HOST}:{instance.port}"
+    names.set(HOST, SERVING)
+    await gateways.put(KEY, address)
+    gateway = await gateways.start()
+    await gateways.db.delete(KEY)
+    names.records[HOST] = ()
+    monkeypatch.setattr(PrefixCache, "is_recovering", is_outage)
+    await gateways.put(KEY, address)
+    assert await gateway.status("http://prices/") == (200 if is_outage else 502)
+    assert len(instance.heads) == is_outage
+    names.set(HOST, SERVING)
+    assert await gateway.status("http://prices/") == 200
+
+
 async def test_kept_instance_that_registers_again_is_looked_up(
     names: Names, gateways: Gateways, instance: FakeInstance
 ) -> None:
@@ -100,7 +119,7 @@ async def test_renewal_and_new_metadata_cause_no_lookup(
     ("protocol", "health"), [("http", "/"), ("grpc", "/a.Health/Check"), ("tcp", "tcp")]
 )
 @pytest.mark.parametrize("dns", ["moves", "fails", "hangs"])
-async def test_every_kind_of_connection_uses_the_new_address_unless_dns_is_down(
+async def test_after_an_outage_every_kind_of_connection_uses_the_new_address_unless_dns_is_down(
     names: Names,
     instance: FakeInstance,
     monkeypatch: pytest.MonkeyPatch,
@@ -119,7 +138,7 @@ async def test_every_kind_of_connection_uses_the_new_address_unless_dns_is_down(
     names.records[HOST] = (SERVING,) if dns == "moves" else ()
     if dns == "hangs":
         names.hold(HOST)
-    expire_host_names({KEY.encode(): entry}, {})
+    expire_host_names({KEY.encode(): entry}, {}, lambda _: True)
     assert await check_health(balancer.of(entry)) == ""
     balancer.close()
     await grpc.stop()

@@ -595,12 +595,12 @@ async def test_only_a_limit_by_address_precedes_the_check(by: str, checks: int) 
 
 async def test_reference_names_the_forwarded_headers_that_a_client_cannot_send() -> None:
     page = (Path(__file__).parents[4] / "docs/reference/gateway.md").read_bytes()
-    table = page.partition(b"## Differences from nginx")[2].partition(b"**Any other")[0]
+    table = page.partition(b"## Differences from nginx")[2].partition(b"Any other")[0]
     named = [each.lower() for each in re.findall(rb"`(X-Forwarded-[^`]+)`", table)]
-    sent = {*named, *ALWAYS_SET, *PROXY_HEADERS, b"x-forwarded-user"}
+    sent = {*named, *ALWAYS_SET, *PROXY_HEADERS, b"x-forwarded-tenant"}
     backend = RecordingInstance()
     async with delegated(verifier(), backend=backend) as front:
         await get(front, *((name, b"forged") for name in sorted(sent)))
     forged = {name for name, value in backend.requests[0].headers if b"forged" in value}
-    assert forged == {b"x-forwarded-user"}
+    assert forged == {b"x-forwarded-tenant"}
     assert set(named) == {name for name in sent - forged if name.startswith(b"x-forwarded-")}

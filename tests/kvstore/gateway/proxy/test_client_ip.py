@@ -59,7 +59,7 @@ def test_client_is_the_last_untrusted_address(
 def test_valid_headers_are_kept_only_from_a_trusted_proxy(name, value, expected):
     head = RequestHead(b"GET", b"/", ((name, value),))
     direct = Origin(b"::1", b"::1", is_tls=False)
-    assert origin_of(Peer(b"::1"), head, TRUSTED) == direct._replace(**expected)
+    assert origin_of(Peer(b"::1"), head, TRUSTED) == direct._replace(is_trusted=True, **expected)
     assert origin_of(Peer(b"::1"), head, TRUSTED[:1]) == direct
 
 

@@ -188,3 +188,12 @@ async def test_access_log_has_only_a_trusted_request_id(
         front.proxy.trusted_proxies = read_networks([network])
         await call(front, "http", Message(b"GET /", [(b"x-request-id", b"Root=1-abc")]))
     assert [each.request_id for each in lines] == [logged]
+
+
+async def test_cookie_path_gets_the_prefix_that_each_request_lost():
+    response = Message(b"200", [(b"Set-Cookie", b"a=1; Path=/account"), EMPTY])
+    async with gateway(await RecordingInstance("http", response).start()) as front:
+        _route(front, "path: /shop/*\nrewrite: {path: /*}")
+        received = [await call(front, "http", Message(it)) for it in (b"GET /shop/a", b"GET /a")]
+    cookies = [each.values(b"set-cookie") for each in received]
+    assert cookies == [[b"a=1; Path=/shop/account"], [b"a=1; Path=/account"]]

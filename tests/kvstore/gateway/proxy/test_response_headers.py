@@ -5,6 +5,7 @@ import pytest
 from kvstore.gateway.proxy.response_headers import (
     HeaderEdits,
     forwarded_response_head,
+    rewrite_cookie_paths,
     rewrite_location,
 )
 from kvstore.shared.http.head_parser import read_response
@@ -35,6 +36,28 @@ def test_redirect_to_the_instance_address_is_rewritten(location, sent_host, seen
     assert (
         rewrite_location(head % location, b"", b"shop:80", sent_host, b"10.0.0.7:9000")
         == head % plain
+    )
+
+
+@pytest.mark.parametrize(
+    ("cookie", "prefix", "base", "seen"),
+    [
+        (b"a=1; Path=/account; HttpOnly", b"/shop", b"", b"a=1; Path=/shop/account; HttpOnly"),
+        (b"path=/x;path = /shopping", b"/shop", b"", b"path=/x;path = /shop/shopping"),
+        (b"a=1; Path=/v1/cart", b"/api", b"/v1", b"a=1; Path=/api/cart"),
+        (b"a=1; Path=/v1", b"", b"/v1", b"a=1; Path=/"),
+        (b"a=1; Path=/other", b"/api", b"/v1", None),
+        (b"a=1; Path=/", b"/shop", b"", None),
+        (b"a=1; Path=/shop", b"/shop", b"", None),
+        (b"a=1; Path=/shop/account", b"/shop", b"", None),
+        (b"a=1; Path=account", b"/shop", b"", None),
+        (b"a=1; Path=/account", b"/acme;Domain=example.com", b"", None),
+    ],
+)
+def test_cookie_path_moves_like_a_location(cookie, prefix, base, seen):
+    head = b"HTTP/1.1 200 OK\r\nset-cookie: %b\r\nx-note: ; path=/a\r\nset-cookie: %b\r\n"
+    assert rewrite_cookie_paths(head % (cookie, cookie), prefix, base) == head % (
+        (seen or cookie,) * 2
     )
 
 

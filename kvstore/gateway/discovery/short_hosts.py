@@ -1,0 +1,86 @@
+"""The short hosts that have named a service, which all gateways remember in the store.
+
+``http://cart/users/7`` is a call to ``cart``, and ``http://gateway/users/7`` one to ``users``. Once
+``cart`` has no instance, only its past tells the two apart. The key has one host per line, oldest
+first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+from kvstore.client import KvError, op
+from kvstore.client.lowlevel import jittered
+from kvstore.gateway.discovery.store_cache import PrefixCache
+from kvstore.types.health_rule import SHORT_HOSTS
+
+if TYPE_CHECKING:
+    from kvstore.client import AsyncStore
+
+log = logging.getLogger("kvstore.gateway")
+
+HOSTS_MAX: Final = 4096
+"""Beyond this many, the oldest hosts are forgotten. The longest ones still fit in one request."""
+RETRY_SECONDS: Final = 5.0
+
+
+def read_short_hosts(value: bytes | None) -> frozenset[bytes]:
+    """Parse the value of the key."""
+    return frozenset((value or b"").split())
+
+
+class ShortHosts:
+    """Follows the stored hosts, and adds those that this worker's clients use.
+
+    Attributes:
+        cache: The cache of the key.
+    """
+
+    def __init__(self, db: AsyncStore, on_changed: Callable[[frozenset[bytes]], None]) -> None:
+        self._db = db
+        self._on_changed = on_changed
+        self._stored: frozenset[bytes] = frozenset()
+        self._unsaved: set[bytes] = set()
+        self._has_work = asyncio.Event()
+        self.cache = PrefixCache(db, SHORT_HOSTS.decode(), self._on_stored)
+
+    def add(self, host: bytes) -> None:
+        """Remember that a host has named a service."""
+        if host not in self._stored and len(self._unsaved) < HOSTS_MAX:
+            self._unsaved.add(host)
+            self._has_work.set()
+
+    async def run(self) -> None:
+        """Store new hosts until canceled."""
+        has_failed = False
+        while await self._has_work.wait():
+            try:
+                await self._save()
+                has_failed = False
+            except KvError as error:
+                if not has_failed:
+                    log.warning("cannot write %s: %s", SHORT_HOSTS.decode(), error)
+                has_failed = True
+                await asyncio.sleep(jittered(RETRY_SECONDS))
+            if not self._unsaved:
+                self._has_work.clear()
+
+    async def _save(self) -> None:
+        """Add the unsaved hosts to the key, unless another worker changes it in the meantime."""
+        item = await self._db.get(SHORT_HOSTS)
+        hosts = item.value.split() if item else []
+        if new := sorted(self._unsaved.difference(hosts)):
+            hosts += new
+            value = b"".join(host + b"\n" for host in hosts[-HOSTS_MAX:])
+            is_unchanged = op.at_revision(SHORT_HOSTS, item.revision if item else 0)
+            if not await self._db.txn(when=[is_unchanged], then=[op.put(SHORT_HOSTS, value)]):
+                return
+        self._unsaved.difference_update(hosts)
+
+    def _on_stored(self, changes: Mapping[bytes, bytes | None], *_: object) -> None:
+        if SHORT_HOSTS in changes:
+            self._stored = read_short_hosts(changes[SHORT_HOSTS])
+            self._on_changed(self._stored)
