@@ -275,6 +275,7 @@ class ErrorKind(enum.Enum):
     BREAKS_READER = (Code.FAILED_PRECONDITION, "kvstore: the change would break a reader")
     WRONG_TYPE = (Code.FAILED_PRECONDITION, "kvstore: the value does not fit its key's type")
     PARTIAL_UPDATE = (Code.FAILED_PRECONDITION, "kvstore: readers would see half of the change")
+    POLICY_NEEDS_FORCE = (Code.FAILED_PRECONDITION, "kvstore: the policy change needs force")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")

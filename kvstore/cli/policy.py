@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from copy import copy
 from functools import partial
 from typing import Any, BinaryIO, Final
 
@@ -16,7 +17,15 @@ from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.stdin import read_text
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import Policy, PolicyLoss, PolicySetResponse, history_limit_text
+from kvstore.types import (
+    Policy,
+    PolicyLoss,
+    PolicySetResponse,
+    accumulated_rules,
+    history_limit_text,
+    inherited_rules,
+    rules_by_prefix,
+)
 from kvstore.util.durations import whole_seconds
 from kvstore.util.sizes import format_size, size_bytes
 
@@ -44,120 +53,73 @@ def _bake_seconds(text: str) -> int:
     return seconds
 
 
-_min_bake_option: Final = click.option(
+def _switch_options(name: str, on_help: str, off_help: str) -> Callable[[Any], Any]:
+    """Declare ``--NAME`` and ``--no-NAME``."""
+    on = click.option(f"--{name}", type=click.BOOL, help=on_help)
+    off = click.option(f"--no-{name}", is_flag=True, help=off_help)
+    return lambda command: on(off(command))
+
+
+@policy.command("set", forms=_FORMS)
+@click.argument("prefix")
+@click.option(
+    "--schema",
+    type=click.File("rb"),
+    help="A JSON Schema file that describes the prefix as one object, or - for standard input.",
+)
+@click.option("--no-schema", is_flag=True, help="Remove the schema.")
+@_switch_options(
+    "check-formats",
+    "Check the schema's 'format' keywords, such as uri and date-time.",
+    "Ignore the 'format' keywords.",
+)
+@_switch_options(
+    "gateway",
+    "Validate gateway routes, consumers and issuers.",
+    "Stop validating gateway documents.",
+)
+@click.option(
+    "--keep-history",
+    metavar="COUNT|DURATION",
+    multiple=True,
+    help="Keep past versions after compaction, such as 50 or 90d. Repeat it to set both limits. "
+    "0 removes the limits, and deletes the retained versions.",
+)
+@_switch_options(
+    "require-message", "Reject writes without a message.", "Accept writes without a message."
+)
+@_switch_options(
+    "require-rollout", "Reject every change that is not a rollout.", "Accept direct changes."
+)
+@_switch_options(
+    "require-approval",
+    "Require rollouts, and hold each until another user approves it.",
+    "Run rollouts without an approval.",
+)
+@click.option(
     "--min-bake",
     metavar="DURATION",
     type=_bake_seconds,
     help="Require rollouts that begin with a canary step and bake at least this long; 0 for none.",
 )
-_schema_option: Final = click.option(
-    "--schema",
-    type=click.File("rb"),
-    help="A JSON Schema file that describes the prefix as one object, or - for standard input.",
+@_switch_options(
+    "secret", "Mask the values unless a user asks to reveal them.", "Stop masking the values."
 )
-_history_option: Final = click.option(
-    "--keep-history",
-    metavar="COUNT|DURATION",
-    multiple=True,
-    help="Keep past versions after compaction, such as 50 or 90d. Repeat it to set both limits. "
-    "If omitted, the keys keep their current limit; 0 deletes the retained versions.",
-)
-_quota_option: Final = click.option(
+@click.option(
     "--quota", metavar="SIZE", help="Limit the prefix and its history, such as 100MB; 0 for none."
 )
-_force_option: Final = click.option(
-    "--force", is_flag=True, help="Set the policy even if existing values violate it."
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Set the policy even if existing values violate it, or if it unmasks stored secrets.",
 )
-_dry_run_option: Final = click.option(
+@click.option(
     "--dry-run",
     is_flag=True,
     help="Only list the existing values that violate it, and the rules that keys would lose.",
 )
-_GATEWAY_HELP: Final = "Validate gateway routes, consumers and issuers."
-_MESSAGE_HELP: Final = "Reject writes without a message."
-_ROLLOUT_HELP: Final = "Reject every change that is not a rollout, also under nested policies."
-_APPROVAL_HELP: Final = "Require rollouts, and hold each until another user approves it."
-_FORMATS_HELP: Final = "Check the schema's 'format' keywords, such as uri and date-time."
-_SECRET_HELP: Final = "Mask the values unless a user asks to reveal them."  # noqa: S105 # help text
-
-
-@policy.command("set", forms=_FORMS)
-@click.argument("prefix")
-@_schema_option
-@click.option("--check-formats", is_flag=True, help=_FORMATS_HELP)
-@click.option("--gateway", is_flag=True, help=_GATEWAY_HELP)
-@_history_option
-@click.option("--require-message", is_flag=True, help=_MESSAGE_HELP)
-@click.option("--require-rollout", is_flag=True, help=_ROLLOUT_HELP)
-@click.option("--require-approval", is_flag=True, help=_APPROVAL_HELP)
-@_min_bake_option
-@click.option("--secret", is_flag=True, help=_SECRET_HELP)
-@_quota_option
-@_force_option
-@_dry_run_option
 @client_command
 def set_(
-    client: Client,
-    prefix: str,
-    schema: BinaryIO | None,
-    keep_history: tuple[str, ...],
-    quota: str | None,
-    *,
-    min_bake: int | None,
-    gateway: bool,
-    force: bool,
-    dry_run: bool,
-    **switches: bool,
-) -> None:
-    """Create the policy of PREFIX, or replace its rules.
-
-    Omitted rules are turned off, except for the history limit. Each rule that keys lose is named.
-    To change only some rules, use 'kvstore policy update'.
-    """
-    versions, seconds = _history_limits(keep_history)
-    new = Policy(
-        prefix=encoded(prefix),
-        schema=_read_schema(schema) if schema else "",
-        keep_versions=versions or 0,
-        keep_seconds=seconds or 0,
-        quota_bytes=_size_bytes(quota) if quota else 0,
-        format="gateway" if gateway else "",
-        min_bake_seconds=min_bake or 0,
-        **switches,
-    )
-    removes = bool(keep_history) and not (versions or seconds)
-    change = partial(client.policy_set, new, force=force, remove_history=removes)
-    response = _run_change(change, dry_run=dry_run)
-    if not prefix.endswith("/") and prefix:
-        click.echo(
-            f"warning: the policy covers every key that starts with {cell(prefix)}", err=True
-        )
-    show_lines(response, "No value under this prefix violates it" if dry_run else "Policy set")
-
-
-@policy.command(forms=_FORMS)
-@click.argument("prefix")
-@_schema_option
-@click.option("--no-schema", is_flag=True, help="Remove the schema.")
-@click.option("--check-formats", type=click.BOOL, help=_FORMATS_HELP)
-@click.option("--no-check-formats", is_flag=True, help="Ignore the 'format' keywords.")
-@click.option("--gateway", type=click.BOOL, help=_GATEWAY_HELP)
-@click.option("--no-gateway", is_flag=True, help="Stop validating gateway documents.")
-@_history_option
-@click.option("--require-message", type=click.BOOL, help=_MESSAGE_HELP)
-@click.option("--no-require-message", is_flag=True, help="Accept writes without a message.")
-@click.option("--require-rollout", type=click.BOOL, help=_ROLLOUT_HELP)
-@click.option("--no-require-rollout", is_flag=True, help="Accept direct changes.")
-@click.option("--require-approval", type=click.BOOL, help=_APPROVAL_HELP)
-@click.option("--no-require-approval", is_flag=True, help="Run rollouts without an approval.")
-@_min_bake_option
-@click.option("--secret", type=click.BOOL, help=_SECRET_HELP)
-@click.option("--no-secret", is_flag=True, help="Stop masking the values.")
-@_quota_option
-@_force_option
-@_dry_run_option
-@client_command
-def update(
     client: Client,
     prefix: str,
     schema: BinaryIO | None,
@@ -172,7 +134,11 @@ def update(
     dry_run: bool,
     **switches: bool,
 ) -> None:
-    """Change the given rules of the policy of PREFIX, and keep the others."""
+    """Change the given rules of the policy of PREFIX, and keep the others.
+
+    The policy is created if necessary. It adds to the rules of enclosing policies, and cannot lift
+    them; only the nearest schema applies. 'policy set' and 'policy update' are the same command.
+    """
     has_schema = _switch("schema", on=True if schema else None, off=no_schema)
     gateway = _switch("gateway", on=gateway, off=no_gateway)
     versions, seconds = _history_limits(keep_history)
@@ -186,11 +152,25 @@ def update(
     }
     for name in _SWITCHES:
         rules[name] = _switch(name.replace("_", "-"), on=switches[name], off=switches[f"no_{name}"])
-    if all(value is None for value in rules.values()):
+    is_update = click.get_current_context().info_name == "update"
+    if is_update and all(value is None for value in rules.values()):
         raise click.UsageError("no rule to change; pass one, such as --quota 100MB or --no-secret")
     change = partial(client.policy_update, encoded(prefix), force=force, **rules)
-    response = _run_change(change, dry_run=dry_run)
-    show_lines(response, "Policy would be updated" if dry_run else "Policy updated")
+    response = _run_change(change, force=force, dry_run=dry_run)
+    if prefix and not prefix.endswith("/") and response.previous is None:
+        click.echo(f"The policy covers every key that starts with {cell(prefix)}.", err=True)
+    if dry_run:
+        result = (
+            "Policy would be updated" if is_update else "No value under this prefix violates it"
+        )
+    else:
+        result = "Policy updated" if is_update else "Policy set"
+    show_lines(response, result)
+
+
+_update: Final = copy(set_)
+_update.name = "update"
+policy.add_command(_update)
 
 
 @policy.command(forms=_FORMS)
@@ -205,8 +185,11 @@ def get(client: Client, prefix: str, *, schema: bool) -> None:
     (stored,), (used_bytes,) = response.policies, response.used_bytes
     if schema and not stored.schema:
         raise click.ClickException(f"the policy of {cell(prefix)} has no schema")
-    fields = zip(_HEADERS, _row(stored, used_bytes), strict=True)
-    lines = [] if schema else [f"{name.title()}: {cell(value)}" for name, value in fields]
+    lines = []
+    if not schema:
+        rules = accumulated_rules(stored.prefix, client.policy_list(stored.prefix).policies)
+        fields = zip(_HEADERS, _row(stored, rules, used_bytes), strict=True)
+        lines = [f"{name.title()}: {cell(value)}" for name, value in fields]
     if stored.schema:
         lines.append(json.dumps(json.loads(stored.schema), indent=2))
     show_lines(response, *lines)
@@ -218,22 +201,28 @@ def get(client: Client, prefix: str, *, schema: bool) -> None:
 def list_(client: Client, prefix: str) -> None:
     """List all policies, or those that apply to keys under PREFIX."""
     response = client.policy_list(encoded(prefix))
-    rows = map(_row, response.policies, response.used_bytes)
+    rules = rules_by_prefix(response.policies).values()
+    rows = map(_row, response.policies, rules, response.used_bytes)
     show(response, lambda: write_table(_HEADERS, rows))
     note_skipped(response.skipped)
 
 
 @policy.command(forms=_FORMS)
 @click.argument("prefix")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Delete it even if that unmasks stored secrets or destroys retained history.",
+)
 @click.option("--dry-run", is_flag=True, help="Only list the rules that keys would lose.")
 @client_command
-def delete(client: Client, prefix: str, *, dry_run: bool) -> None:
-    """Delete the policy of PREFIX, and the history that only it retained.
+def delete(client: Client, prefix: str, *, force: bool, dry_run: bool) -> None:
+    """Delete the policy of PREFIX.
 
-    The keys stay, and follow the enclosing policy if there is one. Each lost rule is named.
+    The keys stay, and follow any enclosing policies. Each lost rule is named.
     """
-    response = client.policy_delete(encoded(prefix), dry_run=dry_run)
-    _print_losses(response.losses)
+    response = client.policy_delete(encoded(prefix), force=force, dry_run=dry_run)
+    _report_losses(response.losses, force=force)
     show_lines(response, "Policy would be deleted" if dry_run else "Policy deleted")
 
 
@@ -282,27 +271,36 @@ def _size_bytes(text: str) -> int:
     return size
 
 
-def _row(stored: Policy, used_bytes: int) -> list[Any]:
+def _row(stored: Policy, rules: Policy, used_bytes: int) -> list[Any]:
+    """Describe the rules that apply under a policy, and mark those of enclosing policies."""
+    inherited = set(inherited_rules(stored, rules))
+
+    def marked(text: str, *fields: str) -> str:
+        return f"{text} (inherited)" if inherited.intersection(fields) else text
+
     checks = [
-        "schema" if stored.schema else "",
-        "formats" if stored.check_formats else "",
-        stored.format,
+        marked("schema" if rules.schema else "", "schema"),
+        marked("formats" if rules.check_formats else "", "check_formats"),
+        marked(rules.format, "format"),
     ]
-    rollout = "approved rollout" if stored.require_approval else "rollout"
-    rollout += f", bake {stored.min_bake_seconds}s or more" if stored.min_bake_seconds else ""
+    rollout = "approved rollout" if rules.require_approval else "rollout"
+    rollout += f", bake {rules.min_bake_seconds}s or more" if rules.min_bake_seconds else ""
+    rollout = marked(rollout, "require_rollout", "require_approval", "min_bake_seconds")
     return [
         stored.prefix.decode(errors="backslashreplace"),
         ", ".join(filter(None, checks)) or "any",
         history_limit_text(stored) or "until compaction",
         "required" if stored.require_message else "optional",
-        "yes" if stored.secret else "no",
+        marked("yes" if rules.secret else "no", "secret"),
         format_size(used_bytes, decimal=True),
         format_size(stored.quota_bytes, decimal=True) if stored.quota_bytes else "none",
-        rollout if stored.require_rollout else "direct",
+        rollout if rules.require_rollout else "direct",
     ]
 
 
-def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> PolicySetResponse:
+def _run_change(
+    change: Callable[..., PolicySetResponse], *, force: bool, dry_run: bool
+) -> PolicySetResponse:
     """Set or update a policy, and print the violations and the lost rules."""
     try:
         response = change(dry_run=dry_run)
@@ -315,7 +313,7 @@ def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> P
             "the policy was not set, because existing values violate it; fix them, or use --force"
         ) from None
     _print_violations(response)
-    _print_losses(response.losses)
+    _report_losses(response.losses, force=force)
     for warning in response.warnings:
         click.echo(f"warning: {cell(warning)}", err=True)
     if dry_run and response.violations:
@@ -323,9 +321,12 @@ def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> P
     return response
 
 
-def _print_losses(losses: list[PolicyLoss]) -> None:
+def _report_losses(losses: list[PolicyLoss], *, force: bool) -> None:
+    """Print the lost rules, and fail a dry run whose change would be rejected."""
     for loss in losses:
-        click.echo(f"warning: {cell(loss.message)}", err=True)
+        click.echo(cell(loss.message), err=True)
+    if not force and (reasons := [each.needs_force for each in losses if each.needs_force]):
+        raise click.ClickException(f"the change needs --force: {cell(', and '.join(reasons))}")
 
 
 def _print_violations(response: PolicySetResponse) -> None:

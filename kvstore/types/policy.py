@@ -79,19 +79,21 @@ class PolicyLoss(Record):
         rule: ``schema``, ``check_formats``, ``gateway``, ``require_message``, ``require_rollout``,
             ``require_approval``, ``min_bake``, ``secret``, ``history`` or ``quota``.
         message: A sentence that names the keys, the rule and the effect.
+        needs_force: Why the change is rejected without force, if the loss affects stored data.
     """
 
     rule: str = ""
     message: str = ""
+    needs_force: str = ""
 
 
 class PolicyAction(enum.IntEnum):
     """The type of a policy change."""
 
     SET = 0
-    """Create the policy, or replace its rules."""
+    """Create the policy if necessary, change the named rules, and keep the others."""
     UPDATE = 1
-    """Change some rules of an existing policy."""
+    """The same as SET."""
     DELETE = 2
 
 
@@ -102,11 +104,10 @@ class PolicyChangeRequest(Record):
     whose fields can change only with a state format.
 
     Attributes:
-        policy: The prefix, and the new rules.
-        rules: The fields of ``policy`` that apply even if they are zero or empty. UPDATE changes
-            only these. SET keeps the current history limit if both ``keep_versions`` and
-            ``keep_seconds`` are zero and neither is listed.
-        force: Change the policy even if existing values violate it.
+        policy: The prefix, and the rules to turn on or change.
+        rules: The fields of ``policy`` that apply even if they are zero or empty.
+        force: Change the policy even if existing values violate it, or if that unmasks stored
+            secrets or destroys retained history.
         dry_run: Only report the violations and the lost rules.
     """
 
@@ -123,10 +124,9 @@ class PolicyChangeRequest(Record):
 
 
 class PolicySetRequest(Record):
-    """Create or replace the policy of a prefix.
+    """Add rules to the policy of a prefix, which is created if necessary.
 
-    If the policy has no history limit, the keys keep their current one. The member fills it in
-    before proposing, so in a log entry, zero means no limit.
+    The member fills in the other rules before proposing, so a log entry has the whole policy.
 
     Attributes:
         force: Set the policy even if existing values violate it.
@@ -167,7 +167,7 @@ class PolicySetResponse(Record):
 
 
 class PolicyDeleteRequest(Record):
-    """Delete the policy of exactly this prefix, and the history that only it retained."""
+    """Delete the policy of exactly this prefix. To force that, use ``PolicyChangeRequest``."""
 
     prefix: bytes = b""
 
@@ -188,7 +188,7 @@ class PolicyDeleteResponse(Record):
 
 
 class PolicyListRequest(Record):
-    """List the policies that apply to any key under a prefix.
+    """List the policies that apply to any key under a prefix, including all enclosing ones.
 
     Attributes:
         prefix: The prefix; empty for all policies.

@@ -16,6 +16,7 @@ __all__ = [
     "POLICY_RULES",
     "PolicyPlan",
     "history_limit_text",
+    "named_rules",
     "plan_policy",
     "rollout_required",
     "strictest_rollout_policy",
@@ -45,9 +46,8 @@ def plan_policy(request: PolicyChangeRequest, policies: Sequence[Policy]) -> Pol
 
     Args:
         request: The change.
-        policies: The current policies, sorted by prefix. Those that apply to a key under the
-            request's prefix without its last byte, and the enclosing ones that require a rollout,
-            are enough.
+        policies: The current policies, sorted by prefix. The enclosing and nested ones, and
+            the prefix's own, are enough.
 
     Raises:
         KvError: INVALID_POLICY or POLICY_NOT_FOUND.
@@ -62,37 +62,65 @@ def plan_policy(request: PolicyChangeRequest, policies: Sequence[Policy]) -> Pol
     prefix = given.prefix
     matching = [each for each in policies if prefix.startswith(each.prefix)]
     enclosing = [each for each in matching if each.prefix != prefix]
-    if matching == enclosing and request.action != PolicyAction.SET:
+    if matching == enclosing and request.action == PolicyAction.DELETE:
         error = ErrorKind.POLICY_NOT_FOUND.error()
-        error.hint = f"{_quoted(prefix)} has no policy of its own; list the policies, or set one"
+        error.hint = f"{_quoted(prefix)} has no policy of its own; list the policies"
         raise error
-    policy = _resulting_policy(request, given, _innermost(matching))
+    policy = None
+    if request.action != PolicyAction.DELETE:
+        own = matching[-1] if matching != enclosing else None
+        named = named_rules(request)
+        _check_effect(given, named, own, enclosing)
+        policy = _resulting_policy(given, named, own or _new_policy(prefix, named, enclosing))
     remaining = enclosing if policy is None else [*enclosing, policy]
     return PolicyPlan(policy, _losses(prefix, matching, remaining, policies))
 
 
-def _innermost(chain: Sequence[Policy]) -> Policy:
-    return chain[-1] if chain else Policy()
+def named_rules(request: PolicyChangeRequest) -> list[str]:
+    """Return the rules that a change sets or turns off. It keeps all others."""
+    return [name for name in POLICY_RULES if name in request.rules or getattr(request.policy, name)]
 
 
-def _resulting_policy(request: PolicyChangeRequest, given: Policy, before: Policy) -> Policy | None:
-    """Return the prefix's own policy after a change, or None if it is deleted."""
-    if request.action == PolicyAction.DELETE:
-        return None
-    if request.action == PolicyAction.UPDATE:
-        policy = replace(before, **{name: getattr(given, name) for name in request.rules})
-    elif any(getattr(given, name) or name in request.rules for name in HISTORY_RULES):
-        policy = given
-    else:
-        policy = replace(given, **{name: getattr(before, name) for name in HISTORY_RULES})
+def _new_policy(prefix: bytes, named: Sequence[str], enclosing: Sequence[Policy]) -> Policy:
+    """Return a policy that changes nothing, by copying the rules that do not accumulate."""
+    nearest = enclosing[-1] if enclosing else Policy()
+    policy = Policy(prefix=prefix, require_message=nearest.require_message)
+    if any(name in named for name in HISTORY_RULES):
+        return policy
+    return replace(policy, keep_versions=nearest.keep_versions, keep_seconds=nearest.keep_seconds)
+
+
+def _resulting_policy(given: Policy, named: Sequence[str], before: Policy) -> Policy:
+    """Return the prefix's own policy after a change."""
+    policy = replace(before, **{name: getattr(given, name) for name in named})
     if (policy.require_approval or policy.min_bake_seconds) and not policy.require_rollout:
-        if "require_rollout" in request.rules and request.action == PolicyAction.UPDATE:
-            rule = "require_approval" if policy.require_approval else "min_bake_seconds"
+        rule = "require_approval" if policy.require_approval else "min_bake_seconds"
+        if "require_rollout" in named:
             raise ErrorKind.INVALID_POLICY.detailed(
                 f"{rule} implies require_rollout; turn off both, or neither"
             )
         return replace(policy, require_rollout=True)
     return policy
+
+
+def _check_effect(
+    given: Policy, named: Sequence[str], own: Policy | None, enclosing: Sequence[Policy]
+) -> None:
+    """Reject a change that does nothing but try to lift rules of enclosing policies."""
+    owners = []
+    for name in named:
+        setting = [each for each in enclosing if name in ACCUMULATING_RULES and getattr(each, name)]
+        if not setting or getattr(given, name) or (own is not None and getattr(own, name)):
+            return
+        owners.append(setting[-1])
+    if owners:
+        advice = "turn it off there"
+        if named[0] == "schema":
+            advice = "to exempt these keys, give them the schema {}, which accepts everything"
+        raise ErrorKind.INVALID_POLICY.detailed(
+            f"{named[0]} comes from the policy on {_quoted(owners[0].prefix)}, and a nested policy "
+            f"cannot lift it; {advice}"
+        )
 
 
 def _losses(

@@ -5,8 +5,7 @@ from typing import Annotated, Final
 from kvstore.types.base import Int64, Record, ResponseHeader, numbered
 
 KEEP_HISTORY_ADVICE: Final = (
-    "to keep more from now on, run 'kvstore policy set PREFIX --keep-history 90d', or 'policy "
-    "update' if a policy covers the keys"
+    "to keep more from now on, run 'kvstore policy set PREFIX --keep-history 90d'"
 )
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 
 
@@ -21,19 +23,17 @@ class PolicyMethods(ClientMethods):
         dry_run: bool = False,
         remove_history: bool = False,
     ) -> t.PolicySetResponse:
-        """Create or replace the policy of a prefix. This requires the root role.
+        """Add rules to the policy of a prefix, or create it. This requires the root role.
 
-        If the policy has no history limit, the keys keep their current one, unless
-        ``remove_history`` is set. The response lists the rules that keys lose.
+        Rules that ``policy`` leaves off stay as they are; ``policy_update`` turns them off.
+        ``remove_history`` removes the history limits that ``policy`` does not have.
 
-        If existing values violate the policy, this raises ``KvError`` unless ``force`` is set.
+        This raises ``KvError`` if existing values violate the policy, unless ``force`` is set.
         With ``dry_run``, nothing changes, and the response lists the violations.
         """
-        rules = list(t.HISTORY_RULES) if remove_history else []
-        request = t.PolicyChangeRequest(
-            t.PolicyAction.SET, policy, rules, force=force, dry_run=dry_run
-        )
-        return self.call(calls.POLICY_CHANGE, request)
+        removed = t.HISTORY_RULES if remove_history else ()
+        rules = [name for name in t.POLICY_RULES if getattr(policy, name) or name in removed]
+        return self._write_policy(policy, rules, force=force, dry_run=dry_run)
 
     def policy_update(
         self,
@@ -53,9 +53,9 @@ class PolicyMethods(ClientMethods):
         force: bool = False,
         dry_run: bool = False,
     ) -> t.PolicySetResponse:
-        """Change only the given rules of an existing policy. This requires the root role.
+        """Like ``policy_set``, but zero, ``False`` or an empty string turns a rule off.
 
-        Zero, ``False`` or an empty string turns a rule off. See ``policy_set`` for the rest.
+        The response lists the rules that keys lose. Unmasking stored secrets needs ``force``.
         """
         rules = {
             "schema": schema,
@@ -72,18 +72,34 @@ class PolicyMethods(ClientMethods):
         }
         given = {name: value for name, value in rules.items() if value is not None}
         policy = record(t.Policy, prefix=prefix, **given)
-        request = t.PolicyChangeRequest(
-            t.PolicyAction.UPDATE, policy, list(given), force=force, dry_run=dry_run
-        )
-        return self.call(calls.POLICY_CHANGE, request)
+        return self._write_policy(policy, list(given), force=force, dry_run=dry_run)
 
-    def policy_delete(self, prefix: Data, *, dry_run: bool = False) -> t.PolicyDeleteResponse:
+    def _write_policy(
+        self, policy: t.Policy, rules: list[str], *, force: bool, dry_run: bool
+    ) -> t.PolicySetResponse:
+        # During a rolling upgrade, a member of the previous release replaces all rules for SET,
+        # and needs an existing policy for UPDATE.
+        change = partial(
+            t.PolicyChangeRequest, policy=policy, rules=rules, force=force, dry_run=dry_run
+        )
+        try:
+            return self.call(calls.POLICY_CHANGE, change(t.PolicyAction.UPDATE))
+        except KvError as error:
+            if not ErrorKind.POLICY_NOT_FOUND.matches(error):
+                raise
+        return self.call(calls.POLICY_CHANGE, change(t.PolicyAction.SET))
+
+    def policy_delete(
+        self, prefix: Data, *, force: bool = False, dry_run: bool = False
+    ) -> t.PolicyDeleteResponse:
         """Delete the policy of exactly this prefix. This requires the root role.
 
-        The response lists the rules that keys lose. With ``dry_run``, nothing changes.
+        If that would unmask stored secrets or destroy retained history, this raises ``KvError``
+        unless ``force`` is set. The response lists the rules that keys lose. With ``dry_run``,
+        nothing changes.
         """
         policy = record(t.Policy, prefix=prefix)
-        request = t.PolicyChangeRequest(t.PolicyAction.DELETE, policy, dry_run=dry_run)
+        request = t.PolicyChangeRequest(t.PolicyAction.DELETE, policy, force=force, dry_run=dry_run)
         done = self.call(calls.POLICY_CHANGE, request)
         return t.PolicyDeleteResponse(done.header, done.policy_revision, done.losses, done.previous)
 

@@ -45,7 +45,7 @@ def root(node: Cluster) -> Iterator[Client]:
     """Connect as root, with a policy on a/ and nothing else."""
     with Client(node.urls, user="root", password="root-secret") as client:
         for policy in client.policy_list().policies:
-            client.policy_delete(policy.prefix)
+            client.policy_delete(policy.prefix, force=True)
         Store(client.transport).delete_prefix("a/")
         client.policy_set(Policy(b"a/", SCHEMA, keep_versions=1000, require_message=True))
         yield client
@@ -219,6 +219,7 @@ def test_root_creates_edits_and_deletes_a_policy(
     expect(page.get_by_text("history of 1 day")).to_be_visible()
     assert root.policy_list("b/").policies == [Policy(b"b/", SCHEMA, 0, 86400, secret=True)]
     button(page, "Delete").click()
+    expect(page.get_by_role("dialog")).to_contain_text("would unmask stored secrets")
     button(page.get_by_role("dialog"), "Delete").click()
     expect(page.get_by_role("table", name="Policies").get_by_role("link")).to_have_text(["a/"])
 
@@ -233,11 +234,7 @@ def test_lost_rules_are_confirmed_and_an_empty_history_field_keeps_the_limit(
     page.get_by_label("Mask the values").check()
     button(page, "Save").click()
     dialog = page.get_by_role("dialog")
-    losses = root.policy_set(Policy(prefix=nested.encode(), secret=True), dry_run=True).losses
-    assert [loss.rule for loss in losses] == ["schema", "require_message"]
-    expect(dialog.locator("p")).to_have_text([loss.message for loss in losses])
-    button(dialog, "Save").click()
-    expect(button(page, "Edit")).to_be_visible()
+    expect(page.get_by_text("schema (inherited)")).to_be_visible()
     assert root.policy_list(nested, exact=True).policies[0].keep_versions == 1000
     button(page, "Edit").click()
     page.get_by_role("spinbutton", name="Keep versions").fill("")
@@ -247,7 +244,7 @@ def test_lost_rules_are_confirmed_and_an_empty_history_field_keeps_the_limit(
     button(page, "Delete").click()
     expect(dialog).to_contain_text("lose the secret masking")
     button(dialog, "Cancel").click()
-    expected = Policy(prefix=nested.encode(), secret=True)
+    expected = Policy(prefix=nested.encode(), require_message=True, secret=True)
     assert root.policy_list(nested, exact=True).policies == [expected]
 
 

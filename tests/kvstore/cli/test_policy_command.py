@@ -5,10 +5,12 @@ import re
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from kvstore.client import KvError
 from kvstore.client.rpc.policies import PolicyMethods
-from kvstore.types import Policy
+from kvstore.errors import ErrorKind
+from kvstore.types import Policy, PolicyAction
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -58,25 +60,51 @@ def stored(db) -> list[Policy]:
 
 
 def lost(result) -> list[str]:
-    """Return the first word of each rule that a successful command warns about."""
+    """Return the first word of each rule that a successful command names as lost."""
     code, _, errors = result
     assert code == 0, errors
-    return re.findall(r"^warning: Keys under .* lose (?:part of )?the (\w+)", errors, re.MULTILINE)
+    return re.findall(r"^Keys under .* lose (?:part of )?the (\w+)", errors, re.MULTILINE)
 
 
-def test_set_and_delete_name_lost_rules_and_keep_omitted_history(db, run) -> None:
+def test_set_keeps_other_rules_and_delete_needs_force_to_unmask(db, run) -> None:
     first = Policy(prefix=b"app/", keep_seconds=90 * 86_400, require_message=True, secret=True)
     PolicyMethods(db.transport).policy_set(first)
-    assert lost(run("policy", "set", "app/", "--dry-run")) == ["message", "secret"]
     assert lost(run("policy", "delete", "app/", "--dry-run")) == ["message", "secret", "history"]
-    assert stored(db) == [first]
-    assert lost(run("policy", "set", "app/db/", "--secret")) == ["message"]
-    assert lost(run("policy", "set", "app/", "--quota", "10MB")) == ["message", "secret"]
-    assert [policy.keep_seconds for policy in stored(db)] == [first.keep_seconds] * 2
-    assert lost(run("policy", "set", "app/", "--keep-history", "1h")) == ["history", "quota"]
-    assert lost(run("policy", "delete", "app/db/")) == ["secret", "history"]
-    assert lost(run("policy", "set", "app/", "--keep-history", "0")) == ["history"]
-    assert stored(db) == [Policy(prefix=b"app/")]
+    assert lost(run("policy", "set", "app/db/", "--no-require-message")) == ["message"]
+    assert lost(run("policy", "set", "app/", "--quota", "10MB")) == []
+    nested = Policy(prefix=b"app/db/", keep_seconds=first.keep_seconds)
+    assert stored(db) == [replace(first, quota_bytes=10**7), nested]
+    assert b"Secret: yes (inherited)" in run("policy", "get", "app/db/")[1]
+    assert run("policy", "list")[1].count(b"(inherited)") == 1
+
+    db.put("app/db/password", "hunter2")
+    for command in (["delete", "app/"], ["set", "app/", "--no-secret"]):
+        for options in ([], ["--dry-run"]):
+            code, _, errors = run("policy", *command, *options)
+            assert code == 1
+            assert "such as app/db/password" in errors
+            assert "--force" in errors
+    assert lost(run("policy", "set", "app/", "--no-secret", "--force")) == ["secret"]
+    assert lost(run("policy", "set", "app/", "--secret")) == []
+    assert "secret" in lost(run("policy", "delete", "app/", "--force"))
+    assert stored(db) == [nested]
+
+
+def test_write_keeps_the_rules_on_a_member_of_the_previous_release(db, monkeypatch) -> None:
+    """Such a member replaces all rules for SET, and needs an existing policy for UPDATE."""
+    client, actions = PolicyMethods(db.transport), []
+    call = client.call
+
+    def previous(row: Any, request: Any) -> Any:
+        actions.append(request.action.name)
+        if request.action == PolicyAction.UPDATE and not stored(db):
+            raise ErrorKind.POLICY_NOT_FOUND.error()
+        return call(row, request)
+
+    monkeypatch.setattr(client, "call", previous)
+    client.policy_set(Policy(prefix=b"app/", secret=True))
+    client.policy_set(Policy(prefix=b"app/", quota_bytes=1000))
+    assert actions == ["UPDATE", "SET", "UPDATE"]
 
 
 @pytest.mark.parametrize(
@@ -123,9 +151,9 @@ def test_update_changes_only_the_given_history_limit(db, run, limits, versions, 
     assert stored(db) == [Policy(prefix=b"d/", keep_versions=versions, keep_seconds=seconds)]
 
 
-def test_update_needs_a_policy_and_a_rule(db, run) -> None:
-    code, _, errors = run("policy", "update", "app/", "--secret")
-    assert (code, '"app/" has no policy of its own' in errors, stored(db)) == (1, True, [])
+def test_update_creates_a_policy_and_needs_a_rule(db, run) -> None:
+    assert run("policy", "update", "app/", "--secret")[0] == 0
+    assert stored(db) == [Policy(prefix=b"app/", secret=True)]
     assert run("policy", "update", "app/")[0] == 2
     assert run("policy", "update", "app/", "--secret", "--no-secret")[0] == 2
 

@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.store.mvcc.policies import PolicyTable
+from kvstore.types.policy_change import rename_losses
 
 SET, UPDATE, DELETE = t.PolicyAction
 PREFIXES = (b"", b"gateway/", b"gateway/a/", b"gateway/a/b/", b"gateway/c/")
@@ -36,7 +38,7 @@ POLICIES = st.builds(
 
 
 def messages(action: t.PolicyAction, policies: list[t.Policy], **fields: Any) -> list[str]:
-    request = t.PolicyChangeRequest(action, t.Policy(**fields))
+    request = t.PolicyChangeRequest(action, t.Policy(**fields), [*fields.keys() - {"prefix"}])
     return [loss.message for loss in t.plan_policy(request, policies).losses]
 
 
@@ -70,20 +72,26 @@ def test_exactly_the_rules_that_any_key_loses_are_named(
 ) -> None:
     before.sort(key=lambda each: each.prefix)
     others = [each for each in before if each.prefix != policy.prefix]
-    assume(action == SET or others != before)
-    plan = t.plan_policy(t.PolicyChangeRequest(action, policy, rules), before)
+    assume(action != DELETE or others != before)
+    request = t.PolicyChangeRequest(action, policy, rules)
+    try:
+        plan = t.plan_policy(request, before)
+    except KvError as error:
+        assume("cannot lift" not in error.message)
+        raise
     after = [*others, plan.policy] if plan.policy else others
     keys = [prefix + b"key" for prefix in PREFIXES]
     lost = {rule[0] for key in keys for rule in guarantees(before, key) - guarantees(after, key)}
     assert sorted(loss.rule for loss in plan.losses) == sorted(lost)
-    gives_limit = action == SET and (policy.keep_versions or policy.keep_seconds)
-    if action != DELETE and not gives_limit and not set(rules) & set(t.HISTORY_RULES):
-        assert "history" not in lost
+    ids = {"format": "gateway", "quota_bytes": "quota"} | dict.fromkeys(t.HISTORY_RULES, "history")
+    if action != DELETE:
+        assert lost <= {ids.get(name, name) for name in t.named_rules(request)}
 
 
 def test_replaced_rules_are_described() -> None:
     nested = [t.Policy(prefix=b"app/%d/" % number) for number in range(7)]
-    assert messages(SET, [ALL, *nested], prefix=b"app/", keep_versions=1) == [
+    off = {"schema": "", "require_message": False, "secret": False, "quota_bytes": 0}
+    assert messages(SET, [ALL, *nested], prefix=b"app/", keep_versions=1, **off) == [
         'Keys under "app/" lose the schema: values are not checked against it.',
         'Keys under "app/" lose the message requirement: writes need no message.',
         'Keys under "app/" lose the secret masking: values are no longer masked.',
@@ -110,7 +118,26 @@ def test_deletion_is_compared_with_the_enclosing_policy() -> None:
 
 
 def test_keys_outside_the_gateway_lose_no_gateway_validation() -> None:
-    assert messages(SET, [t.Policy(format="gateway")], prefix=b"app/") == []
+    policies = [t.Policy(prefix=b"gateway/", format="gateway")]
+    assert list(rename_losses(b"app/a", b"b", [t.Policy(format="gateway")], [])) == []
+    assert len(messages(DELETE, policies, prefix=b"gateway/")) == 1
+
+
+@pytest.mark.parametrize("action", [SET, UPDATE])
+def test_write_keeps_or_copies_the_rules_that_it_does_not_name(action: t.PolicyAction) -> None:
+    def result(*rules: str, **fields: Any) -> t.Policy | None:
+        request = t.PolicyChangeRequest(action, t.Policy(**fields), list(rules))
+        return t.plan_policy(request, [ALL]).policy
+
+    assert result(prefix=b"app/", quota_bytes=1) == replace(ALL, quota_bytes=1)
+    copied = t.Policy(prefix=b"app/db/", keep_seconds=ALL.keep_seconds, require_message=True)
+    assert result(prefix=b"app/db/") == copied
+    assert result("require_message", prefix=b"app/db/") == replace(copied, require_message=False)
+    assert result(prefix=b"app/db/", keep_versions=3) == replace(
+        copied, keep_versions=3, keep_seconds=0
+    )
+    # A whole policy that is sent back names the inherited rules as off.
+    assert result(*t.POLICY_RULES, prefix=b"app/db/") == t.Policy(prefix=b"app/db/")
 
 
 @pytest.mark.parametrize(
@@ -118,7 +145,8 @@ def test_keys_outside_the_gateway_lose_no_gateway_validation() -> None:
     [
         (t.PolicyChangeRequest(), "the request has no policy"),
         (t.PolicyChangeRequest(UPDATE, ALL, ["prefix"]), "rules must be among schema, "),
-        (t.PolicyChangeRequest(UPDATE, t.Policy(prefix=b"app/db/")), "policy not found"),
+        (t.PolicyChangeRequest(SET, t.Policy(b"app/db/"), ["secret"]), 'on "app/", and a nested'),
+        (t.PolicyChangeRequest(SET, t.Policy(b"app/db/"), ["schema"]), "accepts everything"),
         (t.PolicyChangeRequest(DELETE, t.Policy(prefix=b"app")), "policy not found"),
     ],
 )

@@ -35,7 +35,8 @@ async def policies(world: World, client: Client) -> None:
 def _change(rng: random.Random) -> t.Record:
     prefix = rng.choices(PREFIXES, (3, 1))[0]
     if rng.random() < 0.1:
-        return t.PolicyDeleteRequest(prefix)
+        forced = t.PolicyChangeRequest(t.PolicyAction.DELETE, t.Policy(prefix=prefix), force=True)
+        return t.PolicyDeleteRequest(prefix) if rng.random() < 0.5 else forced
     if rng.random() < 0.2:
         update = t.Policy(prefix=prefix, require_message=rng.random() < 0.2)
         return t.PolicyChangeRequest(t.PolicyAction.UPDATE, update, ["require_message"])
@@ -48,7 +49,10 @@ def _change(rng: random.Random) -> t.Record:
         keep_seconds=seconds,
         require_message=rng.random() < 0.2,
     )
-    return t.PolicySetRequest(policy, force=True)
+    if rng.random() < 0.2:
+        return t.PolicySetRequest(policy, force=True)
+    # Naming every rule also turns rules off.
+    return t.PolicyChangeRequest(t.PolicyAction.SET, policy, list(t.POLICY_RULES), force=True)
 
 
 async def _write_soon(rival: Client) -> None:

@@ -1,5 +1,7 @@
 """The ``/v1/policies`` and ``/v1/validate`` endpoints."""
 
+from collections.abc import Iterator
+from itertools import islice
 from typing import Annotated, ClassVar, Final
 
 import msgspec
@@ -11,7 +13,7 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.errors import CORS, RestViolation, rest_violations
-from kvstore.member.api.rest.fields import Base64, Count, Maybe, Skipped, plain, text_field
+from kvstore.member.api.rest.fields import Base64, Count, Maybe, Skipped, text_field
 from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import Bytes, Flag, Override, Query, Serializable
 from kvstore.member.api.rest.request import RestRequest, decode_key
@@ -43,16 +45,17 @@ class _ListQuery(Query, frozen=True):
 
 
 class _SetQuery(Query, frozen=True):
-    force: Annotated[Override, "set the policy even if existing values violate it"] = False
+    force: Annotated[Override, "accept existing invalid values, and unmask stored secrets"] = False
     dry_run: Annotated[Flag, "only report violations and the rules that keys lose"] = False
 
 
 class _DeleteQuery(Query, frozen=True):
+    force: Annotated[Override, "unmask stored secrets, and destroy retained history"] = False
     dry_run: Annotated[Flag, "only report the rules that keys lose"] = False
 
 
 class PolicyRules(Body):
-    """The rules to set. The prefix and usage are ignored, so that a response can be sent back."""
+    """The rules to change. The other fields are ignored, so that a response can be sent back."""
 
     schema: _JsonSchema = msgspec.Raw()
     keep_versions: Maybe[Count] = UNSET
@@ -68,6 +71,7 @@ class PolicyRules(Body):
     prefix: str = ""
     prefix_base64: str = ""
     used_bytes: int = 0
+    inherited: tuple[str, ...] = ()
 
     example: ClassVar = {
         "schema": {"properties": {"port": {"type": "integer"}}},
@@ -76,7 +80,7 @@ class PolicyRules(Body):
 
 
 class RestPolicy(msgspec.Struct, kw_only=True):
-    """A policy, and the bytes that its prefix uses."""
+    """A policy, the bytes that its prefix uses, and the rules that enclosing policies add."""
 
     prefix: Maybe[str] = UNSET
     prefix_base64: Maybe[Base64] = UNSET
@@ -92,6 +96,7 @@ class RestPolicy(msgspec.Struct, kw_only=True):
     check_formats: bool
     min_bake_seconds: int
     used_bytes: int
+    inherited: Maybe[list[str]] = UNSET
 
 
 class Policies(msgspec.Struct, kw_only=True):
@@ -102,20 +107,28 @@ class Policies(msgspec.Struct, kw_only=True):
     policies: list[RestPolicy]
 
 
+class LostRule(msgspec.Struct):
+    """A rule that keys lose, and why that needs force, if it does."""
+
+    rule: str
+    message: str
+    needs_force: Maybe[str] = UNSET
+
+
 class PolicyChange(msgspec.Struct):
     """The existing values that violate a policy, and the rules that keys lose."""
 
     policy_revision: int
     violations: list[RestViolation]
     more: bool
-    losses: Maybe[list[t.PolicyLoss]]
+    losses: Maybe[list[LostRule]]
     warnings: Maybe[list[str]]
 
 
 class PolicyLosses(msgspec.Struct):
     """The result of a dry run."""
 
-    losses: list[t.PolicyLoss]
+    losses: list[LostRule]
 
 
 class _Put(msgspec.Struct, forbid_unknown_fields=True):
@@ -154,7 +167,7 @@ class RestPolicies(Handlers):
         """List the policies of the keys that the user may read or write."""
         read = t.PolicyListRequest(query.under, serializable=query.serializable)
         response: t.PolicyListResponse = await response_to(self._service.policy_list, read, caller)
-        items = map(_policy, response.policies, response.used_bytes)
+        items = _policies(response)
         head = Policies(policy_revision=response.policy_revision, policies=[])
         head.skipped = response.skipped or UNSET
         body = sliced(head, items)
@@ -163,26 +176,27 @@ class RestPolicies(Handlers):
     @route(_GET, Returns(RestPolicy))
     async def get_policy(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
         """Read the policy of exactly this prefix."""
-        read = t.PolicyListRequest(decode_key(request.path), exact=True)
+        read = t.PolicyListRequest(decode_key(request.path))
         response: t.PolicyListResponse = await response_to(self._service.policy_list, read, caller)
-        if not response.policies:
+        prefixes = [policy.prefix for policy in response.policies]
+        if read.prefix not in prefixes:
             error = ErrorKind.POLICY_NOT_FOUND.detailed(f'"{key_text(read.prefix)}"')
             error.hint = f"{_LIST.path} lists all policies"
             raise error
-        return json_response(_policy(response.policies[0], response.used_bytes[0]))
+        return json_response(next(islice(_policies(response), prefixes.index(read.prefix), None)))
 
     @route(_PUT, Returns(PolicyChange), body=PolicyRules)
     async def put_policy(
         self, request: RestRequest, query: _SetQuery, caller: CallContext
     ) -> Response:
-        """Create or replace the policy of a prefix. An omitted history limit is kept."""
+        """Create the policy of a prefix, or change the given rules and keep the others."""
         return await self._change(t.PolicyAction.SET, request, query, caller)
 
     @route(_PATCH, Returns(PolicyChange), body=PolicyRules)
     async def patch_policy(
         self, request: RestRequest, query: _SetQuery, caller: CallContext
     ) -> Response:
-        """Change only the given rules of a policy."""
+        """Create or change the policy of a prefix, as PUT does."""
         return await self._change(t.PolicyAction.UPDATE, request, query, caller)
 
     async def _change(
@@ -201,7 +215,7 @@ class RestPolicies(Handlers):
             dry_run=query.dry_run,
         )
         result: t.PolicySetResponse = await response_to(self._service.policy_change, change, caller)
-        violations, losses = rest_violations(result.violations), plain(result.losses) or UNSET
+        violations, losses = rest_violations(result.violations), _losses(result) or UNSET
         warnings = result.warnings or UNSET
         return json_response(
             PolicyChange(result.policy_revision, violations, result.more, losses, warnings)
@@ -220,11 +234,12 @@ class RestPolicies(Handlers):
         change = t.PolicyChangeRequest(
             action=t.PolicyAction.DELETE,
             policy=t.Policy(prefix=decode_key(request.path)),
+            force=query.force,
             dry_run=query.dry_run,
         )
         result: t.PolicySetResponse = await response_to(self._service.policy_change, change, caller)
         if query.dry_run:
-            return json_response(PolicyLosses(plain(result.losses)))
+            return json_response(PolicyLosses(_losses(result)))
         # Clients expect 204, which has no body.
         rules = ", ".join(loss.rule for loss in result.losses)
         return HttpResponse(b"", None, 204, CORS + (_LOST_RULES % rules.encode() if rules else b""))
@@ -245,8 +260,16 @@ class RestPolicies(Handlers):
         return json_response(Violations(violations, response.more, response.warnings or UNSET))
 
 
-def _policy(policy: t.Policy, used_bytes: int) -> RestPolicy:
-    fields = msgspec.structs.asdict(policy)
-    # The schema was checked to be JSON when it was set.
-    fields["schema"] = msgspec.Raw(policy.schema or "null")
-    return RestPolicy(**text_field("prefix", fields.pop("prefix")), **fields, used_bytes=used_bytes)
+def _losses(result: t.PolicySetResponse) -> list[LostRule]:
+    return [LostRule(it.rule, it.message, it.needs_force or UNSET) for it in result.losses]
+
+
+def _policies(response: t.PolicyListResponse) -> Iterator[RestPolicy]:
+    rules = t.rules_by_prefix(response.policies)
+    for policy, used_bytes in zip(response.policies, response.used_bytes, strict=True):
+        fields = msgspec.structs.asdict(policy)
+        # The schema was checked to be JSON when it was set.
+        fields["schema"] = msgspec.Raw(policy.schema or "null")
+        fields["inherited"] = t.inherited_rules(policy, rules[policy.prefix]) or UNSET
+        prefix = text_field("prefix", fields.pop("prefix"))
+        yield RestPolicy(**prefix, **fields, used_bytes=used_bytes)

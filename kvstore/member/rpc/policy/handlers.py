@@ -27,6 +27,7 @@ from kvstore.member.rpc.policy.spanning_rules import (
     range_of,
     reported_layers,
 )
+from kvstore.member.rpc.policy.stored_losses import policies_after
 from kvstore.member.rpc.policy.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.policy.write_guard import stored_file
 from kvstore.member.rpc.records.rollouts import overlaps
@@ -54,6 +55,7 @@ SCANS_MAX: Final = 64
 CHANGE_ATTEMPTS_MAX: Final = 64
 """How often a policy change starts over because another one was applied first."""
 
+_ACCEPT_EVERYTHING: Final = ("{}", "true")
 _GATEWAY: Final = b"gateway/"
 _LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
 
@@ -93,7 +95,7 @@ class PolicyHandlers:
     def policy_set(
         self, request: t.PolicySetRequest, caller: CallContext, reply: Reply[t.PolicySetResponse]
     ) -> None:
-        """Set the policy of a prefix, unless existing values violate it."""
+        """Add rules to the policy of a prefix, unless existing values violate it."""
         change = t.PolicyChangeRequest(
             policy=request.policy, force=request.force, dry_run=request.dry_run
         )
@@ -300,13 +302,15 @@ class PolicyHandlers:
     ) -> t.PolicySetResponse:
         client = (identity.user, caller.address)
         for _ in range(CHANGE_ATTEMPTS_MAX):
-            response = self._proposer.preview(request)
+            response = await self._proposer.preview(request)
             await self._check_rollout_rules(response.policy, response.previous)
-            checked = response.policy if _sets_checks(request) else None
+            checked = response.policy if _sets_checks(request, response.previous) else None
             scanned = self._backend.machine.store.revision
             violations, warnings = (
                 ([], []) if checked is None else await self._review(checked, caller, identity)
             )
+            if response.policy and (checked or response.previous is None):
+                warnings += await self._empty_prefix_warnings(response.policy.prefix)
             warnings += self._rollout_warnings(response.policy, response.previous)
             warnings += await secret_policy_warnings(self._backend, response.policy, identity)
             if not request.dry_run:
@@ -336,13 +340,13 @@ class PolicyHandlers:
         if policy.format and not _GATEWAY.startswith(policy.prefix[: len(_GATEWAY)]):
             raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
         warnings = await self._checker.check_policy(client, policy) if checks_values(policy) else []
-        if policy.check_formats and not policy.schema:
+        table = self._backend.machine.policies
+        around = [each for each in table.with_enclosing(*range_of(policy.prefix)) if each.schema]
+        others = [each for each in around if each.prefix != policy.prefix]
+        if policy.schema in _ACCEPT_EVERYTHING and t.covering_policies(policy.prefix, others):
+            warnings = []  # This is how keys are exempted from an enclosing schema.
+        if policy.check_formats and not (policy.schema or others):
             warnings.append("The policy has no schema, so there are no formats to check.")
-        is_empty = await self._is_empty(policy.prefix)
-        if is_empty:
-            warnings.append(
-                f'No key starts with "{key_text(policy.prefix)}" yet; check the prefix.'
-            )
         violations = await self._existing_violations(policy, 0, client)
         if not policy.schema or len(violations) > VIOLATIONS_MAX:
             return violations, warnings
@@ -350,20 +354,21 @@ class PolicyHandlers:
         readers = await self._readers.under(policy.prefix)
         effects = await self._readers.check(readers, policy, caller, identity, self.view_violations)
         warnings += effects.warnings
+        rules = policies_after(table, policy.prefix, policy).rules(policy.prefix) or policy
         # A file that is stored whole is a layer too, but any other value must be valid on its own.
         in_files = [each for each in violations if each.key.endswith(b"/")]
         violations = [each for each in violations if each not in in_files]
         violations += await check.unsupplied(in_files, readers, policy)
         lists = await reported_layers(self._backend)
         for layers in lists:
-            violations += await check.of_policy(policy, layers)
+            violations += await check.of_policy(rules, layers)
         # Its readers may be unknown, but layers often share a schema.
-        may_be_layer = is_empty or any(
+        may_be_layer = await self._is_empty(policy.prefix) or any(
             each.schema == policy.schema and each.prefix != policy.prefix
             for each in self._backend.machine.policies
         )
         doubts: list[t.Violation] = []
-        alone = await check.of_unread_keys(policy, lists)
+        alone = await check.of_unread_keys(rules, lists)
         for each in await check.unsupplied(alone, readers, policy):
             (doubts if may_be_layer or each.rule in ("size", "time") else violations).append(each)
         if doubts:
@@ -371,6 +376,11 @@ class PolicyHandlers:
                 f"Instances that read only this prefix cannot start: {summary_of(doubts)}."
             )
         return distinct(violations), warnings
+
+    async def _empty_prefix_warnings(self, prefix: bytes) -> list[str]:
+        if not await self._is_empty(prefix):
+            return []
+        return [f'No key starts with "{key_text(prefix)}" yet; check the prefix.']
 
     async def _is_empty(self, prefix: bytes) -> bool:
         async with aclosing(chunks(self._backend, prefix)) as pages:
@@ -386,8 +396,7 @@ class PolicyHandlers:
 
         Once the change is applied, the size is known, and omits the history that it deleted.
         """
-        is_given = request.action == t.PolicyAction.SET or "quota_bytes" in request.rules
-        if policy is None or not policy.quota_bytes or not is_given:
+        if policy is None or not policy.quota_bytes or "quota_bytes" not in t.named_rules(request):
             return []
         store, round_robin = self._backend.machine.store, self._backend.round_robin
         budget = round_robin.new_budget()
@@ -428,16 +437,17 @@ class PolicyHandlers:
     ) -> list[t.Violation]:
         """Validate the values that a policy would govern, if they changed after a revision."""
         violations: list[t.Violation] = []
-        if not checks_values(policy):
-            return violations
+        table = policies_after(self._backend.machine.policies, policy.prefix, policy)
+        # Unlike a schema, these rules also reach the keys of nested schemas.
+        reaches_nested = bool(policy.format or policy.check_formats)
         async for records in chunks(self._backend, policy.prefix):
-            match = self._backend.machine.policies.match
             values = [
-                Value(policy, each.key, each.value, self._backend.machine.store.hints.of(each))
+                Value(rules, each.key, each.value, self._backend.machine.store.hints.of(each))
                 for each in records
                 if each.mod_revision > after
-                and not each.key.startswith(t.SYSTEM_PREFIX)
-                and len((match(each.key) or policy).prefix) <= len(policy.prefix)
+                and (rules := table.rules(each.key)) is not None
+                and checks_values(rules)
+                and (reaches_nested or len(rules.prefix) <= len(policy.prefix))
             ]
             violations += await self._checker.check_values(client, values)
             if len(violations) > VIOLATIONS_MAX:
@@ -492,12 +502,14 @@ def restricted_access(auth: AuthStore, identity: Identity) -> Access | None:
     return auth.access(identity.user) if is_restricted else None
 
 
-def _sets_checks(request: t.PolicyChangeRequest) -> bool:
-    """Return whether a change must pass the existing values. Changing a quota need not."""
-    given = {"schema", "format", "check_formats"}.intersection(request.rules)
-    return request.action == t.PolicyAction.SET or any(
-        getattr(request.policy, name) for name in given
-    )
+def _sets_checks(request: t.PolicyChangeRequest, previous: t.Policy | None) -> bool:
+    """Return whether a change must pass the existing values. Changing a quota need not.
+
+    Removing a schema must, because an enclosing one takes over.
+    """
+    if previous is not None and previous.schema and "schema" in request.rules:
+        return True
+    return any(getattr(request.policy, name) for name in ("schema", "format", "check_formats"))
 
 
 def _covers(access: Access | None, prefix: bytes) -> bool:

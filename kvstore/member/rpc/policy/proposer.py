@@ -10,13 +10,15 @@ from typing import Any
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.policy.spanning_rules import range_of
+from kvstore.member.rpc.policy.stored_losses import mark_stored_losses, require_force
 from kvstore.member.rpc.waiter import call_async
 from kvstore.store.apply.policy_conflicts import basis_digest
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import Kind, WriteMetadata
-from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.policies import check_policy
 
 
@@ -27,22 +29,29 @@ class PolicyProposer:
         self._backend = backend
         self._lock = asyncio.Lock()
 
-    def preview(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
+    async def preview(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
         """Return the outcome that a change would have now.
 
         Raises:
-            KvError: INVALID_POLICY or POLICY_NOT_FOUND.
+            KvError: INVALID_POLICY, POLICY_NOT_FOUND or, except in a dry run, POLICY_NEEDS_FORCE.
         """
-        prefix = _prefix_of(request)
+        prefix, store = _prefix_of(request), self._backend.machine.store
         if request.action != t.PolicyAction.DELETE:
             check_policy(request.policy)
         plan = t.plan_policy(request, self._around(prefix))
-        return t.PolicySetResponse(
+        response = t.PolicySetResponse(
             header=self._backend.header(),
             losses=plan.losses,
             policy=plan.policy,
-            previous=self._backend.machine.policies.get(prefix),
+            previous=store.policies.get(prefix),
         )
+        if plan.losses:
+            round_robin = self._backend.round_robin
+            budget = round_robin.new_budget()
+            await run_sliced(round_robin, mark_stored_losses(store, request, plan, budget), budget)
+        if not request.dry_run:
+            require_force(request, plan.losses)
+        return response
 
     async def commit(
         self, request: t.PolicyChangeRequest, checked: t.Policy | None, caller: CallContext
@@ -59,8 +68,12 @@ class PolicyProposer:
         """
         prefix = _prefix_of(request)
         async with self._lock:
-            response = self.preview(request)
+            planned_on = self._around(prefix)
+            response = await self.preview(request)
             policy = response.policy
+            # Another member's change may have been applied while the stored data was scanned.
+            if self._around(prefix) != planned_on:
+                return None
             if checked and policy and _checks(checked) != _checks(policy):
                 return None
             try:
@@ -73,10 +86,8 @@ class PolicyProposer:
         return response
 
     def _around(self, prefix: bytes) -> list[t.Policy]:
-        """Return the policy of a prefix, the enclosing one and the nested ones, among others."""
-        return self._backend.machine.policies.with_enclosing(
-            prefix[:-1] or b"\0", prefix_end(prefix[:-1])
-        )
+        """Return the policy of a prefix, the enclosing ones and the nested ones."""
+        return self._backend.machine.policies.with_enclosing(*range_of(prefix))
 
     async def _propose(
         self, prefix: bytes, policy: t.Policy | None, caller: CallContext

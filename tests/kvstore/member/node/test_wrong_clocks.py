@@ -243,7 +243,8 @@ async def test_replay_by_time_stops_before_a_backdated_command(cluster: Cluster)
     await host.put(KEY, b"4")
     before = now(cluster)
     await asyncio.sleep(0.1)
-    await host.call("policy_delete", t.PolicyDeleteRequest(b"config/"))
+    deletion = t.PolicyChangeRequest(t.PolicyAction.DELETE, t.Policy(b"config/"), force=True)
+    await host.call("policy_change", deletion)
     log = host.node.driver.raft._core.log
     entries = log.slice(Index(1), log.last_index)
     assert decode(entries[-1].data).time < before

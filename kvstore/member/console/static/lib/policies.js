@@ -9,6 +9,7 @@ export const MASK = "********";
 const MASK_BYTES = bytesOf(MASK);
 export const RESERVED = bytesOf("__kvstore/");
 const CANDIDATES = bytesOf("__kvstore/candidates/");
+const ACCUMULATING = ["schema", "checkFormats", "format", "secret", "requireRollout", "requireApproval"];
 
 export const isMask = (value) => equal(value, MASK_BYTES);
 
@@ -55,19 +56,31 @@ export class Policies {
 
   /** Return the policy with the longest prefix of a key or of a candidate's real key; undefined if there is none. */
   match(key) {
-    const real = realKey(key);
-    if (isReserved(real)) return undefined;
-    for (const length of this.#lengths) {
-      const policy = length <= real.length && this.get(real.subarray(0, length));
-      if (policy) return policy;
-    }
-    return undefined;
+    return this.covering(key)[0];
   }
 
   isSecret(key) {
     // The policy of a key that the user cannot read is not listed.
     if (startsWith(key, CANDIDATES) && !can("read", realKey(key))) return true;
-    return Boolean(this.match(key)?.secret);
+    return this.covering(key).some((policy) => policy.secret);
+  }
+
+  /** Return all policies of a key or of a candidate's real key, innermost first. Their rules accumulate, as in kvstore/types/policy_rules.py. */
+  covering(key) {
+    const real = realKey(key);
+    if (isReserved(real)) return [];
+    return this.#lengths.map((length) => length <= real.length && this.get(real.subarray(0, length))).filter(Boolean);
+  }
+
+  /** Return the rules that a policy gains from enclosing ones, as a policy. */
+  inheritedBy(policy) {
+    const gained = policyOf({});
+    for (const outer of this.covering(policy.prefix).reverse()) {
+      for (const name of ACCUMULATING) if (!policy[name]) gained[name] ||= outer[name];
+      if (outer.minBakeSeconds > Math.max(policy.minBakeSeconds, gained.minBakeSeconds)) gained.minBakeSeconds = outer.minBakeSeconds;
+    }
+    gained.requireRollout ||= gained.requireApproval;
+    return gained;
   }
 
   requiresMessage(key) {
@@ -92,8 +105,7 @@ export class Policies {
   }
 
   checksValue(key) {
-    const policy = this.match(key);
-    return Boolean(policy?.schema || policy?.format);
+    return this.covering(key).some((policy) => policy.schema || policy.format);
   }
 }
 
@@ -139,22 +151,23 @@ export function fieldsOf(policy) {
 }
 
 /**
- * Create or replace a policy. Without a history limit, the keys keep their current one unless `removeHistory` is set.
- * @returns {Promise<object>} the violations by existing values (see `validate`), `losses` (a sentence per rule that keys lose) and `warnings`
+ * Create or change a policy. Rules that are off stay as they are, unless `rules` names their fields.
+ * @returns {Promise<object>} the violations by existing values (see `validate`), `losses` (a sentence per rule that keys lose),
+ *   `needsForce` (whether the change unmasks stored secrets or destroys retained history) and `warnings`
  */
-export function setPolicy(policy, { removeHistory = false, dryRun = false, force = false, signal }) {
-  const rules = removeHistory ? ["keep_versions", "keep_seconds"] : [];
+export function setPolicy(policy, { rules = [], dryRun = false, force = false, signal }) {
   return changePolicy({ action: "SET", policy: fieldsOf(policy), rules, dry_run: dryRun, force }, signal);
 }
 
 /** Delete a policy, and return its `losses`; see `setPolicy`. */
-export function deletePolicy(prefix, { dryRun = false, signal }) {
-  return changePolicy({ action: "DELETE", policy: { prefix: toBase64(prefix) }, dry_run: dryRun }, signal);
+export function deletePolicy(prefix, { dryRun = false, force = false, signal }) {
+  return changePolicy({ action: "DELETE", policy: { prefix: toBase64(prefix) }, dry_run: dryRun, force }, signal);
 }
 
 async function changePolicy(request, signal) {
-  const response = await policyCall("change", request, { signal });
-  return { ...reportOf(response), losses: (response.losses ?? []).map((loss) => loss.message), warnings: response.warnings ?? [] };
+  const { losses = [], warnings = [], ...response } = await policyCall("change", request, { signal });
+  const reasons = losses.filter((loss) => loss.needs_force).map((loss) => `Note that ${loss.needs_force}.`);
+  return { ...reportOf(response), losses: [...losses.map((loss) => loss.message), ...reasons], needsForce: reasons.length > 0, warnings };
 }
 
 /**

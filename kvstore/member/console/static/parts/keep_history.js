@@ -5,7 +5,5 @@ import { h } from "../lib/dom.js";
 export const keepHistoryAdvice = () => [
   " To keep more from now on, run ",
   h("code", {}, "kvstore policy set PREFIX --keep-history 90d"),
-  ", or ",
-  h("code", {}, "policy update"),
-  " if a policy covers the keys.",
+  ".",
 ];

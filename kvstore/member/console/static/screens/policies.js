@@ -30,38 +30,42 @@ export async function open(context) {
     fill(view, form.element);
     form.focus();
   } else if (action && policy) {
-    showPolicy(context, policy);
+    showPolicy(context, policy, policies);
   } else {
-    showList(context, policies.list);
+    showList(context, policies);
   }
 }
 
-function showList({ view, route, title, shortcut }, policies) {
+function showList({ view, route, title, shortcut }, all) {
+  const policies = all.list;
   title(route.key.length ? `Policies for ${prefixName(route.key)}` : "Policies");
   const create = () => navigate(link("policies", route.key, { do: "new" }));
   if (isRoot()) shortcut("n", "new policy", create);
   const rows = table("Policies", ["Prefix", "Rules", "Size with history"]);
-  rows.show(policies.map((policy) => ({ id: toBase64(policy.prefix), cells: () => [policyLink(policy), tags(policy), size(policy.usedBytes)], signature: "" })));
+  rows.show(policies.map((policy) => ({ id: toBase64(policy.prefix), cells: () => [policyLink(policy), tags(policy, all), size(policy.usedBytes)], signature: "" })));
   const snippets = { curl: curl("GET", `/v1/policies?under=${pathOf(route.key)}`), kvstore: command("policy list", [], route.key) };
   const button = isRoot() ? h("button.primary", { type: "button", on: { click: create } }, "New policy") : null;
   const about = "A policy validates the values under a prefix, requires messages, keeps history or masks secrets.";
   fill(
     view,
-    h("div.toolbar", {}, h("p.quiet", {}, `${plural(policies.length, "policy", "policies")}. The longest matching prefix wins.`), h("div.end", {}, button, copyAs(snippets))),
+    h("div.toolbar", {}, h("p.quiet", {}, `${plural(policies.length, "policy", "policies")}. A nested policy adds to the rules of enclosing ones.`), h("div.end", {}, button, copyAs(snippets))),
     rows.element,
     policies.length ? null : emptyState(h("p", {}, `No policies. ${about}`)),
     whyReadOnly(),
   );
 }
 
-const tags = (policy) => rulesOf(policy).map((rule) => h("span.tag", {}, rule));
+function tags(policy, policies) {
+  const inherited = rulesOf(policies.inheritedBy(policy)).map((rule) => `${rule} (inherited)`);
+  return [...rulesOf(policy), ...inherited].map((rule) => h("span.tag", {}, rule));
+}
 
 function whyReadOnly() {
   if (isRoot()) return null;
   return session.current.read_only ? readOnly() : h("p.quiet", {}, "Only users with the root role can change policies.");
 }
 
-function showPolicy({ view, signal, title, shortcut }, policy) {
+function showPolicy({ view, signal, title, shortcut }, policy, policies) {
   const { prefix, schema } = policy;
   title(`Policy of ${prefixName(prefix)}`);
   const failure = h("div");
@@ -70,7 +74,7 @@ function showPolicy({ view, signal, title, shortcut }, policy) {
   const button = (kind, text, click) => (isRoot() ? h(`button.${kind}`, { type: "button", on: { click } }, text) : null);
   fill(
     view,
-    h("p", {}, tags(policy)),
+    h("p", {}, tags(policy, policies)),
     h("p", {}, h("a", { href: link("keys", prefix) }, "The keys"), ` use ${size(policy.usedBytes)}, including their history.`),
     h(
       "div.buttons",
@@ -86,10 +90,10 @@ function showPolicy({ view, signal, title, shortcut }, policy) {
 }
 
 async function remove(policy, signal) {
-  const { losses } = await deletePolicy(policy.prefix, { dryRun: true, signal });
-  const content = ["The keys are kept, and follow the policy of a shorter prefix if there is one.", ...losses].map((text) => h("p", {}, text));
+  const { losses, needsForce } = await deletePolicy(policy.prefix, { dryRun: true, signal });
+  const content = ["The keys are kept, and follow any enclosing policies.", ...losses].map((text) => h("p", {}, text));
   if (!(await confirm(`Delete the policy of ${prefixName(policy.prefix)}?`, content, "Delete", { danger: true }))) return;
-  await deletePolicy(policy.prefix, { signal });
+  await deletePolicy(policy.prefix, { force: needsForce, signal });
   notify("Policy deleted");
   navigate(link("policies"));
 }

@@ -66,7 +66,7 @@ export class PolicyForm {
       h("label.inline", {}, this.requireApproval, "Require another user's approval"),
       h("label.inline", {}, this.secret, "Mask the values as secrets"),
       h("div.amounts", {}, this.versions.element, this.seconds.element, this.quota.element, this.minBake.element),
-      h("p.quiet", {}, "Past versions are kept after compaction. If both limits are set, both apply. A new policy without a limit keeps the current one; 0 removes it."),
+      h("p.quiet", {}, "Past versions are kept after compaction. If both limits are set, both apply. A new policy copies the enclosing history limit and message requirement; a limit of 0 removes it."),
       h("div.buttons", {}, buttons, cancel),
       this.report,
     );
@@ -115,10 +115,12 @@ export class PolicyForm {
     this.report.scrollIntoView({ block: "nearest" });
   }
 
-  /** Save a policy, or preview that. Empty history fields remove only a limit that the form showed; 0 removes any. */
+  /** Save a policy, or preview that. It turns off only the rules that the form showed as on; a history limit of 0 removes any. */
   #send(policy, options) {
-    const removeHistory = Boolean(this.stored?.keepVersions || this.stored?.keepSeconds) || this.versions.isSet() || this.seconds.isSet();
-    return setPolicy(policy, { ...options, removeHistory, signal: this.signal });
+    const [shown, unset] = [this.stored ?? policyOf({}), policyOf({})].map(fieldsOf);
+    const rules = Object.keys(shown).filter((name) => name !== "prefix" && shown[name] !== unset[name]);
+    if (this.versions.isSet() || this.seconds.isSet()) rules.push("keep_versions", "keep_seconds");
+    return setPolicy(policy, { ...options, rules, signal: this.signal });
   }
 
   /** Show the existing values that violate a policy and the rules that keys would lose, and return them. */
@@ -142,12 +144,12 @@ export class PolicyForm {
 
   async #save({ force = false } = {}) {
     const policy = this.#policy();
-    const { violations, losses, warnings: notes } = await this.#check(policy);
+    const { violations, losses, needsForce, warnings: notes } = await this.#check(policy);
     if (violations.length && !force) return;
     const current = (await readPolicies(policy.prefix, this.signal)).get(policy.prefix);
     const warnings = [...this.#warnings(policy, current), ...losses].map((text) => h("p", {}, text));
     if (warnings.length && !(await confirm(`Save the policy of ${prefixName(policy.prefix)}?`, warnings, "Save", { danger: true }))) return;
-    await this.#send(policy, { force });
+    await this.#send(policy, { force: force || needsForce });
     this.initial = rulesText(this.#policy());
     notify(["Policy saved", ...notes].join(". "));
     navigate(link("policies", policy.prefix, { do: "show" }));
@@ -157,8 +159,8 @@ export class PolicyForm {
   #warnings(policy, current) {
     const replaced = this.stored ? "Someone else has changed or deleted this policy since you opened it." : "This prefix already has a policy.";
     return [
-      rulesText(current) !== rulesText(this.stored) && `${replaced} Saving replaces its rules.`,
-      !policy.prefix.length && !current && "The prefix is empty, so the policy applies to all keys that have no other.",
+      rulesText(current) !== rulesText(this.stored) && `${replaced} Saving applies the rules in this form, and keeps its others.`,
+      !policy.prefix.length && !current && "The prefix is empty, so the policy applies to all keys.",
     ].filter(Boolean);
   }
 }

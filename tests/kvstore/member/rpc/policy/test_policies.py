@@ -260,6 +260,6 @@ async def test_rest_manages_policies_and_masks_secrets(cluster: Cluster) -> None
         ("shop/size", "the value is not an integer"),
         ("shop/port", "this required property is missing"),
     ]
-    assert (await rest("DELETE", "/v1/policies/shop/")).status == 204
+    assert (await rest("DELETE", "/v1/policies/shop/?force")).status == 204
     assert (await rest("DELETE", "/v1/policies/shop/")).status == 404
     assert (await rest("GET", "/v1/policies/shop/")).status == 404

@@ -184,7 +184,7 @@ async def test_commit_needs_the_approval_of_the_strictest_policy(cluster: Cluste
         return host.call("policy_change", request, root)
 
     assert not (await change(t.PolicyAction.DELETE, b"shop/a/")).losses
-    losses = (await change(t.PolicyAction.SET, b"shop/")).losses
+    losses = (await change(t.PolicyAction.DELETE, b"shop/")).losses
     assert [each.rule for each in losses] == ["require_rollout", "require_approval"]
     with pytest.raises(KvError, match="turn off both"):
         await change(t.PolicyAction.UPDATE, b"shop/", "require_rollout")
