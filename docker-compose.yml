@@ -42,8 +42,8 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER_STATE: ${CLUSTER_STATE:-new} # `existing` for a node that replaces another
   ETCD_INITIAL_CLUSTER_TOKEN: kvstore-compose
   ETCD_AUTO_COMPACTION_RETENTION: ${RETENTION:-0}
-  KVSTORE_INTERNAL_LOCAL_PAGES_ONLY: "1" # without authentication, reject the pages of other sites
-  ETCD_CORS: ${CORS:-} # except for these origins
+  KVSTORE_INTERNAL_LOCAL_PAGES_ONLY: "1" # the ports are on loopback, so check the host names that browsers use
+  ETCD_CORS: ${CORS:-} # the other sites that may use the cluster without authentication
   ETCD_ENABLE_DISTRIBUTED_TRACING: ${TRACING:-false}
   ETCD_DISTRIBUTED_TRACING_ADDRESS: jaeger:4318
   ETCD_DISTRIBUTED_TRACING_SAMPLING_RATE: 1000000 # trace every request in this demo
@@ -96,6 +96,7 @@ x-gateway: &gateway
   command: [gateway, --listen=0.0.0.0:8080, --listen-metrics=0.0.0.0:9100, --data-dir=/var/lib/kvstore]
   environment:
     KVSTORE_ENDPOINTS: &endpoints node1:2379,node2:2379,node3:2379
+    KVSTORE_INTERNAL_LOCAL_PAGES_ONLY: "1" # as for the nodes
     TMPDIR: /var/lib/kvstore # routes with `buffer` store bodies here, because /tmp is in memory
     OTEL_EXPORTER_OTLP_ENDPOINT: http://jaeger:4318
     OTEL_TRACES_SAMPLER: parentbased_always_on # trace every request in this demo; the default is 1%

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
+import os
 import random
 import socket
 import time
@@ -58,6 +59,7 @@ from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.listener import Listener
+from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
 from kvstore.shared.http.server import Server
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.server import IncomingTls, wall_clock
@@ -170,6 +172,7 @@ class Worker:
         self._dispatcher.is_tracing = tracing.is_configured
         self.proxy = Proxy(self._registry, self._dispatcher)
         self.proxy.trusted_proxies = settings.trusted_proxies
+        self.proxy.is_published = bool(os.environ.get(LOCAL_PAGES_ONLY))
         self._dispatcher.trusted_headers = settings.trusted_headers
         if settings.instance_tls is not None:
             self._dispatcher.balancer.tls = settings.instance_tls

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import http.client
-import os
 import shlex
 import sys
 from collections.abc import Sequence
@@ -16,9 +15,7 @@ from kvstore.cli.common.import_path import runs_from_checkout
 from kvstore.cli.serve.processes import NodeProcess, port_is_free
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, KvError, KvstoreError
-from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
 
-_VARIABLES: Final = {LOCAL_PAGES_ONLY: "1"}
 HOST: Final = "127.0.0.1"
 CLIENT_PORTS: Final = (2379, 22379, 32379)
 PEER_PORTS: Final = (2380, 22380, 32380)
@@ -126,17 +123,15 @@ def check_ports(nodes: Sequence[LocalNode]) -> None:
 
 def start(nodes: Sequence[LocalNode], extra: Sequence[str] = ()) -> list[NodeProcess]:
     """Start all nodes, appending ``extra`` to each command line."""
-    environ = {**os.environ, **_VARIABLES}
     return [
-        NodeProcess(node.name, [*serve_arguments(node, nodes), *extra], node.log_path, environ)
+        NodeProcess(node.name, [*serve_arguments(node, nodes), *extra], node.log_path)
         for node in nodes
     ]
 
 
 def restart_command(node: LocalNode, nodes: Sequence[LocalNode], extra: Sequence[str]) -> str:
     """Return a shell command that runs one node as ``start`` does."""
-    variables = [f"{name}={value}" for name, value in _VARIABLES.items()]
-    return shlex.join(["env", *variables, *serve_arguments(node, nodes), *extra])
+    return shlex.join([*serve_arguments(node, nodes), *extra])
 
 
 def ask(node: LocalNode) -> NodeState:

@@ -17,6 +17,13 @@ from kvstore.shared.http.request_head import RequestHead
 _OTHER_SITES: Final = frozenset(site.encode() for site in OTHER_SITES)
 
 
+def text_headers(head: RequestHead) -> CIMultiDict[str]:
+    """Return a request's headers in the form that the rules for origins read."""
+    return CIMultiDict(
+        (name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers
+    )
+
+
 def forgery_error(head: RequestHead, policy: Policy) -> GatewayError | None:
     """Return an error for a write or a WebSocket from another origin that the route does not list.
 
@@ -25,9 +32,7 @@ def forgery_error(head: RequestHead, policy: Policy) -> GatewayError | None:
     # Most of a signed-in browser's requests end here, before their headers are converted.
     if head.first(b"origin") is None and head.first(b"sec-fetch-site") not in _OTHER_SITES:
         return None
-    headers = CIMultiDict(
-        (name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers
-    )
+    headers = text_headers(head)
     text = foreign_origin(headers)
     if text is None or head.method == b"OPTIONS" or is_read(head.method.decode(), headers):
         return None

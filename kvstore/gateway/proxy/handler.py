@@ -22,6 +22,7 @@ from kvstore.gateway.proxy.client_ip import Networks, origin_of
 from kvstore.gateway.proxy.cookies import AuthCookies
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.forgery import forgery_error
+from kvstore.gateway.proxy.pages import page_rejection
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.proxy.request_headers import (
@@ -37,6 +38,7 @@ from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange
+from kvstore.shared.http.origins import is_plain_loopback
 from kvstore.shared.http.peer import Peer
 
 _PLAIN: Final = b"X-Forwarded-Proto: http\r\n"
@@ -87,6 +89,7 @@ class Proxy:
     """The handler for requests on the gateway's client ports.
 
     Attributes:
+        is_published: Whether every connection counts as one over loopback.
         trusted_proxies: The proxies whose forwarding headers are trusted.
         is_loaded: Whether services and documents are loaded. Until then, all requests get 503.
         on_short_host: Called with a host such as ``cart`` when it names a service.
@@ -98,6 +101,7 @@ class Proxy:
         self._health_of = dispatcher.balancer.health_of
         self._table = RoutingTable()
         self._table_number = 1
+        self.is_published = False
         self.rate_limits = RateLimits()
         self.trusted_proxies: Networks = ()
         self.is_loaded = True
@@ -345,6 +349,10 @@ class Proxy:
         *,
         is_buffered: bool,
     ) -> None:
+        page = page_rejection(self._table, decision, relay.request.head)
+        if page is not None and (not page.is_about_host or self._is_plain_loopback(relay)):
+            relay.reject(page.error)
+            return
         limit = decision.policy.rate_limit
         if limit is not None and not (is_buffered or (admission and limit.by == "address")):
             is_named = admission is None or admission.has_subject
@@ -378,11 +386,12 @@ class Proxy:
             if host == decision.service.lower().encode():
                 self.on_short_host(host)
         number = 0 if self._table.has_drawn(decision) else self._table_number
-        # An admission belongs to the request and a certificate to the connection, and a password
-        # must pass the registry's gate.
+        # An admission belongs to the request, a certificate and a tolerated host name to the
+        # connection, and a password must pass the registry's gate.
         is_cacheable = (
             limit is None
             and admission is None
+            and page is None
             and not relay.client.peer.certificate
             and not (consumer is not None and consumer.is_ambient)
             and consumers.is_cacheable
@@ -405,6 +414,12 @@ class Proxy:
                 self._similar.clear()
             self._similar[_similarity(relay.request, decision)] = cached
         relay.begin(decision, self._head(relay, cached))
+
+    def _is_plain_loopback(self, relay: Relay) -> bool:
+        client = relay.origin or relay.client.peer
+        return is_plain_loopback(
+            client.address, is_tls=client.is_tls, is_published=self.is_published
+        )
 
     def _is_limited(self, relay: Relay, limit: RateLimit, consumer: str) -> bool:
         """Count a request, or reject it and return True if it exceeds its route's rate limit."""

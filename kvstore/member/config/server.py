@@ -240,11 +240,21 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         int, Setting("Bcrypt cost for hashing passwords.", minimum=4, maximum=31)
     ] = 10
     cors: Annotated[
-        str, Setting("Comma-separated origins allowed by CORS; '*' allows all.", listed=True)
-    ] = "*"
+        str,
+        Setting(
+            "Comma-separated origins allowed by CORS; '*' allows all. If unset, "
+            "other sites need authentication.",
+            listed=True,
+        ),
+    ] = ""
     host_whitelist: Annotated[
-        str, Setting("Comma-separated host names to accept; '*' accepts all.", listed=True)
-    ] = "*"
+        str,
+        Setting(
+            "Comma-separated host names to accept; '*' accepts all. If unset, "
+            "only browsers on loopback are checked.",
+            listed=True,
+        ),
+    ] = ""
     enable_ui: Annotated[bool, Setting("Serve the web console at /ui/.")] = True
     ui_label: Annotated[str, Setting("Cluster label shown in the console, such as production.")] = (
         ""

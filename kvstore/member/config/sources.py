@@ -157,8 +157,6 @@ def load(
         warnings += [warning] if warning else []
         check_range(setting, value, raw.source)
         values[field] = value
-    if environ.get(LOCAL_PAGES_ONLY):
-        values.setdefault("cors", "")  # Only an explicit * admits every site.
     try:
         config = ServerConfig(**values)
     except ConfigError as error:

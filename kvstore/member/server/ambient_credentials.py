@@ -4,6 +4,8 @@
 gRPC call only after a preflight request, which is checked here.
 """
 
+from typing import Final
+
 from multidict import MultiMapping
 
 from kvstore.errors import Code
@@ -19,6 +21,11 @@ from kvstore.shared.http.origins import is_read
 from kvstore.shared.http.peer import Peer
 from kvstore.types.calls import PREFIXES
 
+_CORS_HINT: Final = (
+    "For a development cluster, run 'kvstore cluster -- --cors=ORIGIN', or set CORS=ORIGIN for "
+    "Docker Compose"
+)
+
 
 def reject_forged(
     method: str,
@@ -31,8 +38,8 @@ def reject_forged(
 ) -> None:
     """Reject a write or a WebSocket from an untrusted page that uses the browser's credentials.
 
-    In a development cluster without authentication, being on the developer's machine is the only
-    credential, so other sites may not read either.
+    Without authentication, reaching the member is the only credential, so other sites may not read
+    either.
 
     Args:
         method: The request's method.
@@ -45,13 +52,8 @@ def reject_forged(
     Raises:
         KvError: The request is rejected, or a header is malformed.
     """
-    if not has_auth and (site := access.rejected_site(method, headers)) is not None:
-        message = (
-            f"cross-origin request rejected: the origin {site!r} may not use a development "
-            "cluster without authentication; add it to --cors"
-        )
-        hint = "Run 'kvstore cluster -- --cors=ORIGIN', or set CORS=ORIGIN for Docker Compose"
-        raise HttpStatusError(403, Code.PERMISSION_DENIED, message, hint=hint)
+    if not has_auth:
+        _reject_other_sites(method, headers, peer, access)
     origin = access.untrusted_origin(headers)
     if origin is None or is_read(method, headers):
         return
@@ -63,6 +65,24 @@ def reject_forged(
             "add it to --cors by name"
         )
         raise HttpStatusError(403, Code.PERMISSION_DENIED, message, hint=PROXY_HINT)
+
+
+def _reject_other_sites(
+    method: str, headers: MultiMapping[str], peer: Peer, access: AccessRules
+) -> None:
+    if (site := access.rejected_site(method, headers)) is not None:
+        message = (
+            f"cross-origin request rejected: the origin {site!r} may not use a cluster without "
+            "authentication; add it to --cors"
+        )
+        hint = f"{_CORS_HINT}. {PROXY_HINT}"
+        raise HttpStatusError(403, Code.PERMISSION_DENIED, message, hint=hint)
+    if (host := access.rejected_host(headers, peer)) is not None:
+        message = (
+            f"a browser may not use the host name {host!r} for a cluster without authentication, "
+            "because another site may own it; use localhost, or add the page's origin to --cors"
+        )
+        raise HttpStatusError(403, Code.PERMISSION_DENIED, message, hint=_CORS_HINT)
 
 
 def _ambient_credential(

@@ -4,14 +4,23 @@ Without TLS and the host check, a page that points its own host name at this mac
 visitor's browser to reach it (DNS rebinding, CVE-2018-5702).
 """
 
+from collections.abc import Iterable
 from typing import Final
-from urllib.parse import urlsplit
 
 from multidict import MultiMapping, istr
 
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.console.csrf import CsrfPolicy, private
-from kvstore.shared.http.origins import foreign_origin, is_link, is_own_origin, remote_origin
+from kvstore.shared.http.origins import (
+    foreign_origin,
+    host_name,
+    is_link,
+    is_own_origin,
+    is_plain_loopback,
+    rebindable_host,
+    remote_origin,
+)
+from kvstore.shared.http.peer import Peer
 
 ALL: Final = "*"
 
@@ -32,11 +41,14 @@ def _names(text: str) -> frozenset[str] | None:
 class AccessRules:
     """A server's allowed hosts and origins.
 
+    An empty list allows what ``*`` does, except to web pages while authentication is off.
+
     Args:
         hosts: Comma-separated host names and addresses to serve, or ``*``.
         origins: Comma-separated origins whose scripts may read responses, or ``*``.
         browsers: Recognizes requests from the web console.
-        local_pages_only: Whether to reject the pages of other sites, unless ``origins`` has them.
+        own_urls: The server's client URLs, whose hosts a browser may use.
+        is_published: Whether every connection counts as one over loopback.
     """
 
     def __init__(
@@ -45,13 +57,17 @@ class AccessRules:
         origins: str = ALL,
         browsers: CsrfPolicy = _BROWSERS,
         *,
-        local_pages_only: bool = False,
+        own_urls: Iterable[str] = (),
+        is_published: bool = False,
     ) -> None:
         self._hosts = _names(hosts)
         self._origins = _names(origins)
         names = frozenset(name.strip() for name in origins.split(","))
         self._listed = names - {ALL, ""}
-        self._local_pages_only = local_pages_only and ALL not in names
+        self._checks_sites = ALL not in names
+        self._checks_browser_hosts = self._checks_sites and not hosts.strip()
+        self._browser_hosts = frozenset(map(host_name, (*own_urls, *self._listed)))
+        self._is_published = is_published
         self.browsers = browsers
         self.is_open = self._hosts is None and self._origins is None
         """Whether everything is allowed, so the checks can be skipped."""
@@ -60,7 +76,7 @@ class AccessRules:
         """Return a 421 response if the Host header is not allowed, otherwise None."""
         if self._hosts is None:
             return None
-        host = _host(headers.get(_HOST, ""))
+        host = host_name(f"//{headers.get(_HOST, '')}")
         if host in self._hosts:
             return None
         text = (
@@ -94,10 +110,22 @@ class AccessRules:
 
     def rejected_site(self, method: str, headers: MultiMapping[str]) -> str | None:
         """Return the origin of a page that may not use a cluster without authentication."""
-        if not self._local_pages_only or is_link(method, headers):
+        if not self._checks_sites or is_link(method, headers):
             return None
         origin = remote_origin(headers)
         return None if origin in self._listed else origin
+
+    def unlisted_host(self, headers: MultiMapping[str]) -> str | None:
+        """Return the host name in a browser's request, unless it is known to be this server's."""
+        host = rebindable_host(headers) if self._checks_browser_hosts else None
+        return None if host in self._browser_hosts else host
+
+    def rejected_host(self, headers: MultiMapping[str], peer: Peer) -> str | None:
+        """Return a host name that may not reach a cluster without authentication."""
+        is_local = is_plain_loopback(
+            peer.address, is_tls=peer.is_tls, is_published=self._is_published
+        )
+        return self.unlisted_host(headers) if is_local else None
 
     def head(self, head: bytes, headers: MultiMapping[str]) -> bytes:
         """Return a response's header lines with CORS adjusted for the request's origin."""
@@ -111,10 +139,3 @@ class AccessRules:
             return head.replace(_ANY_ORIGIN, allowed)
         lines = head.split(b"\r\n")
         return b"\r\n".join([line for line in lines if not line.startswith(_CORS_HEADER_PREFIX)])
-
-
-def _host(text: str) -> str:
-    try:
-        return urlsplit(f"//{text}").hostname or ""
-    except ValueError:
-        return ""

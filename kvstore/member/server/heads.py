@@ -48,6 +48,7 @@ READ_HEADERS: Final = (
     "sec-",
     "transfer-encoding:",
     "upgrade:",
+    "user-agent:",
     "x-forwarded-(?:host|proto):",
     "x-kvstore-",
 )
@@ -215,6 +216,7 @@ class RequestHeads:
         # These decisions depend on the connection, or on whether authentication is enabled.
         is_unusual = (
             access.check_host(headers) is not None
+            or access.unlisted_host(headers) is not None
             or access.untrusted_origin(headers) is not None
             or bool(access.browsers.claim(method, headers).rejection)
         )

@@ -3,20 +3,24 @@
 A browser attaches cookies, a cached password and a client certificate to a request, whichever page
 sends it. It identifies that page in headers that scripts cannot set: ``Origin`` (RFC 6454 §7) and
 ``Sec-Fetch-Site`` (Fetch Metadata). Other clients normally send neither.
+
+A site can also point its own name at 127.0.0.1 (DNS rebinding). Its page then has the server's own
+origin, and only the ``Host`` header gives it away.
 """
 
+import socket
 from typing import Final
 from urllib.parse import urlsplit
 
 from multidict import MultiMapping, istr
 
-from kvstore.shared.http.addresses import is_loopback
+from kvstore.shared.http.addresses import is_ip_address, is_loopback
 
 OTHER_SITES: Final = ("same-site", "cross-site")
 """The values of ``Sec-Fetch-Site`` for a page on another origin."""
 
 LOCAL_PAGES_ONLY: Final = "KVSTORE_INTERNAL_LOCAL_PAGES_ONLY"
-"""The variable that makes the members of a development cluster reject other sites' pages."""
+"""Set in a container whose ports are published on loopback, which the container cannot see."""
 
 _DESTINATION: Final = istr("Sec-Fetch-Dest")
 _FORWARDED_HOST: Final = istr("X-Forwarded-Host")
@@ -26,6 +30,7 @@ _ORIGIN: Final = istr("Origin")
 _REFERER: Final = istr("Referer")
 _SITE: Final = istr("Sec-Fetch-Site")
 _UPGRADE: Final = istr("Upgrade")
+_USER_AGENT: Final = istr("User-Agent")
 
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
@@ -59,11 +64,38 @@ def remote_origin(headers: MultiMapping[str]) -> str | None:
     return None if _is_local(origin) else origin
 
 
-def _is_local(url: str) -> bool:
+def rebindable_host(headers: MultiMapping[str]) -> str | None:
+    """Return the host name in a browser's request, or None if no other site can own it."""
+    agent = headers.get(_USER_AGENT, "")
+    # A page's own reads have no Origin. PowerShell also calls itself Mozilla.
+    if _ORIGIN not in headers and (not agent.startswith("Mozilla/") or "PowerShell" in agent):
+        return None
+    # Browsers send Fetch Metadata to a name only over HTTPS, where a certificate has proved it.
+    if _SITE in headers and not headers.get(_ORIGIN, headers.get(_REFERER, "")).startswith("http:"):
+        return None
+    host = host_name(url := f"//{headers.get(_HOST, '')}")
+    is_safe = is_ip_address(host) or _is_local(url) or host == socket.gethostname().lower()
+    return None if is_safe else host
+
+
+def is_plain_loopback(address: bytes, *, is_tls: bool, is_published: bool) -> bool:
+    """Check whether a client may be a browser on this machine that has verified no host name.
+
+    ``is_published`` is whether ``LOCAL_PAGES_ONLY`` is set.
+    """
+    return not is_tls and (is_published or is_loopback(address.decode().removeprefix("::ffff:")))
+
+
+def host_name(url: str) -> str:
+    """Return the lowercase host of a URL, or an empty string if it is malformed."""
     try:
-        host = urlsplit(url).hostname or ""
+        return urlsplit(url).hostname or ""
     except ValueError:
-        return False
+        return ""
+
+
+def _is_local(url: str) -> bool:
+    host = host_name(url)
     return is_loopback(host) or host.endswith(".localhost")  # RFC 6761 §6.3
 
 

@@ -128,10 +128,9 @@ def test_last_node_keeps_running_and_printed_command_restores_quorum(
     last = f"--endpoints=127.0.0.1:{local_cluster.ports[2]}"
     assert kvstore("get", "x", "--consistency=s", last).returncode == 0
     (again,) = re.findall(r"^node1 was .*To restart it: (.*)$", command.output(), re.MULTILINE)
-    env, variable, *arguments = shlex.split(again)
-    assert [env, *arguments[:3]] == ["env", *KVSTORE]
-    name, value = variable.split("=")
-    node = Foreground(arguments[3:], tmp_path / "again", environ={name: value})
+    arguments = shlex.split(again)
+    assert arguments[:3] == [*KVSTORE]
+    node = Foreground(arguments[3:], tmp_path / "again")
     try:
         wait_for("a write", lambda: kvstore("put", "x", "1", last).returncode == 0, 40.0)
         restarted = f"127.0.0.1:{local_cluster.ports[0]}"

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.e2e
 LISTED, OTHER = "http://app.test", "http://other.test"
 FLAGS = [f"--cors=*,{LISTED}", "--bcrypt-cost=4"]
 BASIC = {"Authorization": "Basic " + b64encode(b"root:root-secret").decode()}
+BROWSER = {"User-Agent": "Mozilla/5.0"}
 SOCKET = {
     "Upgrade": "websocket",
     "Connection": "Upgrade",
@@ -115,8 +116,7 @@ def test_certificate_writes_only_from_trusted_origins(
     assert send(url, ("OPTIONS", "/etcdserverpb.KV/Put", ""), {"Origin": OTHER}, tls)[0] == 403
 
 
-@pytest.mark.long
-def test_local_cluster_rejects_other_sites_until_it_has_authentication(tmp_path: Path) -> None:
+def test_member_rejects_other_sites_until_it_has_authentication(tmp_path: Path) -> None:
     client_port, peer_port = free_ports(2)
     [node] = cluster_nodes.plan(tmp_path, [client_port], [peer_port])
     url, processes = node.client_url, cluster_nodes.start([node], ["--bcrypt-cost=4"])
@@ -133,9 +133,15 @@ def test_local_cluster_rejects_other_sites_until_it_has_authentication(tmp_path:
                     101,
                     200,
                 )
+            rebound = {"Host": f"other.test:{client_port}"}
+            read = ("GET", "/v1/kv/a/b", "")
+            assert send(url, read, rebound | BROWSER)[0] == 403
+            assert send(url, TXN, rebound | {"Origin": f"{OTHER}:{client_port}"})[0] == 403
+            assert send(url, read, rebound) == send(url, read, BROWSER) == (200, "1")
             link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
             assert send(url, ("GET", "/ui/", ""), link)[0] == 200
             add_users(client)
         assert send(url, TXN, {"Origin": OTHER, "Authorization": f"Bearer {log_in(url)}"})[0] == 200
+        assert send(url, read, rebound | BROWSER | BASIC) == (200, "1")
     finally:
         stop_all(processes)

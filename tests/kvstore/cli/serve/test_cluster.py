@@ -158,8 +158,7 @@ def test_later_exit_is_reported_and_the_other_nodes_keep_running(monkeypatch, ca
     again = out.split("To restart it: ")[1].splitlines()[0]
     # The user may run it in another directory, and without an activated environment.
     python = shlex.join([sys.executable])
-    variable = "KVSTORE_INTERNAL_LOCAL_PAGES_ONLY=1"
-    assert again.startswith(f"env {variable} {python} -m kvstore.cli serve --name=node1 ")
+    assert again.startswith(f"{python} -m kvstore.cli serve --name=node1 ")
     assert f"--data-dir={Path.cwd() / 'data' / 'node1'}" in shlex.split(again)
     assert again.endswith(" --log-level=debug")
 

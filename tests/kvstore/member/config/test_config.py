@@ -313,8 +313,8 @@ def test_etcd_grpc_settings_are_supported():
         load_flags(max_concurrent_streams="0")
 
 
-def test_host_whitelist_and_cors_match_etcd():
-    assert (ServerConfig().cors, ServerConfig().host_whitelist) == ("*", "*")
+def test_host_whitelist_and_cors_take_etcd_variables():
+    assert (ServerConfig().cors, ServerConfig().host_whitelist) == ("", "")
     config = load({}, {"ETCD_CORS": "http://a", "ETCD_HOST_WHITELIST": "a,b"}, read_nothing).config
     assert (config.cors, config.host_whitelist) == ("http://a", "a,b")
 
