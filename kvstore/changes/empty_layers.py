@@ -33,7 +33,7 @@ async def emptied_layers(host: Host, writes: KeyChanges) -> list[bytes]:
     except UnreachableError:
         raise
     except KvError:
-        # Without a mark, readers keep their last good values. The check of readers says so.
+        # Without a mark, readers keep their last good values. The check of readers reports it.
         return []
 
 

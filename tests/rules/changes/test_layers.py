@@ -2,10 +2,12 @@
 
 import json
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from kvstore import types as t
+from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
 from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rule, rows
@@ -28,6 +30,16 @@ def prune(site, _):
     return site.cli("apply tree --prefix app/ --prune --yes")
 
 
+def edit(site, _):
+    with mock.patch.object(Draft, "edit", lambda draft: draft.write(b"{}") or 10):
+        return site.cli("edit --prefix app/prod/")
+
+
+def roll_out(site, _):
+    site.rest("PATCH", "/v1/config?prefix=app/prod/&steps=none", {"debug": None})
+    site.server.advance(5)
+
+
 def takes_effect(site, _):
     assert site.rest("GET", READ) == {"debug": False}
 
@@ -40,6 +52,8 @@ LAST_PROPERTY = Rule(
         "cli: undo": lambda site, _: site.cli("revert 3"),
         "cli: revert": lambda site, _: site.cli("revert --prefix app/ --to 2"),
         "cli: prune": prune,
+        "cli: edit": edit,
+        "rest: rollout": roll_out,
         "rest: delete": lambda site, key: site.rest("DELETE", f"/v1/kv/{key}"),
         "rest: patch": lambda site, _: site.rest(
             "PATCH", "/v1/config?prefix=app/prod/", {"debug": None}
