@@ -59,6 +59,7 @@ def test_helm_lint_passes() -> None:
     [
         ("replicaCuont=5", "replicaCuont"),
         ("replicaCount=1", "initialReplicaCount"),
+        ("disasterRecovery.enabled=true,encryption.existingSecret=a", "disasterRecovery.encryptTo"),
         ("auth.client.secureTransport=true", "needs a certificate"),
         ("certManager.enabled=true", "issuerRef.name"),
         ("auth.client.enableAuthentication=true", "auth.client.secureTransport"),
@@ -202,6 +203,23 @@ def test_backup_job_with_a_token_gets_no_root_password(tmp_path: Path) -> None:
         "KVSTORE_ENDPOINTS": None,
         "KVSTORE_TOKEN": {"secretKeyRef": {"name": "backup", "key": "token"}},
     }
+
+
+@needs_helm
+@pytest.mark.parametrize("choice", [{"encryptTo": ["age1key"]}, {"plaintext": True}])
+def test_backups_of_encrypted_members_have_a_key_or_are_plaintext_on_request(
+    tmp_path: Path, choice: dict[str, object]
+) -> None:
+    values = {
+        "auth": {"rbac": {"create": True, "existingSecret": "root"}},
+        "encryption": {"existingSecret": "keys"},
+        "disasterRecovery": {"enabled": True, **choice},
+    }
+    [job] = [each for each in _render(tmp_path, values) if each["kind"] == "CronJob"]
+    [container] = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    variable = {"name": "KVSTORE_BACKUP_PLAINTEXT", "value": "true"}
+    assert (variable in container["env"]) == ("plaintext" in choice)
+    assert ("--encrypt-to=age1key" in container["command"]) == ("encryptTo" in choice)
 
 
 def _scalars(node: Any) -> list[Any]:

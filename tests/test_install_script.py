@@ -223,3 +223,37 @@ def test_invalid_arguments_switch_nothing(root: Path, arguments: str, error: str
 def test_dry_run_script_outlasts_a_rollback(root: Path) -> None:
     shell(root, "../archive/install.sh; ../opt/kvstore/install.sh original")
     assert os.access(root / "opt/kvstore/dry-run.sh", os.X_OK)
+
+
+NEEDS_KEY = """#!/bin/sh
+case "$* $KVSTORE_CONFIG" in
+  *--help* | *--dry-run*/encrypted/*) echo "pass --plaintext" ;;
+  *) echo 10 ;;
+esac
+"""
+ENCRYPT_MEMBER = "echo 'encryption-key-file: a' >kvstore/kvstore.yaml"
+ENCRYPT_CLUSTER = "echo 'KVSTORE_CONFIG=\"/etc/encrypted/client.yaml\"' >default/kvstore-backup"
+
+
+@pytest.mark.parametrize(
+    ("change", "is_switched"),
+    [
+        ("true", True),
+        (ENCRYPT_MEMBER, False),
+        (ENCRYPT_CLUSTER, False),
+        (f"{ENCRYPT_MEMBER}; rm -r systemd/system/*.wants", True),
+        (f"{ENCRYPT_MEMBER}; echo '#BACKUP_OPTIONS=--encrypt-to=a' >default/kvstore-backup", False),
+        (f"{ENCRYPT_MEMBER}; echo BACKUP_OPTIONS=--encrypt-to=a >default/kvstore-backup", True),
+        (f"{ENCRYPT_MEMBER}; echo KVSTORE_BACKUP_PLAINTEXT=true >default/kvstore-backup", True),
+        (f"{ENCRYPT_CLUSTER}; mkdir encrypted; touch encrypted/backup.pub", True),
+    ],
+)
+def test_no_switch_breaks_the_backups_of_an_encrypted_store(
+    root: Path, change: str, is_switched: bool
+) -> None:
+    (root / "archive/0.10.0-1/bin/kvstore").write_text(NEEDS_KEY)
+    enable = "install -D /dev/null systemd/system/multi-user.target.wants/kvstore-backup.service"
+    shell(root, f"cd ../etc; mkdir kvstore; {enable}; {change}")
+    output = shell(root, "../archive/install.sh || true")
+    assert ("kvstore-backup has no key" in output) != is_switched
+    assert shell(root, "../opt/kvstore/bin/kvstore") == ("10\n" if is_switched else "1\n")

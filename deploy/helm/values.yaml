@@ -227,6 +227,8 @@ disasterRecovery:
   tokenSecret: ""
   # Encrypt the backups to these public keys (age1… or SSH).
   encryptTo: []
+  # Without `encryptTo`, write plaintext backups even if the members are encrypted at rest.
+  plaintext: false
   cronjob:
     schedule: "0 * * * *"
     # A backup that takes longer fails, so that the next one can start.
@@ -254,3 +256,5 @@ recovery:
   id: ""
   # A Secret whose key `identity` is the age or SSH private key of an encrypted backup.
   identitySecret: ""
+  # Also restore the backup's users, roles, tokens and issuers, instead of keeping the current ones.
+  restoreAccess: false

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, e10a1511ad9e8f9d
+# Rendered by `make manifests` from deploy/helm, df766c2a71db9273
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

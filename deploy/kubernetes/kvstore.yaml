@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 2df4253bc07a1c1a
+# Rendered by `make manifests` from deploy/helm, f33f43a746c4a259
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

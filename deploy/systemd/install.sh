@@ -244,6 +244,43 @@ warn_about_ignored_backup_settings() {
   fi
 }
 
+has_backup_job() {
+  ls "$units"/*.wants/kvstore-backup.service >/dev/null 2>&1 ||
+    { [ -z "$root" ] && systemctl --quiet is-active kvstore-backup 2>/dev/null; }
+}
+
+# Prints the backup service's KVSTORE_ variables, without quotes.
+backup_variables() {
+  grep -Es '^KVSTORE_[A-Z_]+=' "$root/etc/default/kvstore-backup" | sed -E "s/=([\"'])(.*)\\1\$/=\\2/"
+}
+
+# Succeeds if the backup service has a key, or is meant to write plaintext.
+backup_encryption_is_chosen() {
+  client=$(backup_variables | sed -n 's/^KVSTORE_CONFIG=//p' | tail -n1)
+  [ -f "$root${client%/*}/backup.pub" ] ||
+    grep -EqRs '^[^#;]*(--encrypt-to|--plaintext|KVSTORE_BACKUP_PLAINTEXT="?(true|1))' \
+      "$root/etc/default/kvstore-backup" "$units/kvstore-backup.service" "$units/kvstore-backup.service.d"
+}
+
+# Succeeds if this machine's member is encrypted, or if the cluster rejects a backup without a key.
+store_is_encrypted() {
+  grep -EiqRs '^[^#]*encryption.key.file *[:= ] *[^ ]' \
+    "$root/etc/kvstore/kvstore.yaml" "$root/etc/default/kvstore" "$units/kvstore.service.d" && return
+  backup_variables | (
+    while IFS= read -r assignment; do export "${assignment?}"; done
+    "$release/bin/kvstore" backup --dry-run --to="$home" 2>&1
+  ) | grep -q -e --plaintext
+}
+
+check_backup_job() {
+  if has_backup_job && ! backup_encryption_is_chosen &&
+    "$release/bin/kvstore" backup --help | grep -q -e --plaintext && store_is_encrypted; then
+    fail "the store is encrypted at rest, and kvstore-backup has no key, so its backups would fail." \
+      "Nothing was switched. In /etc/default/kvstore-backup, add --encrypt-to=PUBLIC_KEY to" \
+      "BACKUP_OPTIONS, or add the line KVSTORE_BACKUP_PLAINTEXT=true. Then run this again."
+  fi
+}
+
 # --- Setting up a service -------------------------------------------------------------------------
 
 check_folder() {
@@ -373,6 +410,7 @@ fi
 
 [ -z "$service" ] || create_user
 check_release
+[ "$release" = "$previous" ] || check_backup_job
 switch_to "${release##*/}"
 # This copy outlasts the unpacked archive, and a rollback to a release with an older script.
 put 755 "$home/install.sh" <"$here/${0##*/}"

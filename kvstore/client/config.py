@@ -15,6 +15,9 @@ from kvstore.file_advice import why_unreadable
 from kvstore.util.text_encoding import decode_text
 
 CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
+BACKUP_KEY_FILE: Final = "backup.key"
+BACKUP_PUBLIC_KEY_FILE: Final = "backup.pub"
+"""Commands look for these two files beside the configuration file."""
 FILE_BYTES_MAX: Final = 1024 * 1024
 DURATION_SECONDS_MAX: Final = 100 * 365 * 86_400.0
 """Longer durations, such as ``inf``, mean forever. Sockets and locks reject much larger values."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.config.urls import have_common_url
-from kvstore.provisioning import client_folders, files, member_folders, revocation
+from kvstore.provisioning import browser_ca, client_folders, files, member_folders, revocation
 from kvstore.provisioning.addresses import MemberAddress, check_name
 from kvstore.provisioning.ledger import Ledger
 from kvstore.tools.authority import Authority
@@ -128,11 +128,12 @@ class JoiningMember:
         ledger.save()
 
     def _publish(self) -> None:
-        """Record the new certificates, and write the revocation lists."""
+        """Record the new certificates, and write the files that depend on them."""
         ledger = Ledger.load(self._folder.parent)
         if self._options.days != ledger.days():
             ledger.remember_days(self._options.days, [self._address.name])
         revocation.publish(ledger, new=[self._folder])
+        browser_ca.publish(ledger.directory)
 
     def _look_up(self) -> tuple[list[Member], NewMachine]:
         address = self._address

@@ -145,6 +145,17 @@ class Authority:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return _pem([builder.sign(self._key, hashes.SHA256())]) + _key_pem(key)
 
+    def limited_to(self, constraints: x509.NameConstraints) -> x509.Certificate:
+        """Return another certificate of this CA, which is valid only for some servers."""
+        own = self._certificate
+        return (
+            _builder(own.subject, self._key, own.not_valid_after_utc, is_ca=True)
+            .issuer_name(own.subject)
+            .add_extension(constraints, critical=True)
+            .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+            .sign(self._key, hashes.SHA256())
+        )
+
     def revocation_list(self, revoked: Mapping[int, datetime]) -> x509.CertificateRevocationList:
         """Sign a list of serial numbers, each with the time of its revocation.
 

@@ -246,9 +246,12 @@ class TestEncryptedCluster:
         with temporarily(operator, f"mkdir -p {data}/member", f"rm -r {data}", on="n2"):
             assert "already have a cluster's data" in operator.fail_without_change()
 
-    def test_encryption_requires_a_valid_public_key(self, operator: Operator) -> None:
+    def test_own_public_key_is_optional_but_must_be_valid(self, operator: Operator) -> None:
         operator.type(r"printf '[all:vars]\nkvstore_encrypt=true\n' >>inventory")
-        assert "would be plaintext" in operator.fail_without_change()
+        assert "will not be encrypted" not in operator.play("--check")
+        operator.type("kvstore init keyless n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 --encrypt")
+        operator.type("rm keyless/backup.*")
+        assert "would be plaintext" in operator.fail_without_change("-e kvstore_directory=keyless")
         output = operator.fail_without_change("-e kvstore_backup_public_key=age1typo")
         assert "not a valid public key" in output
         operator.type('echo "kvstore_backup_public_key=$(cat .ssh/id_ed25519.pub)" >>inventory')
@@ -442,6 +445,11 @@ class TestEncryptedCluster:
         undo = f"mv kept {settings}; systemctl restart kvstore-backup"
         with temporarily(operator, edit, undo, on="n1"):
             assert "n1: the hourly backups are NOT encrypted" in operator.play("--limit n1")
+
+        key = "/etc/kvstore-backup/backup.pub"
+        edit = f"cp -p {settings} kept; mv {key} .; sed -i 's/--encrypt-to.*/--keep=5/' {settings}"
+        with temporarily(operator, edit, f"mv kept {settings}; mv backup.pub {key}", on="n1"):
+            assert "kvstore-backup on n1 has no key" in operator.fail_without_change()
 
     def test_changed_inventory_changes_no_membership(self, operator: Operator) -> None:
         for edit in ("/^n2/d", "1a n4"):

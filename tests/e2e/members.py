@@ -27,12 +27,12 @@ def add_replica(cluster: Cluster, directory: Path, tracer: Sequence[str] = ()) -
 
 
 def restore(file: Path, cluster: Cluster, number: int, *more: str) -> tuple[int, str]:
-    """Restore a member's data directory and return the exit code and output."""
+    """Restore a member's data, by default with its revision. Return the exit code and output."""
     member = cluster.members[number]
     founders = ",".join(f"{one.name}={one.node.peer_url}" for one in cluster.members)
     done = kvstore(
         "snapshot", "restore", str(file), f"--data-dir={member.data_dir}", f"--name={member.name}",
         f"--initial-cluster={founders}", "--initial-cluster-token=second-life",
-        f"--initial-advertise-peer-urls={member.node.peer_url}", *more,
+        f"--initial-advertise-peer-urls={member.node.peer_url}", "--bump-revision=0", *more,
     )  # fmt: skip
     return done.returncode, (done.stdout + done.stderr).decode()

@@ -24,6 +24,13 @@ template:
 {{- with .Values.disasterRecovery }}
 {{- if .enabled }}
 {{- $full := include "kvstore.fullname" $ }}
+{{- $isEncrypted := ($.Values.encryption).existingSecret }}
+{{- range $.Values.extraEnvVars }}
+  {{- if hasSuffix "_ENCRYPTION_KEY_FILE" .name }}{{ $isEncrypted = true }}{{ end }}
+{{- end }}
+{{- if and $isEncrypted (not (or .encryptTo .plaintext)) }}
+{{- fail "the members are encrypted at rest, so the backup job needs a key: list a public key in disasterRecovery.encryptTo, or set disasterRecovery.plaintext=true" }}
+{{- end }}
 {{- if not (or .destination .pvc.existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -87,6 +94,10 @@ spec:
           containers:
             - name: backup
               {{- include "kvstore.jobContainer" (dict "Values" $.Values "Release" $.Release "Chart" $.Chart "tokenSecret" .tokenSecret) | nindent 14 }}
+                {{- if .plaintext }}
+                - name: KVSTORE_BACKUP_PLAINTEXT
+                  value: "true"
+                {{- end }}
               command: [kvstore, backup, {{ printf "--to=%s" (default "/backups" .destination) | quote }}, --keep={{ .cronjob.snapshotHistoryLimit | int64 }}{{ with .cronjob.dailyHistoryLimit }}, --keep-daily={{ . | int64 }}{{ end }}{{ range .encryptTo }}, {{ printf "--encrypt-to=%s" . | quote }}{{ end }}]
               {{- with .cronjob.resources }}
               resources:

@@ -203,6 +203,7 @@ spec:
     {{- fail (printf "the backup volume %s does not exist: set disasterRecovery.pvc.existingClaim, or give a URL in recovery.backup" $claim) }}
   {{- end }}
   {{- $args = list "--from-backup=$(BACKUP)" "--data-dir=/var/lib/kvstore" (print "--name=" $seed) $members }}
+  {{- if $v.recovery.restoreAccess }}{{ $args = append $args "--restore-access" }}{{ end }}
   {{- include "kvstore.recoveryJob" (dict "root" . "step" "verify" "args" (append $args "--dry-run")) }}
 {{- end }}
 {{- /* This log names the affected tokens. Helm prints it, but Argo CD, which has no `lookup`, does not. */}}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -15,7 +14,7 @@ from urllib.parse import urlsplit
 import click
 
 from kvstore.changes.permissions import check_backup
-from kvstore.cli.backup.keys import unencrypted_backup_warning
+from kvstore.cli.backup.age_keys import Encryption, encryption_options
 from kvstore.cli.backup.metrics_server import MetricsServer
 from kvstore.cli.backup.no_quorum import survivor_advice
 from kvstore.cli.backup.restore import disk_errors, no_loop
@@ -26,7 +25,7 @@ from kvstore.cli.common.global_options import FORMS, ClientCommand, DurationType
 from kvstore.cli.common.output import counted
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client
-from kvstore.errors import ConfigError, KvstoreError
+from kvstore.errors import KvstoreError
 from kvstore.member.node.backup.create import (
     BackupInfo,
     BackupSource,
@@ -38,7 +37,6 @@ from kvstore.member.node.backup.create import (
     take,
 )
 from kvstore.member.node.backup.destinations import BackupDestination, open_destination
-from kvstore.member.node.backup.encryption import parse_recipients
 from kvstore.member.node.backup.metrics import BackupMetrics
 from kvstore.tools.common.hints import describe_error
 from kvstore.types import ResponseHeader
@@ -49,11 +47,26 @@ log = logging.getLogger("kvstore.backup")
 
 RETRY_SECONDS: Final = 60.0
 """The delay after a failed backup, unless ``--every`` is shorter."""
+BARE_SECONDS_MIN: Final = 300
+"""The lowest ``--every`` without a unit. A lower number probably means minutes, hours or days."""
 _pause = time.sleep
 _DISK_FULL_HINT: Final = (
     "free some space, for example by deleting the oldest backups, but keep the newest. A lower "
     "--keep or --keep-daily takes effect only after a backup succeeds"
 )
+
+
+class _IntervalType(DurationType):
+    """A duration that needs a unit if it is short, because ``--keep`` would delete old backups."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        """Parse a duration into seconds."""
+        seconds = super().convert(value, param, ctx)
+        if 0 < seconds < BARE_SECONDS_MIN and not str(value)[-1].isalpha():
+            self.fail(f"{value} needs a unit, such as {value}h, {value}m or {value}s", param, ctx)
+        return seconds
 
 
 @click.command(cls=ClientCommand, forms=FORMS)
@@ -66,7 +79,7 @@ _DISK_FULL_HINT: Final = (
 )
 @click.option(
     "--every",
-    type=DurationType(),
+    type=_IntervalType(),
     help="Keep running, and back up at this interval, such as 1h. [default: back up once]",
 )
 @click.option(
@@ -79,14 +92,7 @@ _DISK_FULL_HINT: Final = (
     type=click.IntRange(min=1),
     help="Also keep the last backup of each of this many days (UTC), including today.",
 )
-@click.option(
-    "--encrypt-to",
-    "recipients",
-    metavar="RECIPIENT",
-    multiple=True,
-    callback=lambda _context, _option, keys: _parse_recipients(keys),
-    help="Encrypt in the age format to this public key (age1… or SSH). Repeatable.",
-)
+@encryption_options
 @click.option(
     "--listen-metrics-urls",
     metavar="URL,…",
@@ -108,7 +114,7 @@ def backup(
     every: float | None,
     keep: int | None,
     keep_daily: int | None,
-    recipients: Sequence[Any],
+    encryption: Encryption,
     listen_metrics_urls: str,
     metrics_file: Path | None,
     dry_run: bool,
@@ -125,13 +131,14 @@ def backup(
     place = open_destination(OsDisk(no_loop), where)
     retention = Retention(keep or 0, keep_daily or 0)
     if dry_run:
+        encryption.recipients(client)
         with disk_errors(where):
             _preview(client, place, retention)
         return
     metrics = BackupMetrics()
     if metrics_file is not None:
         metrics.resume(metrics_file)
-    job = Job(client, place, retention, metrics, metrics_file, recipients)
+    job = Job(client, place, retention, metrics, metrics_file, encryption)
     logs.set_up("info", "text", sys.stderr)
     with terminable():
         if every is None:
@@ -145,13 +152,6 @@ def backup(
             job.run_every(every)
         except KeyboardInterrupt:
             log.info("stopped by a signal")
-
-
-def _parse_recipients(keys: Sequence[str]) -> list[Any]:
-    try:
-        return [recipient for text in keys for recipient in parse_recipients(text)]
-    except ConfigError as error:
-        raise click.BadParameter(str(error)) from error
 
 
 def _preview(client: Client, place: BackupDestination, keep: Retention) -> None:
@@ -184,7 +184,7 @@ class Job(NamedTuple):
     keep: Retention
     metrics: BackupMetrics
     metrics_file: Path | None
-    recipients: Sequence[Any] = ()
+    encryption: Encryption
 
     def run_once(self) -> None:
         """Take a backup.
@@ -232,11 +232,11 @@ class Job(NamedTuple):
         latest = newest(self.place, header.cluster_id)
         if not self.metrics.last_success:
             self._report(latest)
+        # Even if no backup is due, so that a missing key shows at the start.
+        recipients = self.encryption.recipients(self.client)
         if latest is None or every is None or not timedelta() <= now - latest.time < every:
-            if not self.recipients and (warning := unencrypted_backup_warning(self.client)):
-                log.warning("%s", warning)
             source = BackupSource(header.cluster_id, header.revision, self.client.save_snapshot)
-            latest = take(self.place, source, now, self.keep, self.recipients)
+            latest = take(self.place, source, now, self.keep, recipients)
             log.info("saved %s", latest.name)
         self._report(latest)
         due = latest.time + (every or timedelta())

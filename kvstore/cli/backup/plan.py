@@ -1,9 +1,10 @@
-"""The plan of a restore: the new cluster's members, and the tokens that it affects."""
+"""The plan of a restore: the new cluster's members, and whose credentials it gets."""
 
 from __future__ import annotations
 
 import os
 from datetime import UTC, datetime
+from typing import Final
 
 from kvstore.cli.backup.restore import no_loop
 from kvstore.cli.common.escaping import escape_text
@@ -12,9 +13,12 @@ from kvstore.member.node.backup.live_directory import READ_ERRORS
 from kvstore.member.node.backup.outline import Outline, read_outline
 from kvstore.member.node.backup.quorum_recovery import member_directory
 from kvstore.member.node.backup.seed import with_former_voters
+from kvstore.store.apply import StateMachine
 from kvstore.tools.common.retry import print_status
 from wal.disk import OsDisk
 from wal.encryption import Keyring
+
+_ACCESS: Final = "Users, roles, tokens and issuers"
 
 
 def read_local(data_dir: str, keys: Keyring) -> Outline | None:
@@ -24,7 +28,7 @@ def read_local(data_dir: str, keys: Keyring) -> Outline | None:
         if os.path.isdir(member_directory(disk, data_dir)):
             return read_outline(disk, data_dir, keys)
     except READ_ERRORS as error:
-        print_status(f"warning: cannot read the current members and tokens: {error}")
+        print_status(f"warning: cannot read the current members and credentials: {error}")
     return None
 
 
@@ -55,35 +59,108 @@ def plan_members(
     return config
 
 
-def token_notes(source: Outline, local: Outline | None, *, is_undo: bool = False) -> list[str]:
-    """Name the tokens that a restore locks out or lets back in, or say that they are unknown."""
-    if is_undo:
-        # The usual advice would revive the tokens that were revoked before the first restore.
-        lost_advice = "Create or rotate only those that you issued after the first restore."
-        revived_advice = "Revoke or rotate only those that you withdrew after the first restore."
-    else:
-        lost_advice = (
-            "Create or rotate them again afterward, and give their services the new secrets."
-        )
-        revived_advice = "Revoke or rotate them again afterward."
-    notes = []
-    if local is not None:
-        now = datetime.now(UTC).timestamp()
-        if lost := local.tokens_rejected_by(source, now):
+class AccessPlan:
+    """Chooses between the source's users, roles, tokens and issuers, and those that it replaces.
+
+    Args:
+        local: The data that the restore replaces, if it is readable.
+        restores_access: Whether the operator has asked for the source's.
+        is_undo: Whether the source is the archive of an earlier restore.
+    """
+
+    def __init__(
+        self, local: Outline | None, data_dir: str, *, restores_access: bool, is_undo: bool = False
+    ) -> None:
+        self._local = local
+        self._data_dir = data_dir
+        self._restores_access = restores_access
+        self._is_undo = is_undo
+        self._shown: list[str] = []
+
+    def show(self, source: Outline) -> None:
+        """Print the plan."""
+        self._shown = self._notes(source)
+        for note in self._shown:
+            print_status(note)
+
+    def carry_out(self, restored: StateMachine, keys: Keyring) -> None:
+        """Decide again, now that the member has stopped and any log is replayed, and apply that."""
+        if self._local is not None:
+            self._local = read_local(self._data_dir, keys) or self._local
+        source = Outline.of_state(restored)
+        if (notes := self._notes(source)) != self._shown:
+            print_status("\n".join(["The final data changes the plan:", *notes]))
+        if self._local is not None and not self._reason_for_source(source):
+            self._local.pass_access_to(restored)
+
+    def _reason_for_source(self, source: Outline) -> str:
+        """Return why the source's credentials apply, or "" if the current ones stay."""
+        local = self._local
+        if self._restores_access:
+            return "you passed --restore-access"
+        if local is None:
+            return f"{self._data_dir} has no readable data"
+        # The first restore may have taken the credentials back to its backup.
+        is_behind = self._is_undo and local.machine.auth.revision < source.machine.auth.revision
+        if is_behind or not local.continues(source):
+            return f"{self._data_dir} has no later state of that cluster"
+        return "" if local.can_secure(source) else f"{self._data_dir} has no root user"
+
+    def _notes(self, source: Outline) -> list[str]:
+        local = self._local
+        if reason := self._reason_for_source(source):
+            notes = [f"{_ACCESS} come from the source, because {reason}.", *self._tokens(source)]
+        else:
+            notes = [
+                f"{_ACCESS} stay as they are in {self._data_dir}; --restore-access takes the "
+                "source's instead."
+            ]
+        if local is not None and not local.is_older_than(source):
+            advice = "return, or get their earlier contents back"
+            names = source.consumers_changed_in(local)
+        else:
+            advice = "return, even if they were deleted or changed later"
+            names = source.consumers_changed_in(None)
+        if names:
             notes.append(
-                f"These tokens will stop working: {escape_text(', '.join(lost))}. {lost_advice}"
+                f"These gateway consumers {advice}: {_listed(names)}. Check them afterward."
             )
-        if revived := source.tokens_rejected_by(local, now):
+        return notes
+
+    def _tokens(self, source: Outline) -> list[str]:
+        """Name the tokens that stop working or work again, or say that they are unknown."""
+        local = self._local
+        if self._is_undo:
+            # The usual advice would revive the tokens that were revoked before the first restore.
+            lost_advice = "Create or rotate only those that you issued after the first restore."
+            revived_advice = (
+                "Revoke or rotate only those that you withdrew after the first restore."
+            )
+        else:
+            lost_advice = (
+                "Create or rotate them again afterward, and give their services the new secrets."
+            )
+            revived_advice = "Revoke or rotate them again afterward."
+        notes = []
+        if local is not None:
+            now = datetime.now(UTC).timestamp()
+            if lost := local.tokens_rejected_by(source, now):
+                notes.append(f"These tokens will stop working: {_listed(lost)}. {lost_advice}")
+            if revived := source.tokens_rejected_by(local, now):
+                notes.append(
+                    f"Earlier secrets of these tokens will work again: {_listed(revived)}. "
+                    f"{revived_advice}"
+                )
+        if local is None or local.is_older_than(source):
             notes.append(
-                f"Earlier secrets of these tokens will work again: "
-                f"{escape_text(', '.join(revived))}. {revived_advice}"
+                "This machine has no newer data to compare with. Any token that was created or "
+                "rotated later will stop working, and any that was revoked later will work again."
             )
-    if local is None or local.is_older_than(source):
-        notes.append(
-            "This machine has no newer data to compare with. Any token that was created or rotated "
-            "later will stop working, and any that was revoked later will work again."
-        )
-    return notes
+        return notes
+
+
+def _listed(names: list[str]) -> str:
+    return escape_text(", ".join(names))
 
 
 def _voters(config: ServerConfig) -> str:

@@ -14,8 +14,9 @@ from typing import Any
 
 import click
 
-from kvstore.cli.backup.keys import decryption_option, identity_option, reading_keys, writing_keys
-from kvstore.cli.backup.plan import plan_members, read_local, token_notes
+from kvstore.cli.backup.age_keys import identity_option, or_cluster_key
+from kvstore.cli.backup.keys import decryption_option, reading_keys, writing_keys
+from kvstore.cli.backup.plan import AccessPlan, plan_members, read_local
 from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import (
     cluster_options,
@@ -40,6 +41,7 @@ from kvstore.client import Client, is_transient
 from kvstore.errors import KvError, KvstoreError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.sources import load
+from kvstore.member.node.backup import BUMP_REVISION
 from kvstore.member.node.backup.file import Backup
 from kvstore.member.node.backup.live_directory import read_administration, read_with_retries
 from kvstore.member.node.backup.outline import Outline
@@ -52,7 +54,7 @@ from kvstore.member.node.backup.quorum_recovery import (
     recover_state,
 )
 from kvstore.member.node.backup.restore import check_unused, restore_state
-from kvstore.member.node.backup.seed import BUMP_REVISION, clock_revision
+from kvstore.member.node.backup.seed import clock_revision
 from kvstore.member.node.storage.archive import is_of_former_cluster
 from kvstore.member.node.storage.bootstrap import layout
 from kvstore.shared.http.addresses import is_https
@@ -81,6 +83,13 @@ from wal.lock import lock_to_read
     help="Raise the revision by N and compact the history, so that clients that saw lost changes "
     "reload all keys. Use 0 to keep the revision and history. [default: beyond the old cluster's]",
 )
+@click.option(
+    "--restore-access",
+    "restores_access",
+    is_flag=True,
+    help="Take users, roles, tokens and issuers from the source too. [default: keep those in "
+    "--data-dir, if it has a later state of the same cluster]",
+)
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @dry_run_option
 def recover(
@@ -95,6 +104,7 @@ def recover(
     revision: int | None,
     moment: str | None,
     bump_revision: int | None,
+    restores_access: bool,
     yes: bool,
     dry_run: bool,
     **member: str | None,
@@ -119,11 +129,15 @@ def recover(
         raise click.UsageError("--identity, --log, --revision and --time need --from-backup")
     if keep_members and not directories:
         raise click.UsageError("--keep-members needs DIR")
+    if restores_access and from_backup is None and not keep_members:
+        raise click.UsageError("--restore-access needs --from-backup or --keep-members")
     if join is not None and (bump_revision is not None or key_files):
         raise click.UsageError("--bump-revision and --decryption-key-file do not apply to --join")
     confirmation = Confirmation(yes=yes, dry_run=dry_run)
     if from_backup is not None:
-        read = BackupReader(identities, log_of, revision, moment)
+        read = BackupReader(
+            or_cluster_key(identities, member["config_file"]), log_of, revision, moment
+        )
         restore_backup(
             from_backup,
             read,
@@ -131,6 +145,7 @@ def recover(
             confirmation,
             key_files=key_files,
             bump_revision=bump_revision,
+            restores_access=restores_access,
         )
     elif join is not None:
         join_seed(join, member, confirmation)
@@ -141,6 +156,7 @@ def recover(
             confirmation,
             key_files=key_files,
             bump_revision=bump_revision,
+            restores_access=restores_access,
             keep_members=keep_members,
         )
     else:
@@ -156,6 +172,7 @@ def _recover_survivor(
     key_files: Sequence[str],
     bump_revision: int | None,
     keep_members: bool,
+    restores_access: bool,
 ) -> None:
     """Create a member of a new cluster from the newest of these directories."""
     for path in directories:
@@ -183,17 +200,20 @@ def _recover_survivor(
     _explain(
         survivors, survivor, backup.machine, is_bumped=bump_revision != 0, has_keys=not is_live
     )
+    access = None
     if keep_members:
         source = Outline.of_state(backup.machine)
-        local = (
-            source if config.data_dir == survivor.data_dir else read_local(config.data_dir, keys)
-        )
+        is_own_data = config.data_dir == survivor.data_dir
+        local = source if is_own_data else read_local(config.data_dir, keys)
         config = plan_members(
             config, source, local, is_explicit=bool(member["initial_cluster"]), keeps_members=True
         )
-        is_undo = is_of_former_cluster(os.path.abspath(survivor.where.member))
-        for note in token_notes(source, local, is_undo=is_undo):
-            print(note, file=sys.stderr)
+        if not is_own_data:
+            is_undo = is_of_former_cluster(os.path.abspath(survivor.where.member))
+            access = AccessPlan(
+                local, config.data_dir, restores_access=restores_access, is_undo=is_undo
+            )
+            access.show(source)
     store = backup.machine.store
     check_new_member(
         config, revision=store.revision, bump_revision=bump_revision, size_bytes=store.size_bytes
@@ -204,6 +224,8 @@ def _recover_survivor(
         return
     with disk_errors(config.data_dir):
         stop_member(config.data_dir)
+    if access is not None:
+        access.carry_out(backup.machine, keys)
     if keep_members:
         create_seed(survivor.data_dir, backup, config, bump_revision)
         print_next_steps(config)

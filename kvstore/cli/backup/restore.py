@@ -9,9 +9,9 @@ import random
 import secrets
 import shlex
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig
     from kvstore.member.node.backup.restore import Restored, StateFileReader
 
+T = TypeVar("T", bound=Callable[..., Any])
 
 cluster_options: Final = option_group(
     click.option("--config-file", metavar="FILE", help="The new member's configuration file."),
@@ -40,23 +41,29 @@ cluster_options: Final = option_group(
     click.option("--encryption-key-file", metavar="FILE", help="The new member's key file."),
 )
 """The options that identify the new member and its cluster."""
-member_options: Final = option_group(
-    cluster_options,
-    click.option("--skip-hash-check", is_flag=True, help="Do not verify the file's SHA-256."),
-    click.option(
-        "--bump-revision",
-        metavar="N",
-        type=click.IntRange(min=0),
-        default=0,
-        help="Raise the revision by N, beyond any revision that clients saw in the old cluster.",
-    ),
-    click.option(
-        "--mark-compacted",
-        is_flag=True,
-        help="Compact all history before the new revision. Required with --bump-revision.",
-    ),
-)
-"""The options that ``restore_member`` takes."""
+
+
+def member_options(bump_revision: int) -> Callable[[T], T]:
+    """Return the options that ``restore_member`` takes, with a default for ``--bump-revision``."""
+    return option_group(
+        cluster_options,
+        click.option("--skip-hash-check", is_flag=True, help="Do not verify the file's SHA-256."),
+        click.option(
+            "--bump-revision",
+            metavar="N",
+            type=click.IntRange(min=0),
+            default=bump_revision,
+            show_default=True,
+            help="Raise the revision by N, beyond any revision that clients saw in the old "
+            "cluster. Use 0 to keep the revision and history.",
+        ),
+        click.option(
+            "--mark-compacted",
+            is_flag=True,
+            help="Compact all history before the new revision. "
+            + ("A bump implies this." if bump_revision else "Required with --bump-revision."),
+        ),
+    )
 
 
 def restore_member(

@@ -15,7 +15,7 @@ import click
 import msgspec
 
 from kvstore.cli.backup.keys import reading_keys, writing_keys
-from kvstore.cli.backup.plan import plan_members, read_local, token_notes
+from kvstore.cli.backup.plan import AccessPlan, plan_members, read_local
 from kvstore.cli.backup.point_in_time import BackupReader
 from kvstore.cli.backup.restore import (
     disk_errors,
@@ -30,9 +30,9 @@ from kvstore.errors import KvstoreError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import checked_url
 from kvstore.member.node.backup import seed
-from kvstore.member.node.backup.destinations import read_path_or_url, summarize_path_or_url
+from kvstore.member.node.backup.destinations import read_path_or_url
 from kvstore.member.node.backup.file import Backup
-from kvstore.member.node.backup.outline import Outline
+from kvstore.member.node.backup.outline import outline_backup
 from kvstore.member.node.backup.quorum_recovery import member_directory
 from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.identity import derive
@@ -119,6 +119,7 @@ def restore_backup(
     *,
     key_files: Sequence[str],
     bump_revision: int | None,
+    restores_access: bool,
 ) -> None:
     """Verify a backup, stop the member, and make it the seed of a new cluster."""
     has_flags = options["name"] and options["initial_cluster"] and options["data_dir"]
@@ -132,7 +133,7 @@ def restore_backup(
     keys = reading_keys(key_files, config)
     # A running member may leave no memory for a second state, so the backup is loaded only later.
     with disk_errors(file):
-        summary = summarize_path_or_url(disk, file, read.identities, keys)
+        summary, source = outline_backup(disk, file, read.identities, keys)
         replay_plan = read.check(disk, file, summary, keys, config.data_dir)
     changed = f", last changed at {timestamp(summary.time)}" if summary.time else ""
     print(
@@ -141,11 +142,12 @@ def restore_backup(
     )
     if replay_plan:
         print(replay_plan, file=sys.stderr)
-    source, local = Outline.of_backup(summary), read_local(config.data_dir, keys)
+    local = read_local(config.data_dir, keys)
     config = plan_members(config, source, local, is_explicit=bool(options["initial_cluster"]))
-    notes = token_notes(source, local)
-    for note in notes:
-        print(f"Before --log is replayed: {note}" if read.replays_log else note, file=sys.stderr)
+    access = AccessPlan(local, config.data_dir, restores_access=restores_access)
+    if read.replays_log:
+        print("Before --log is replayed:", file=sys.stderr)
+    access.show(source)
     _note_unused_directory(config.data_dir)
     check_new_member(
         config,
@@ -166,11 +168,7 @@ def restore_backup(
     except (click.ClickException, KvstoreError):
         print(f"{config.name} is stopped, and its data is unchanged.", file=sys.stderr)
         raise
-    if (
-        read.replays_log
-        and (final := token_notes(Outline.of_state(backup.machine), local)) != notes
-    ):
-        print("After the replay:", *(final or ["No token is affected."]), file=sys.stderr)
+    access.carry_out(backup.machine, keys)
     create_seed(file, backup, config, bump_revision)
     read.print_notes()
     warn_of_other_directory(config, options)

@@ -8,24 +8,27 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
 
-from kvstore.cli.backup.keys import (
-    decryption_option,
+from kvstore.cli.backup.age_keys import (
+    Encryption,
+    encryption_options,
     identity_option,
-    reading_keys,
-    unencrypted_backup_warning,
+    or_cluster_key,
 )
+from kvstore.cli.backup.keys import decryption_option, reading_keys
 from kvstore.cli.backup.no_quorum import survivor_advice
 from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, restore_member
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.client import Client
+from kvstore.member.node.backup import BUMP_REVISION
 from kvstore.shared.runtime.portable import set_mode
 from kvstore.util.sizes import format_size
 from wal.durability import sync_directory, sync_file
@@ -38,21 +41,33 @@ def snapshot() -> None:
 
 @snapshot.command(forms=FORMS)
 @click.argument("file", type=click.Path(dir_okay=False))
+@encryption_options
 @client_command
-def save(client: Client, file: str) -> None:
+def save(client: Client, file: str, encryption: Encryption) -> None:
     """Save a snapshot of a member to FILE.
 
     FILE appears only after it has been downloaded completely, verified against its SHA-256, and
     synced to disk. Only you can read it, because it contains every key and all password hashes.
+    The snapshot of a store that is encrypted at rest needs a key, or --plaintext.
     """
     if "://" in file:
         raise click.UsageError("FILE must be a local path; for a URL, use 'kvstore backup --to'")
-    if warning := unencrypted_backup_warning(client):
-        print(f"warning: {warning}", file=sys.stderr)
+    with survivor_advice():
+        recipients = encryption.recipients(client)
     part = Path(f"{file}.part")
+    downloads = []
+
+    def fetch(write: Callable[[bytes], object]) -> None:
+        downloads.append(client.save_snapshot(write, progress=_DownloadProgress()))
+
     try:
         with survivor_advice(), open(part, "wb", opener=_open_private) as sink:
-            saved = client.save_snapshot(sink.write, progress=_DownloadProgress())
+            if recipients:
+                from kvstore.member.node.backup.encryption import encrypt
+
+                encrypt(fetch, recipients, sink.write)
+            else:
+                fetch(sink.write)
             sink.flush()
             sync_file(sink.fileno())
         part.replace(file)
@@ -63,7 +78,10 @@ def save(client: Client, file: str) -> None:
         with contextlib.suppress(OSError):
             part.unlink()
     print(f"Snapshot saved at {file}")
-    print(f"{format_size(saved.size_bytes, decimal=True)}, SHA-256 {saved.sha256}", file=sys.stderr)
+    [saved] = downloads
+    # The checksum is that of the plaintext.
+    form = "encrypted in the age format" if recipients else f"SHA-256 {saved.sha256}"
+    print(f"{format_size(saved.size_bytes, decimal=True)}, {form}", file=sys.stderr)
     if saved.version:
         print(f"Server version {saved.version}", file=sys.stderr)
 
@@ -84,7 +102,9 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
     from wal.disk import OsDisk
 
     with disk_errors(file):
-        backup = summarize_path_or_url(OsDisk(no_loop), file, identities, reading_keys(key_files))
+        backup = summarize_path_or_url(
+            OsDisk(no_loop), file, or_cluster_key(identities), reading_keys(key_files)
+        )
     version = backup.cluster_version
     form = current_options().write_out
     if form == "json":
@@ -112,7 +132,7 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
 
 @snapshot.command()
 @click.argument("file", type=click.Path())
-@member_options
+@member_options(bump_revision=BUMP_REVISION)
 @identity_option
 @decryption_option
 @point_in_time_options
@@ -129,18 +149,16 @@ def restore(
 
     Run it for each member of the new cluster, with the same file and flags except for the name,
     directory and URLs. Then start all members. FILE may be a URL such as s3://bucket/path/name.
+    The revision rises and the history is compacted, so that clients reload.
     These are etcd's steps; 'kvstore recover --from-backup' needs fewer.
     """
-    read = BackupReader(identities, log_of, revision, moment)
+    if current_options["bump_revision"]:
+        current_options["mark_compacted"] = True
+    read = BackupReader(
+        or_cluster_key(identities, current_options["config_file"]), log_of, revision, moment
+    )
     restore_member(file, read, **current_options)
     read.print_notes()
-    if not current_options["bump_revision"]:
-        print(
-            "warning: the revision was not bumped, so clients that saw later revisions can miss "
-            "changes. Use 'kvstore recover --from-backup', or add --bump-revision=1000000000 "
-            "--mark-compacted",
-            file=sys.stderr,
-        )
 
 
 class _DownloadProgress:

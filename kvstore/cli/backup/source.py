@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 import click
 
 from kvstore.changes.policies import Policies
-from kvstore.cli.backup.keys import decryption_option, identity_option, reading_keys
+from kvstore.cli.backup.age_keys import identity_option, or_cluster_key
+from kvstore.cli.backup.keys import decryption_option, reading_keys
 from kvstore.cli.common.param_types import with_options
 from kvstore.tools.common.retry import print_status
 from kvstore.util.quoting import escape_bytes
@@ -66,7 +67,8 @@ def backup_options(function: Callable[..., T]) -> Callable[..., T]:
         from_backup: str | None, identities: list[Any], key_files: Sequence[str], **options: Any
     ) -> T:
         if from_backup is not None:
-            return function(backup=BackupSource(from_backup, identities, key_files), **options)
+            backup = BackupSource(from_backup, or_cluster_key(identities), key_files)
+            return function(backup=backup, **options)
         if identities or key_files:
             raise click.UsageError("--identity and --decryption-key-file require --from-backup")
         return function(backup=None, **options)

@@ -297,7 +297,9 @@ _LOCAL_ARGUMENTS: Final = {
 def _warn_about_ignored_options(ctx: click.Context, options: GlobalOptions) -> None:
     """Keep a user from believing that a flag chose the cluster or the identity."""
     is_local = ctx.params.get(_LOCAL_ARGUMENTS.get(ctx.command.name or "", ""))
-    for option in OPTIONS[0], *_CONFIGURABLE.values():
+    # A command that reads a backup finds its key through --config.
+    config = () if "identities" in ctx.params else (OPTIONS[0],)
+    for option in (*config, *_CONFIGURABLE.values()):
         if ctx.get_parameter_source(str(option.name)) is not ParameterSource.COMMANDLINE:
             continue
         if is_local:

@@ -16,10 +16,20 @@ from kvstore.cli.common import global_options, passwords, pflag
 from kvstore.cli.init import installation
 from kvstore.client import Client
 from kvstore.client import config as client_config
+from kvstore.client.config import BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE
 from kvstore.errors import ConfigError, UnknownOutcomeError
 from kvstore.health.models import MemberHealth
 from kvstore.member.config.urls import have_common_url
-from kvstore.provisioning import client_folders, files, member_folders, revocation, rotation
+from kvstore.provisioning import (
+    backup_key,
+    browser_ca,
+    client_folders,
+    files,
+    git_ignore,
+    member_folders,
+    revocation,
+    rotation,
+)
 from kvstore.provisioning.addresses import (
     SYNTAX,
     check_name,
@@ -77,7 +87,10 @@ _days_option = click.option(
     "cluster's; in a new cluster, as long as the CA]",
 )
 _encrypt_option = click.option(
-    "--encrypt", is_flag=True, help="Give each member its own key to encrypt its data directory."
+    "--encrypt",
+    is_flag=True,
+    help="Give each member its own key to encrypt its data directory, and a new cluster a key "
+    "for its backups.",
 )
 _names_option = click.option(
     "--tls-san",
@@ -92,6 +105,12 @@ _client_certs_option = click.option(
 _KEY_ADVICE: Final = (
     f"Keep a copy of each {files.KEY_FILE}, and move it or the data directory to another volume."
 )
+_OWN_NAMES: Final = (
+    *(CA_FILE, CA_KEY_FILE, NEXT_CA_FILE, PREVIOUS_KEY_FILE, CRL_FILE, browser_ca.FILE),
+    *(BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE, LEDGER_FILE, files.ADMIN_FILE),
+    *(files.CLIENTS, member_folders.REPLACED),
+)
+"""The names in a cluster's directory, other than its members'."""
 
 
 class _InitGroup(pflag.FlagsGroup):
@@ -175,11 +194,17 @@ def cluster(
         directory / files.ADMIN_FILE: files.client_file(endpoints, credentials),
         directory / LEDGER_FILE: ledger.encode(),
         directory / CRL_FILE: b"",
+        directory / browser_ca.FILE: b"",
+        **backup_key.key_files(directory, source, is_needed=options.encrypt),
     }
     if source is not None:
         if (source / CRL_FILE).exists():
             contents[directory / CRL_FILE] = (source / CRL_FILE).read_bytes()
         contents |= client_folders.copies(source, directory, endpoints)
+        if public_key := contents.get(directory / BACKUP_PUBLIC_KEY_FILE):
+            for old in files.client_folders(source):
+                path = directory / old.relative_to(source) / BACKUP_PUBLIC_KEY_FILE
+                contents.setdefault(path, public_key)
     for member in members:
         folder = _member_folder(directory, member.name)
         if folder.exists():
@@ -187,13 +212,15 @@ def cluster(
         keys = member_folders.former_keys(source, member.url(member.peer_port)) if source else []
         contents |= files.member_files(folder, member, authority, options, settings, keys)
     with files.creating(contents):
-        pass
+        git_ignore.create(directory, (*_OWN_NAMES, *(member.name for member in members)))
     folders = [directory / member.name for member in members]
     revocation.publish(ledger, folders, new=folders)
+    browser_ca.publish(directory)
     print(f"Created {directory}. Keep {CA_KEY_FILE} and {files.ADMIN_FILE} private.")
     if options.encrypt:
         print(_KEY_ADVICE)
-        print(installation.BACKUP_ADVICE)
+    if directory / BACKUP_KEY_FILE in contents:
+        print(f"Backups are encrypted. Keep a copy of {BACKUP_KEY_FILE}, which restores them.")
     if source is not None:
         print("Stop the old members, and fill each folder from their data directories:")
         for member in members:
@@ -217,6 +244,7 @@ def cluster(
         print(
             f"History is compacted after 24 hours. Keep your configuration's longer:\n  {command}"
         )
+    print(f"For the console, add {directory / browser_ca.FILE} to your browser, not {CA_FILE}.")
     print(f"The certificates expire on {_expiry(folders[0] / files.PEER_FILE)}.")
 
 
@@ -263,6 +291,9 @@ def member(
     )
     if options.encrypt:
         instructions += f"\n{_KEY_ADVICE}"
+        if not (directory / BACKUP_PUBLIC_KEY_FILE).exists():
+            instructions += "\nBackups of an encrypted store need --encrypt-to or --plaintext."
+    git_ignore.add(directory, folder.name)
     with _admin_client(directory) as admin:
         joining = JoiningMember(admin, folder, parsed, authority, options, is_replica=replica)
         if old_name is None:
@@ -340,6 +371,7 @@ def client(
     contents = {
         path: files.client_file(endpoints, {"token-file": token_path.name} if any(grants) else {}),
         path.with_name(CA_FILE): (directory / CA_FILE).read_bytes(),
+        **backup_key.client_copy(directory, path.parent),
     }
     if any(grants):
         contents[token_path] = b""
@@ -420,6 +452,7 @@ def renew(
     members += [each for each in folders if (each / files.PEER_FILE).exists()]
     for path in revocation.publish(ledger, members):
         print(f"Wrote {path}")
+    browser_ca.publish(directory, members)
     print("If a member or client runs from a copy of its folder, copy its files there.")
     if days is None and ledger.days() < CA_DAYS:
         print(
@@ -457,6 +490,7 @@ def revoke(directory: Path, name: str, *, force: bool) -> None:
     if folder.exists():
         print(f"Moved {folder} to {member_folders.move_aside(folder)}.")
     revocation.publish(ledger)
+    browser_ca.publish(directory)
     revocation.warn_until_copied(ledger, holder)
     if is_client(holder):
         command = _admin_command(directory, f"user delete {folder.name}")
@@ -496,6 +530,7 @@ def rotate_ca(directory: Path, step: str, days: int | None, *, force: bool) -> N
     for path in paths:
         is_certificate = path.name not in (CA_FILE, CRL_FILE)
         print(f"Wrote {path}, valid until {_expiry(path)}" if is_certificate else f"Wrote {path}")
+    browser_ca.publish(directory)
     for folder in steps.skipped:
         print(f"Skipped {folder}: the cluster has no member of that name. Delete it.")
     print("Copy these files to the members and clients. Neither needs a restart.")
@@ -559,8 +594,7 @@ def _hash(password: str) -> str:
 
 
 def _member_folder(directory: Path, name: str) -> Path:
-    ca_files = (CA_FILE, CA_KEY_FILE, NEXT_CA_FILE, PREVIOUS_KEY_FILE, CRL_FILE, LEDGER_FILE)
-    if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, *ca_files):
+    if name.casefold() in _OWN_NAMES:
         raise ConfigError(f"the member name {name} is reserved; choose another")
     return directory / name
 

@@ -7,17 +7,10 @@ import shlex
 from collections.abc import Sequence
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Final
 
 from kvstore.provisioning.addresses import MemberAddress
 from kvstore.shared.http.addresses import is_ip_address
 from kvstore.version import KVSTORE_VERSION
-
-BACKUP_ADVICE: Final = (
-    "Backups are not encrypted with these keys. Create a key with 'age-keygen -o backup.key', and\n"
-    "add its public key to /etc/default/kvstore-backup when you schedule backups:\n"
-    '  BACKUP_OPTIONS=--encrypt-to="PUBLIC_KEY"'
-)
 
 
 def have_own_machines(members: Sequence[MemberAddress]) -> bool:

@@ -36,7 +36,7 @@ _POLL_SECONDS: Final = 0.05
 
 @click.command("import", cls=ClientCommand, forms=FORMS)
 @click.argument("file", required=False, type=click.Path())
-@member_options
+@member_options(bump_revision=0)
 @click.option("--from", "source", metavar="URL,…", help="Import from a running etcd, not a file.")
 @click.option(
     "--rev",

@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 import click
 
-from kvstore.cli.backup.keys import identity_option
+from kvstore.cli.backup.age_keys import identity_option, or_cluster_key
 from kvstore.cli.common.examples import CommandWithExample
 from kvstore.cli.serve.cluster_nodes import (
     CLIENT_PORTS,
@@ -147,7 +147,7 @@ def cluster(
     nodes = plan(base_dir, client_ports, peer_ports)
     check_ports(nodes)
     if from_backup is not None:
-        _restore(nodes, from_backup, identities)
+        _restore(nodes, from_backup, or_cluster_key(identities))
     elif identities:
         raise click.UsageError("--identity needs --from-backup")
     view = LiveView() if sys.stdout.isatty() else PlainView()

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from kvstore.types import SYSTEM_PREFIX, KeyValue
+from kvstore.types import OPEN_END, SYSTEM_PREFIX, KeyValue
 
 
 class Excerpt:
@@ -32,6 +32,15 @@ class Excerpt:
                 self.records.pop(record.key, None)
             elif self._covers(record.key):
                 self.records[record.key] = record
+
+    def delete(self, key: bytes, range_end: bytes) -> None:
+        """Apply the deletion of a key or a range."""
+        is_open = range_end == OPEN_END
+        if not range_end:
+            self.records.pop(key, None)
+        elif (is_open or range_end > self._prefix) and key[: len(self._prefix)] <= self._prefix:
+            for each in [it for it in self.records if key <= it and (is_open or it < range_end)]:
+                del self.records[each]
 
     def hint_of(self, record: KeyValue) -> str:
         """Return a current version's hint. As in ``HintTable``, a deletion ends a hint."""

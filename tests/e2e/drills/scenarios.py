@@ -334,7 +334,9 @@ def _restore_and_undo(site: Site, *, forgets_joins: bool) -> None:
         site.operator.run(["kvstore init client ./prod late --role shop"])
         writer = _Writer(store)
         with repeating(writer.write, 0.05):
-            assert "will stop working: late." in site.operator.run([check])
+            assert "tokens and issuers stay as they are" in site.operator.run([check])
+            with_access = check.replace("--dry-run", "--dry-run --restore-access")
+            assert "will stop working: late." in site.operator.run([with_access])
             if forgets_joins:
                 site.operator.run([seed, finish[0]])
                 advice = site.first_advice("restore-unfinished")

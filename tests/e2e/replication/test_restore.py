@@ -156,7 +156,7 @@ def test_corrupt_file_is_rejected_and_failed_restore_leaves_nothing(
     assert "damaged at byte " in output
     assert not new.members[0].data_dir.exists()
 
-    assert restore(file, new, 0, "--bump-revision=5")[0] == USAGE
+    assert restore(file, new, 0, "--mark-compacted")[0] == USAGE
     raised = ("--bump-revision=1000000", "--mark-compacted")
     for number in range(2):
         code, output = restore(file, new, number, *raised)

@@ -59,8 +59,9 @@ def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) ->
         site.start(*NAMES)
         site.run("put", MARKER, MARKER)
         rotate_under_load(site)
-        environ, backup = {"KVSTORE_CONFIG": str(site.admin)}, str(tmp_path / "backup")
-        assert b"is plain text" in kvstore("snapshot", "save", backup, environ=environ).stderr
+        backup = str(tmp_path / "backup")
+        site.run("snapshot", "save", backup)
+        assert MARKER.encode() not in Path(backup).read_bytes()
         site.run("put", "later", MARKER)
         for name in NAMES:
             assert MARKER in site.run("get", "later", f"--endpoints=127.0.0.1:{site.ports[name]}")
@@ -72,7 +73,8 @@ def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) ->
 
         restored = tmp_path / "restored"
         restore = "snapshot", "restore", backup, f"--log={old[0]}", f"--data-dir={restored}"
-        assert b"--decryption-key-file" in kvstore(*restore).stderr
+        identity = f"--identity={site.directory / 'backup.key'}"
+        assert b"--decryption-key-file" in kvstore(*restore, identity).stderr
         done = kvstore(*restore, f"--decryption-key-file={key_files[0]}")
         assert b"would not be encrypted" in done.stderr
         assert "with 5 keys" in site.run(*restore, f"--encryption-key-file={key_files[0]}")

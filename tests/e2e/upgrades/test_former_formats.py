@@ -134,7 +134,8 @@ def as_root(member: Member) -> Client:
 def restore(directory: Path) -> Path:
     """Restore an archive's backup with the current code."""
     target = directory / "again"
-    done = kvstore("snapshot", "restore", str(directory / "backup"), f"--data-dir={target}")
+    flags = f"--data-dir={target}", "--bump-revision=0"
+    done = kvstore("snapshot", "restore", str(directory / "backup"), *flags)
     assert done.returncode == 0, done.stderr
     return target
 

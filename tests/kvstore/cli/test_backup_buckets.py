@@ -90,7 +90,7 @@ def test_backup_is_checked_and_restored_by_url_with_read_permission_only(run, bu
     for flags in (["--data-dir=plain"], ["--data-dir=bounded", "--revision=3"]):
         code, out, _ = run("snapshot", "restore", url, *flags)
         assert code == 0
-        assert out.decode().startswith(f"Restored {url}, revision 3 with 2 keys")
+        assert out.decode().startswith(f"Restored {url}, revision 1000000003 with 2 keys")
     assert run("export", "", "out", f"--from-backup={url}")[1].startswith(b"2 keys at revision 3")
     assert f"{url}x: cannot read: no such file" in run("snapshot", "status", f"{url}x")[2]
     assert f"{URL} is a directory" in run("snapshot", "status", URL)[2]

@@ -70,11 +70,46 @@ def test_failures_are_counted_across_runs(
         assert metrics(metrics_file) == before | {"kvstore_backup_failures_total": failures}
 
 
-def test_unencrypted_backup_of_an_encrypted_store_warns(run, cluster, tmp_path: Path):
-    assert "plain text" not in run("backup", f"--to={tmp_path / 'a'}")[2]
+def test_backup_of_an_encrypted_store_needs_a_key_or_plaintext(
+    run, cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
     cluster.responses["status"] = StatusResponse(isEncrypted=True)
-    code, _, err = run("backup", f"--to={tmp_path / 'b'}")
-    assert (code, "this backup is plain text" in err) == (0, True)
+    to = f"--to={tmp_path / 'kept'}"
+    for command in (
+        ["backup", to],
+        ["backup", to, "--dry-run"],
+        ["snapshot", "save", tmp_path / "a"],
+    ):
+        code, _, err = run(*map(str, command))
+        assert code != 0
+        assert "this backup has no key" in err
+    assert not [path for path in tmp_path.rglob("*") if path.is_file()]
+    assert run("backup", to, "--plaintext")[0] == 0
+    monkeypatch.setenv("KVSTORE_BACKUP_PLAINTEXT", "true")
+    assert run("backup", f"--to={tmp_path / 'other'}")[0] == 0
+    assert [path.read_bytes() for path in tmp_path.glob("*/*")] == [SENT, SENT]
+
+
+def test_no_plaintext_is_written_while_the_encryption_is_unknown(run, cluster, tmp_path: Path):
+    cluster.responses["status"] = UNREACHABLE
+    assert run("backup", f"--to={tmp_path}")[0] == 4
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("every", ["300", "1s", "1m", "4m59s"])
+def test_interval_with_a_unit_or_from_five_minutes_is_accepted(
+    run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, every: str
+):
+    monkeypatch.setattr(backup, "_pause", Mock(side_effect=KeyboardInterrupt))
+    assert run("backup", f"--to={tmp_path}", f"--every={every}")[0] == 0
+    assert len(list(tmp_path.iterdir())) == 1
+
+
+def test_read_replica_without_a_member_list_serves_a_backup(run, cluster, tmp_path, monkeypatch):
+    report = EndpointHealth(EndpointStatus(url=""), ClusterHealth(members=(MemberHealth(id="1"),)))
+    monkeypatch.setattr("kvstore.tools.doctor.probe.ask", lambda *_: report)
+    cluster.responses["member_list"] = ErrorKind.NOT_SUPPORTED_FOR_LEARNER.error()
+    assert run("backup", f"--to={tmp_path}")[0] == 0
 
 
 def test_dry_run_lists_the_backups_to_remove(run, cluster, tmp_path: Path):
@@ -127,6 +162,8 @@ def test_scheduled_backup_retries_and_keeps_its_schedule(
     ("flags", "message"),
     [
         (["--every=0"], "--every must be at least 1s"),
+        (["--every=1"], "1 needs a unit, such as 1h"),
+        (["--every=299.5"], "needs a unit"),
         (["--keep=0"], "--keep"),
         (["--keep-daily=0"], "--keep-daily"),
         (["--listen-metrics-urls=http://127.0.0.1:1"], "needs --every"),
@@ -141,13 +178,16 @@ def test_invalid_flags_are_rejected(run, tmp_path: Path, flags: list[str], messa
     assert not (tmp_path / "kept").exists()
 
 
-def test_backup_warns_if_only_another_member_is_encrypted(run, cluster, tmp_path, monkeypatch):
+def test_backup_needs_a_key_if_only_another_member_is_encrypted(
+    run, cluster, tmp_path, monkeypatch
+):
     members = (MemberHealth(id="1"), MemberHealth(id="2", encryption_key="ab"))
     report = EndpointHealth(EndpointStatus(url=""), ClusterHealth(members=members))
     monkeypatch.setattr("kvstore.tools.doctor.probe.ask", lambda *_: report)
     cluster.responses["member_list"] = MemberListResponse(members=[Member(), Member()])
     code, _, err = run("backup", f"--to={tmp_path}")
-    assert (code, "this backup is plain text" in err) == (0, True)
+    assert code != 0
+    assert "this backup has no key" in err
 
 
 @pytest.mark.parametrize(

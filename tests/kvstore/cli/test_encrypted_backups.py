@@ -67,7 +67,7 @@ def test_each_recipient_can_verify_and_restore(run, encrypted: Path, tmp_path: P
         "snapshot", "restore", str(encrypted), identity, f"--data-dir={tmp_path / 'new'}"
     )
     assert code == 0, err
-    assert b"revision 3 with 2 keys" in out
+    assert b"revision 1000000003 with 2 keys" in out
     assert run("export", "", str(tmp_path / "out"), f"--from-backup={encrypted}", identity)[0] == 0
     assert (tmp_path / "out" / "l").read_text() == "v"
 

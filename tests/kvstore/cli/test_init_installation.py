@@ -24,8 +24,8 @@ def test_copy_command_handles_ipv6_and_unusual_folders() -> None:
         ("n1=a n2=b", b"install.sh --member n2", True),
         ("n1=a n2=a:4001", b"install.sh", False),
         ("n1=127.0.0.1", b"install.sh", False),
-        ("n1=a --encrypt", b'BACKUP_OPTIONS=--encrypt-to="PUBLIC_KEY"', True),
-        ("n1=a", b"BACKUP_OPTIONS", False),
+        ("n1=a --encrypt", b"Keep a copy of backup.key", True),
+        ("n1=a", b"backup.key", False),
     ],
 )
 def test_only_applicable_steps_are_printed(

@@ -12,6 +12,7 @@ from kvstore.cli.backup.point_in_time import BackupReader
 from kvstore.cli.backup.restore import member_config
 from kvstore.client import UnreachableError
 from kvstore.errors import Code, ErrorKind
+from kvstore.member.node.backup.file import new_machine
 from kvstore.member.node.backup.outline import Outline
 from kvstore.types import Member, StatusResponse
 from tests.support.backups import SAVED
@@ -31,7 +32,10 @@ def survivor_dir(run, tmp_path: Path) -> SurvivorFactory:
     def make(name: str) -> Path:
         directory = tmp_path / name
         flags = (f"--data-dir={directory}", f"--name={name}", f"--initial-cluster={MEMBERS}")
-        assert run("snapshot", "restore", str(tmp_path / "backup"), *flags)[0] == 0
+        assert (
+            run("snapshot", "restore", str(tmp_path / "backup"), *flags, "--bump-revision=0")[0]
+            == 0
+        )
         return directory
 
     return make
@@ -194,14 +198,6 @@ def test_incomplete_or_conflicting_options_are_rejected(run, arguments: str, mes
     assert message in err
 
 
-def test_snapshot_restore_warns_only_without_a_bump(run, tmp_path: Path):
-    (tmp_path / "backup").write_bytes(SAVED)
-    command = ("snapshot", "restore", str(tmp_path / "backup"))
-    assert "warning: the revision was not bumped" in run(*command, f"--data-dir={tmp_path}/a")[2]
-    bump = ("--bump-revision=5", "--mark-compacted")
-    assert "warning" not in run(*command, f"--data-dir={tmp_path}/b", *bump)[2]
-
-
 def test_archive_is_recovered_only_with_a_warning(run, survivor_dir: SurvivorFactory):
     directory = survivor_dir("n1")
     run("recover", "--join=http://b:2380", f"--data-dir={directory}", "--yes")
@@ -313,9 +309,11 @@ def test_undo_does_not_advise_reversing_the_old_clusters_token_changes(
 ):
     monkeypatch.setattr(Outline, "tokens_rejected_by", lambda *_: ["shop"])
     directory = survivor_dir("n1")
-    assert run(*from_backup(directory), "--yes")[2].count("rotate them again") == 2
+    assert (
+        run(*from_backup(directory), "--yes", "--restore-access")[2].count("rotate them again") == 2
+    )
     undo = (f"{directory}/before-restore-1", "--keep-members", f"--data-dir={directory}")
-    err = run("recover", *undo, "--dry-run")[2]
+    err = run("recover", *undo, "--dry-run", "--restore-access")[2]
     assert "will stop working: shop. Create or rotate only those" in err
     assert "will work again: shop. Revoke or rotate only those" in err
 
@@ -326,7 +324,7 @@ def test_unreadable_local_data_does_not_prevent_a_restore(run, survivor_dir: Sur
         path.write_bytes(b"corrupt")
     code, _, err = run(*from_backup(directory), "--yes")
     assert code == 0
-    assert "cannot read the current members and tokens" in err
+    assert "cannot read the current members and credentials" in err
     assert "no newer data to compare with" in err
 
 
@@ -341,12 +339,16 @@ def test_unreadable_local_data_does_not_prevent_a_restore(run, survivor_dir: Sur
     ids=["replaced since", "restored since", "stale or empty directory", "--initial-cluster"],
 )
 def test_members_come_from_the_newer_state(capsys, index, revision, is_explicit, expected):
-    def members(name: str) -> tuple[Member, ...]:
-        return Member(1, "n1", ("http://a:2380",)), Member(2, name, (f"http://{name}:2380",))
+    def outline(name: str, index: int, revision: int) -> Outline:
+        members = Member(1, "n1", ("http://a:2380",)), Member(2, name, (f"http://{name}:2380",))
+        machine = new_machine(members)
+        machine.applied_index = index
+        if revision > 1:
+            machine.store.skip_revisions(revision - 1)
+        return Outline(machine)
 
     config = member_config({"name": "n1", "initial_cluster": "n1=http://a:2380,n2=http://b:2380"})
-    source = Outline(members("saved"), (), applied_index=50, revision=40)
-    local = Outline(members("local"), (), index, revision)
+    source, local = outline("saved", 50, 40), outline("local", index, revision)
     planned = plan_members(config, source, local, is_explicit=is_explicit)
     assert set(planned.initial_cluster) == {"n1", expected}
     assert ("The members have changed" in capsys.readouterr().err) != is_explicit

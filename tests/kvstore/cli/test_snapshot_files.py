@@ -8,9 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.cli.backup.restore import no_loop
+from kvstore.member.node.backup.file import read_backup
 from kvstore.types import AlarmAction, AlarmRequest, AlarmType
 from tests.kvstore.store.apply.support import captured
 from tests.support.backups import PLAIN, SAVED, SENT, rig, snapshot_file
+from wal.disk import OsDisk
 
 
 @pytest.fixture
@@ -85,7 +88,7 @@ def test_restore_ignores_settings_from_the_environment(
     )
     code, out, err = run("snapshot", "restore", str(file), *flags)
     assert code == 0, err
-    assert f"Restored {file}, revision 3 with 2 keys, as member " in out.decode()
+    assert f"Restored {file}, revision 1000000003 with 2 keys, as member " in out.decode()
     assert f"start it with: kvstore serve --name=n1 --data-dir={made} --initial-cluster=n1=" in err
     assert sorted(path.name for path in (made / "member").iterdir()) == ["snap", "wal"]
     code, _, err = run("snapshot", "restore", str(file), *flags)
@@ -96,8 +99,7 @@ def test_restore_ignores_settings_from_the_environment(
 @pytest.mark.parametrize(
     ("flags", "message"),
     [
-        (["--bump-revision=5"], "must be used together"),
-        (["--mark-compacted"], "must be used together"),
+        (["--bump-revision=0", "--mark-compacted"], "must be used together"),
         (["--bump-revision=-1", "--mark-compacted"], "is not in the range"),
         (["--name=c"], "does not include this member"),
         (["--initial-advertise-peer-urls=http://c:1"], "--initial-advertise-peer-urls is"),
@@ -111,6 +113,25 @@ def test_conflicting_flags_are_rejected_first(run, tmp_path: Path, flags: list[s
     assert code == 2
     assert message in err
     assert not made.exists()
+
+
+@pytest.mark.parametrize(
+    ("flags", "revision", "compacted"),
+    [
+        ([], 1_000_000_003, True),
+        (["--mark-compacted"], 1_000_000_003, True),
+        (["--bump-revision=5"], 8, True),
+        (["--bump-revision=0"], 3, False),
+    ],
+)
+def test_restore_reuses_no_revision_unless_asked(
+    run, file: Path, tmp_path: Path, flags: list[str], revision: int, compacted: bool
+):
+    code, _, err = run("snapshot", "restore", str(file), f"--data-dir={tmp_path / 'made'}", *flags)
+    assert (code, "warning" in err) == (0, False)
+    [snapshot] = (tmp_path / "made/member/snap").iterdir()
+    store = read_backup(OsDisk(no_loop), str(snapshot)).machine.store
+    assert (store.revision, store.compacted_revision > 3) == (revision, compacted)
 
 
 def test_hash_check_can_be_skipped_and_cleared_alarms_are_reported(run, tmp_path: Path):

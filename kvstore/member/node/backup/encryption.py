@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from kvstore.errors import ConfigError, StateError
@@ -51,6 +52,28 @@ def parse_recipients(text: str) -> list[Any]:
             "invalid recipient; expected a public key (not a file name) that starts with age1, "
             "ssh-ed25519 or ssh-rsa (2048 to 4096 bits)"
         ) from error
+
+
+def read_recipients(path: Path) -> list[Any]:
+    """Read the public keys in a file, one per line.
+
+    Raises:
+        ConfigError: A key is invalid.
+        OSError: The file cannot be read.
+    """
+    with path.open("rb") as file:
+        content = file.read(IDENTITY_BYTES_MAX)
+    try:
+        return parse_recipients(decode_text(content, "the file"))
+    except ConfigError as error:
+        raise ConfigError(f"{path}: {error}") from error
+
+
+def generate_key() -> tuple[bytes, bytes]:
+    """Return the files of a new private key and its public key, as ``age-keygen`` writes them."""
+    identity = _age().x25519.Identity.generate()
+    public = identity.to_public()
+    return f"# public key: {public}\n{identity}\n".encode(), f"{public}\n".encode()
 
 
 def read_identities(path: str) -> list[Any]:
@@ -111,7 +134,10 @@ def decrypting(read: Read, path: str, identities: Sequence[Any], consume: Callab
     if not is_encrypted:
         return consume(reread)
     if not identities:
-        raise ConfigError(f"{path} is encrypted; pass its private key with --identity FILE")
+        raise ConfigError(
+            f"{path} is encrypted; pass its private key with --identity FILE. The key from "
+            "'kvstore init DIR --encrypt' is DIR/backup.key"
+        )
     age = _age()
 
     def decrypt(write: Callable[[bytes], object]) -> None:

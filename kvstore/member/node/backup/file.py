@@ -30,7 +30,6 @@ from kvstore.member.node.storage.state_factory import StateFactory
 from kvstore.store.apply import SnapshotLoader, StateMachine
 from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.store.auth.tokens import NoTokens
-from kvstore.store.commands import ServiceToken
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
 from wal.encryption import NO_KEYS, Keyring
@@ -56,7 +55,6 @@ class Summary(msgspec.Struct, frozen=True):
     time: int = 0
     """The time of the last change in Unix milliseconds, or 0 if it is unknown."""
     applied_index: int = 0
-    tokens: tuple[ServiceToken, ...] = ()
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -161,14 +159,20 @@ def summarize(
     read: Read, path: str, *, check_hash: bool = True, keys: Keyring = NO_KEYS
 ) -> Summary:
     """Verify a stream in constant memory. Raises the same errors as ``read_backup``."""
+    return survey(read, path, None, check_hash=check_hash, keys=keys)[0]
+
+
+def survey(
+    read: Read, path: str, excerpt: Excerpt | None, *, check_hash: bool = True, keys: Keyring
+) -> tuple[Summary, StateMachine]:
+    """Verify a stream while filling any excerpt. The state has no keys and leases."""
     loader = new_loader()
-    counter = loader.count_only()
+    counter = loader.count_only(excerpt)
     machine, size_bytes, crc = _parse(
         read, path, loader, lambda _: None, keys, check_hash=check_hash
     )
-    revision = machine.store.revision
-    return Summary(
-        revision,
+    summary = Summary(
+        machine.store.revision,
         counter.key_count,
         size_bytes,
         crc,
@@ -176,16 +180,13 @@ def summarize(
         tuple(machine.roster.listed()),
         machine.store.time,
         machine.applied_index,
-        tuple(machine.auth.services.tokens.values()),
     )
+    return summary, machine
 
 
 def read_excerpt(read: Read, path: str, excerpt: Excerpt | None, keys: Keyring) -> StateMachine:
     """Verify a stream while filling any excerpt, and return its state without keys and leases."""
-    loader = new_loader()
-    loader.count_only(excerpt)
-    machine, _, _ = _parse(read, path, loader, lambda _: None, keys, check_hash=True)
-    return machine
+    return survey(read, path, excerpt, keys=keys)[1]
 
 
 def _parse(

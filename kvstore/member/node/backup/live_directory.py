@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 from kvstore.errors import KvstoreError
 from kvstore.member.node.backup.quorum_recovery import Survivor, examine, recover_administration
 from kvstore.store.apply import StateMachine
+from kvstore.store.apply.snapshot_excerpt import Excerpt
 from wal.encryption import Keyring
 from wal.errors import WalError
 from wal.interfaces import Disk
@@ -26,13 +27,20 @@ def read_with_retries(read: Callable[[], T]) -> T:
     return read()
 
 
-def read_administration(disk: Disk, data_dir: str, keys: Keyring) -> tuple[Survivor, StateMachine]:
-    """Return the log, and the state without its keys. Raises one of ``READ_ERRORS``."""
+def read_administration(
+    disk: Disk, data_dir: str, keys: Keyring, excerpt: Excerpt | None = None
+) -> tuple[Survivor, StateMachine]:
+    """Return the log, and the state without its keys, which only fill any excerpt.
+
+    Raises one of ``READ_ERRORS``.
+    """
 
     def read() -> tuple[Survivor, StateMachine]:
+        if excerpt is not None:
+            excerpt.records.clear()
         survivor = examine(disk, data_dir, keys)
         if not survivor.recovered.complete and survivor.recovered.damage is not None:
             raise survivor.recovered.damage
-        return survivor, recover_administration(disk, survivor, keys)
+        return survivor, recover_administration(disk, survivor, keys, excerpt)
 
     return read_with_retries(read)

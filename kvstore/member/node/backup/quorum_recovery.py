@@ -27,6 +27,7 @@ from kvstore.member.node.storage.bootstrap import Layout, layout_of
 from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.member.node.storage.rebuild import Start, choose_start
 from kvstore.store.apply import StateMachine
+from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.types import Member, MemberId
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
 from wal.encryption import NO_KEYS, Keyring
@@ -149,15 +150,17 @@ def recover_state(disk: Disk, survivor: Survivor, keys: Keyring = NO_KEYS) -> Ba
     return Backup(machine, 0, 0, state_digest(machine))
 
 
-def recover_administration(disk: Disk, survivor: Survivor, keys: Keyring) -> StateMachine:
-    """Like ``recover_state``, but only for members and credentials. No keys are loaded."""
+def recover_administration(
+    disk: Disk, survivor: Survivor, keys: Keyring, excerpt: Excerpt | None = None
+) -> StateMachine:
+    """Like ``recover_state``, but only for members, credentials and the keys of any excerpt."""
     start = _start_of(disk, survivor, keys)
     if start.file is None:
         machine = _initial_state(survivor)
     else:
         with open_backup(disk, start.file.path) as read:
-            machine = read_excerpt(read, start.file.path, None, keys)
-    replay_administration(machine, start.entries)
+            machine = read_excerpt(read, start.file.path, excerpt, keys)
+    replay_administration(machine, start.entries, excerpt)
     return machine
 
 

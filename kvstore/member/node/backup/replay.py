@@ -14,17 +14,21 @@ import msgspec
 
 from kvstore.errors import StateError
 from kvstore.store.apply import CommandOutcome, RunOutcome, StateMachine
+from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.store.commands import (
     RUN_FORMAT,
+    RUN_KINDS,
+    Body,
     Command,
     Kind,
     LeaseExpire,
     decode,
     decode_body,
+    decode_run,
     encode,
     encode_run,
 )
-from kvstore.types import LeaseId
+from kvstore.types import DeleteRangeRequest, KeyValue, LeaseId, PutRequest, TxnRequest
 from kvstore.util.time_slicing import CountedBudget, finish
 from raft.codec import encode_entry
 from raft.types import Entry, EntryKind
@@ -96,15 +100,35 @@ def check_replay(machine: StateMachine, entries: Iterable[Entry], until: ReplayB
     return False
 
 
-def replay_administration(machine: StateMachine, entries: Iterable[Entry]) -> None:
-    """Apply only the commands about members and credentials, which depend on no key or lease."""
+def replay_administration(
+    machine: StateMachine, entries: Iterable[Entry], excerpt: Excerpt | None = None
+) -> None:
+    """Apply only the commands about members and credentials, which depend on no key or lease.
+
+    An excerpt gets the writes to its keys. Without the other keys, each must be assumed to succeed.
+    """
     for entry in entries:
         if entry.index <= machine.applied_index:
             continue
-        if entry.kind == EntryKind.COMMAND and decode(entry.data).kind in _ADMINISTRATION:
+        command = decode(entry.data) if entry.kind == EntryKind.COMMAND else None
+        if command is not None and command.kind in _ADMINISTRATION:
             _apply(machine, entry)
-        else:
-            machine.applied_index = entry.index
+            continue
+        machine.applied_index = entry.index
+        if command is not None and command.kind in RUN_KINDS and excerpt is not None:
+            is_run = command.format == RUN_FORMAT
+            for write in decode_run(command) if is_run else [decode_body(command)]:
+                _assume(write, excerpt)
+
+
+def _assume(write: Body | None, excerpt: Excerpt) -> None:
+    if isinstance(write, TxnRequest):
+        for op in write.success:
+            _assume(op.request_put or op.request_delete_range or op.request_txn, excerpt)
+    elif isinstance(write, PutRequest) and not write.ignore_value:
+        excerpt.take_versions([KeyValue(key=write.key, version=1, value=write.value)])
+    elif isinstance(write, DeleteRangeRequest):
+        excerpt.delete(write.key, write.range_end)
 
 
 def state_digest(machine: StateMachine) -> bytes:

@@ -142,6 +142,7 @@ def restore_state(
     alarms = machine.alarms
     is_marked = _mark_restore(machine.store)
     log_ids = _log_ids(backup, identity, bump_revision + is_marked)
+    former_ids = {*machine.roster.members, *machine.roster.removed}
     convert_to_new_cluster(machine, identity.members, log_ids, bump_revision=bump_revision)
     voters = initial_configuration(identity)
     meta = SnapshotMeta(Index(machine.applied_index), Term(machine.applied_term), voters)
@@ -149,6 +150,8 @@ def restore_state(
         own_id, roster = MemberId(identity.member_id), machine.roster
         roster.log_ids = {own_id: log_ids[own_id]}
         roster.version = machine.applied_index
+        # By these, a later restore recognizes the old cluster's backups (``outline.py``).
+        roster.removed = dict.fromkeys(sorted(former_ids - roster.members.keys()), ())
         identity = msgspec.structs.replace(identity, members=(roster.members[own_id],))
     metadata = new_log(
         config,

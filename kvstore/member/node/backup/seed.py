@@ -24,6 +24,7 @@ import msgspec
 from kvstore.errors import StateError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
+from kvstore.member.node.backup import BUMP_REVISION
 from kvstore.member.node.backup.destinations import summarize_path_or_url
 from kvstore.member.node.backup.file import Backup
 from kvstore.member.node.backup.quorum_recovery import member_directory
@@ -37,8 +38,6 @@ from wal.errors import WalError
 from wal.interfaces import Disk
 from wal.snapshot_file import snapshot_names
 
-BUMP_REVISION: Final = 1_000_000_000
-"""More revisions than a cluster creates in a day."""
 EPOCH_SECONDS: Final = 1_735_689_600
 """2025-01-01. Changing this or the rate could make revisions go back."""
 REVISIONS_PER_SECOND: Final = 100_000

@@ -295,7 +295,7 @@ class Maker:
     def _save_backup_and_record(self, db: Client) -> None:
         record = self.record
         self._run("snapshot save backup")
-        self._run("snapshot restore backup --data-dir=restored")
+        self._run("snapshot restore backup --data-dir=restored --bump-revision=0")
         record.backup_revision = db.hash_kv().hash_revision
         for since, queries in READS.items():
             if since <= record.state_format:

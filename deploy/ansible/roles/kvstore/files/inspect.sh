@@ -37,6 +37,14 @@ is_encrypting() {
   command_line "$1" | grep -q '^--encrypt-to'
 }
 
+# Succeeds if the backup service has a key, or is meant to write plaintext. install.sh has the same rule.
+backup_encryption_is_chosen() {
+  client=$(sed -n 's/^KVSTORE_CONFIG=//p' /etc/default/kvstore-backup | tail -n1 | tr -d "\"'")
+  [ -f "${client%/*}/backup.pub" ] ||
+    grep -EqRs '^[^#;]*(--encrypt-to|--plaintext|KVSTORE_BACKUP_PLAINTEXT="?(true|1))' \
+      /etc/default/kvstore-backup /etc/systemd/system/kvstore-backup.service*
+}
+
 options_digest() {
   line=$(grep -Es '^(GATEWAY|BACKUP)_OPTIONS=' "/etc/default/$1" | tail -n1)
   [ -z "$line" ] || printf %s "$line" | sha1sum | cut -d' ' -f1
@@ -81,6 +89,7 @@ cat <<EOF
   "has_data": $(flag ls "$data"/member/wal/*.wal),
   "is_guarded": $(flag test "$(variable KVSTORE_INITIAL_CLUSTER_STATE)" = existing),
   "is_encrypted": $(flag grep -Eirq '^[^#]*encryption.key.file' $settings),
+  "is_backup_encryption_chosen": $(flag backup_encryption_is_chosen),
   "member": $(describe_unit kvstore),
   "gateway": $(describe_unit kvstore-gateway),
   "backup": $(describe_unit kvstore-backup),

@@ -23,14 +23,6 @@
           | zip(kvstore_members | map(attribute='host') | map('extract', hostvars, 'kvstore_new_address')) | map('join', '=') | list }}
       changed_when: true
 
-    - name: Keep the folder out of Git
-      ansible.builtin.copy:
-        dest: "{{ kvstore_partial }}/.gitignore"
-        content: |
-          # This folder has the CA's key and root's password. Delete this file only if Git encrypts them.
-          *
-        mode: "0600"
-
     # Unlike mv, this fails if the target has files, and never moves the folder into it.
     - name: Give the folder its name
       ansible.builtin.command:

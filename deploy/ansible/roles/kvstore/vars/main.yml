@@ -36,6 +36,9 @@ kvstore_client_checks:
 kvstore_listen_seconds: 80
 kvstore_port_conflict: 3
 kvstore_policy: [config/, --keep-history=90d, --quota=100MB]
+# Whether the folder has, or will have, the key from `kvstore init --encrypt`.
+kvstore_has_backup_key: >-
+  {{ (kvstore_paths.folder ~ '/backup.pub') is file or ('ca.pem' not in kvstore_local and kvstore_encrypt | bool) }}
 kvstore_options:
   gateway: "{{ 'GATEWAY_OPTIONS=' ~ kvstore_gateway_options if kvstore_gateway_options else '' }}"
   backup: >-
