@@ -129,7 +129,8 @@ class Response:
         }
         names = [line.partition(":")[0].lower() for line in lines]
         repeated = {name for name in names if names.count(name) > 1}
-        assert repeated <= {"www-authenticate", "x-kvstore-warning"}, "duplicate header"
+        lists = {"www-authenticate", "x-kvstore-warning", "x-kvstore-empty-prefix"}
+        assert repeated <= lists, "duplicate header"
         self.body = b""
 
     @property

@@ -57,7 +57,7 @@ class Layers:
     def write(self, method, name, value):
         document = with_value({}, name, value)
         if method == "put":
-            self.db.put(self.prefix + name, value, message="earlier")
+            self.db.put(self.prefix + name, value, message="earlier", force=True)
         elif method == "properties":
             self.send(f"log.level={value.splitlines()[0] if value else ''}", method, keep=True)
         elif method == "file":
@@ -80,7 +80,7 @@ class Layers:
 
     def put(self, edit):
         key = self.prefix + edit[0]
-        self.command(*(("del", key) if edit[1] is ... else ("put", key, edit[1])))
+        self.command(*(("del", key) if edit[1] is ... else ("put", "--force", key, edit[1])))
 
     def editor(self, edit):
         text = self.edited_text(edit).encode()
