@@ -46,6 +46,7 @@ nav:
           - docs/guides/service-discovery.md
           - docs/guides/settings.md
           - docs/guides/gitops.md
+          - docs/guides/secrets.md
           - docs/guides/python-client.md
           - docs/guides/proxies.md
           - docs/guides/console.md
@@ -72,6 +73,7 @@ nav:
           - docs/operations/space.md
           - docs/operations/membership.md
           - docs/operations/backups.md
+          - docs/operations/leaked-secrets.md
           - docs/operations/recovery.md
           - Runbooks:
               - Overview: docs/runbooks/README.md

@@ -274,6 +274,7 @@ class ErrorKind(enum.Enum):
     DELETES_MOST = (Code.FAILED_PRECONDITION, "kvstore: the upload would delete most properties")
     BREAKS_READER = (Code.FAILED_PRECONDITION, "kvstore: the change would break a reader")
     WRONG_TYPE = (Code.FAILED_PRECONDITION, "kvstore: the value does not fit its key's type")
+    UNMASKS_SECRET = (Code.FAILED_PRECONDITION, "kvstore: the change would unmask a secret")
     PARTIAL_UPDATE = (Code.FAILED_PRECONDITION, "kvstore: readers would see half of the change")
     POLICY_NEEDS_FORCE = (Code.FAILED_PRECONDITION, "kvstore: the policy change needs force")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")

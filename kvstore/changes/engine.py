@@ -14,6 +14,7 @@ from kvstore import types as t
 from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
 from kvstore.changes.sources.batch import run_batch
+from kvstore.changes.unmasked import needs_consent
 from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.cycles import drop_frames
@@ -49,6 +50,9 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
         is_revert = request.revert is not None and not request.revert.undo
         is_forceable = any(kind.matches(error) for kind in _FORCEABLE)
         response.rejection.is_forceable = is_forceable or (is_revert and bool(violations))
+        kinds = {each.kind for each in response.notices}
+        is_pending = t.NoticeKind.UNMASKS_SECRET in kinds and needs_consent(request)
+        response.rejection.needs_unmask = is_pending or ErrorKind.UNMASKS_SECRET.matches(error)
     return response
 
 

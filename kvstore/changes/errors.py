@@ -27,6 +27,13 @@ def how_to_force(request: t.ChangeRequest) -> str:
     return "pass --force, or 'force' over REST and in Python"
 
 
+def how_to_unmask(request: t.ChangeRequest) -> str:
+    """Say how the caller lets a secret get a key that no policy masks."""
+    if request.for_console:
+        return 'select "Unmask secrets"'
+    return f"pass --unmask, or '{'force' if request.batch else 'unmask'}' over REST and in Python"
+
+
 def keys_changed(keys: list[bytes], progress: str = "nothing was written") -> KvError:
     """Return the error for keys that changed between a plan and its commit."""
     return ErrorKind.KEYS_CHANGED.detailed(

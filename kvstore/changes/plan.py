@@ -33,6 +33,7 @@ class Plan(NamedTuple):
         unmanaged: The keys of those rollouts for which the source neither has a value nor prunes.
         rejecting: The instances that rejected the stored values.
         is_filling: Whether none of the keys that the source is responsible for exist yet.
+        kept_secrets: The secrets that stay as they are, because the source does not name them.
     """
 
     prefix: bytes
@@ -46,6 +47,7 @@ class Plan(NamedTuple):
     unmanaged: frozenset[bytes] = frozenset()
     rejecting: Sequence[InstanceReport] = ()
     is_filling: bool = False
+    kept_secrets: Sequence[bytes] = ()
 
     @classmethod
     def of(
@@ -70,6 +72,7 @@ class Plan(NamedTuple):
             policies,
             unmanaged=frozenset(key for key in rolled_out if not result.manages(key, prune=prune)),
             is_filling=result.is_filling,
+            kept_secrets=result.kept_secrets,
         ).accounting_for(activity)
 
     @classmethod
@@ -114,6 +117,7 @@ class Plan(NamedTuple):
             response.rollouts,
             rejecting=response.rejecting,
             is_filling=response.is_filling,
+            kept_secrets=response.kept_secrets,
         )
 
     def accounting_for(self, activity: PrefixActivity) -> Plan:

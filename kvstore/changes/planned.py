@@ -25,6 +25,7 @@ from kvstore.changes.sources.document import plan_document
 from kvstore.changes.sources.keys import plan_keys
 from kvstore.changes.sources.revert import plan_restore, plan_revert
 from kvstore.changes.tags import state_tag
+from kvstore.changes.unmasked import check_masked
 from kvstore.changes.validation import check_schemas
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
@@ -131,6 +132,7 @@ def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
     reveal = request.reveal or not plan.policies.has_secrets
     response.changes = [_described(draft, each, reveal=reveal) for each in plan.changes]
     response.kept = [each.key for each in plan.kept_keys]
+    response.kept_secrets = list(plan.kept_secrets)
     response.is_emptying, response.is_filling = plan.is_emptying, plan.is_filling
     response.policies = list(plan.policies)
     response.rollouts, response.rejecting = list(plan.rollouts), list(plan.rejecting)
@@ -199,6 +201,7 @@ async def _check(
         check_unbroken(request, response)
         if len(batches) > 1 and not (request.revert and request.revert.backup):
             await check_atomic(host, request, [change.key for change in plan.changes], len(batches))
+    check_masked(request, response)
     return batches
 
 

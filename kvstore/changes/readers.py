@@ -55,6 +55,8 @@ async def _effects(
         yield t.Notice.warning(NoticeKind.WRONG_TYPE, escape_text(text))
     for text in response.broken:
         yield t.Notice.warning(NoticeKind.BROKEN_READER, escape_text(text))
+    for text in response.unmasked:
+        yield t.Notice.warning(NoticeKind.UNMASKS_SECRET, escape_text(text))
     for text in response.warnings:
         yield escape_text(text)
     if not writes.deletes:

@@ -224,6 +224,7 @@ class AsyncStore(AsyncScope):
         message: str = "",
         prune: bool | None = None,
         force: bool = False,
+        unmask: bool = False,
     ) -> ConfigApplyResponse:
         """Make the keys under a prefix match a document in one revision, and return the changes."""
         with attributed(message):
@@ -240,6 +241,7 @@ class AsyncStore(AsyncScope):
                 bake=bake,
                 prune=prune,
                 force=force,
+                unmask=unmask,
             )
 
     async def start_revert(

@@ -32,6 +32,7 @@ async def apply_document(
     bake: float,
     prune: bool | None,
     force: bool,
+    unmask: bool,
 ) -> t.ConfigApplyResponse:
     """Implement ``Store.apply``."""
     if isinstance(document, Mapping):
@@ -47,6 +48,7 @@ async def apply_document(
         dry_run=dry_run,
         prune=bool(prune),
         force=force,
+        unmask=unmask,
         if_match=[if_match.removeprefix("W/").strip('"')] if if_match else [],
     )
     if steps:

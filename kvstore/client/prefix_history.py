@@ -156,15 +156,15 @@ def rollout_settings(
 
 
 async def revert(transport: Failover[Any], request: t.ChangeRequest) -> t.ChangeResponse:
-    """Send a revert, and log its warnings."""
+    """Send a revert, and log its notices."""
     try:
         response = await transport.invoke(calls.CHANGE, request)
     except KvError as error:
         if not is_unknown_call(error):
             raise
         response = await _revert_over_rest(transport, request)
-    for warning in response.warnings:
-        log.warning("%s", warning)
+    for notice in response.notices:
+        log.log(logging.WARNING if notice.is_warning else logging.INFO, "%s", notice.text)
     return response
 
 

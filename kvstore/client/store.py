@@ -333,10 +333,12 @@ class Store(BlockingScope):
         message: str = "",
         prune: bool | None = None,
         force: bool = False,
+        unmask: bool = False,
     ) -> ConfigApplyResponse:
         """Make the keys under a prefix match a document in one revision, and return the changes.
 
-        Keys that the document lacks are deleted. Warnings are returned, and also logged.
+        Keys that the document lacks are deleted, except secrets that have their own policy.
+        Warnings are returned, and also logged.
 
         Args:
             prefix: The prefix of the document's keys.
@@ -352,6 +354,7 @@ class Store(BlockingScope):
             prune: If True, delete the keys that the document lacks even if they are more than half
                 of the stored ones. If False, keep them.
             force: Write the document even if that breaks a reader.
+            unmask: Write it even if a secret gets a key that no policy masks.
 
         Raises:
             KvError: The document is invalid, violates a policy, or ``if_match`` is stale.
@@ -371,6 +374,7 @@ class Store(BlockingScope):
                     bake=bake,
                     prune=prune,
                     force=force,
+                    unmask=unmask,
                 )
             )
 

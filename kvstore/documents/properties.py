@@ -45,6 +45,17 @@ def dotted_key(key: bytes) -> bytes:
     return key.replace(b"/", b".")
 
 
+def dotted_prefixes(key: bytes) -> list[bytes]:
+    """Return the dotted name of a relative key, and those of all that may contain it."""
+    name = dotted_key(key)
+    return [name, *(name[: each.start()] for each in re.finditer(rb"[.[]", name))]
+
+
+def loose_name(key: bytes) -> bytes:
+    """Return what a key shares with its spellings in any format: ``db/pin`` and ``DB_PIN``."""
+    return key.translate(None, b"/._:-").lower()
+
+
 def list_name(name: str) -> str:
     """Return the dotted name of the outermost list that an item is in, or else the name itself."""
     return INDEX.split(name, maxsplit=1)[0] if "[" in name else name

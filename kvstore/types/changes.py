@@ -61,6 +61,7 @@ class KeysSource(Record):
 
     Attributes:
         untouched: The names that are neither written nor deleted, whatever the source has.
+        removed: The names whose files were removed. A prune deletes even a secret that has one.
         warnings: The problems that did not prevent reading the source.
         is_prefix_inferred: Whether the prefix is only what the keys have in common.
         has_masks: Whether the source has the mask in place of secret values.
@@ -84,6 +85,7 @@ class KeysSource(Record):
     types: str = ""
     may_empty: bool = False
     compare_only: bool = False
+    removed: list[bytes] = []
 
 
 class RevertSource(Record):
@@ -111,14 +113,12 @@ class CopySource(Record):
         is_folder: The source and the target are folders, instead of single keys.
         move: Delete the sources, and give their leases to the targets.
         overwrite: Replace the targets that exist.
-        unmask: Allow a secret to get a name that no policy masks.
     """
 
     target: bytes = b""
     is_folder: bool = False
     move: bool = False
     overwrite: bool = False
-    unmask: bool = False
 
 
 class KeyRevision(Record):
@@ -138,6 +138,7 @@ class ChangeRequest(Record):
         prune: Delete the keys that ``keys`` lacks, or more than half of them for ``document``.
         force: Make a change that breaks a reader, that readers would see in parts, or a put that
             does not fit its key's type.
+        unmask: Allow a secret to get a key that no policy masks. A revert always may.
         if_match: Change the prefix only if it has one of these entity tags; ``*`` is any.
         if_none_match: Change it only if it has none of these.
         planned: If set, change only these keys of a dry run, and only if they are unchanged.
@@ -172,6 +173,7 @@ class ChangeRequest(Record):
     reveal: bool = False
     returns_rejection: bool = False
     merge_base: Int64 = 0
+    unmask: bool = False
     for_console: bool = False
 
     @property
@@ -213,6 +215,7 @@ class Rejection(Record):
         violations: The rules of schemas that it violates.
         is_invalid_source: Whether the source itself cannot be stored.
         is_forceable: Whether ``force`` overrides it.
+        needs_unmask: Whether the change needs ``unmask``, which may not be enough.
     """
 
     code: Int64 = 0
@@ -221,6 +224,7 @@ class Rejection(Record):
     violations: list[Violation] = []
     is_invalid_source: bool = False
     is_forceable: bool = False
+    needs_unmask: bool = False
 
 
 class ChangeResponse(Record):
@@ -234,6 +238,7 @@ class ChangeResponse(Record):
         etag: The entity tag of a document or a set of keys at ``revision``, without quotes.
         changes: Empty for a ``batch``.
         kept: The stored keys that the source lacks, and that a prune would delete.
+        kept_secrets: The secrets that stay as they are, because the change does not name them.
         is_emptying: Whether all keys are deleted, and nothing is written.
         is_filling: Whether none of the source's keys existed.
         policies: The policies of the keys.
@@ -267,6 +272,7 @@ class ChangeResponse(Record):
     result: TxnResponse | None = None
     rejection: Rejection | None = None
     hints: list[KeyHint] = []
+    kept_secrets: list[bytes] = []
 
     @property
     def warnings(self) -> list[str]:

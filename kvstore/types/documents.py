@@ -23,6 +23,7 @@ class ConfigApplyRequest(Record):
         whole: Store the document as one key, which equals the prefix. Secret keys are kept.
         prune: Delete the keys that the document lacks even if they are more than half.
         force: Write it even if that breaks a reader.
+        unmask: Write it even if a secret gets a key that no policy masks.
     """
 
     prefix: bytes = b""
@@ -39,6 +40,7 @@ class ConfigApplyRequest(Record):
     whole: bool = False
     prune: bool = False
     force: bool = False
+    unmask: bool = False
 
     @property
     def is_read_only(self) -> bool:
@@ -74,6 +76,7 @@ class ConfigApplyResponse(Record):
         revision: The revision of the write, or else the one that was compared with.
         etag: The entity tag of the stored document at that revision, without quotes.
         rollout: The ID of the rollout that was started, if any.
+        kept_secrets: The secrets that stay as they are, because the document does not name them.
     """
 
     header: ResponseHeader | None = None
@@ -82,6 +85,7 @@ class ConfigApplyResponse(Record):
     changes: list[DocumentChange] = []
     warnings: list[str] = []
     rollout: str = ""
+    kept_secrets: list[bytes] = []
 
 
 class ConfigExplainRequest(Record):

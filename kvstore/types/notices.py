@@ -32,6 +32,7 @@ class NoticeKind:
     DELETED_FILE: Final = "deleted_file"
     GATEWAY: Final = "gateway"
     INVALID_DOCUMENT: Final = "invalid_document"
+    KEPT_SECRET: Final = "kept_secret"  # noqa: S105 # a name
     LAST_INSTANCE: Final = "last_instance"
     LOCK: Final = "lock"
     LOST_RULE: Final = "lost_rule"
@@ -41,6 +42,8 @@ class NoticeKind:
     RESERVED: Final = "reserved"
     ROLLOUT: Final = "rollout"
     UNMASKED: Final = "unmasked"
+    UNMASKS_SECRET: Final = "unmasks_secret"  # noqa: S105 # a name
+    """A secret gets a key that no policy masks. The engine rejects that without ``unmask``."""
 
 
 class Notice(Record):

@@ -255,6 +255,7 @@ class PolicyValidateResponse(Record):
         broken: With ``lists_broken``, a line for each document that a reader can no longer read.
         mistyped: With ``lists_broken``, a line for each put that would make a typed key a string.
         hints: With ``lists_broken``, the types that the puts should record for their keys.
+        unmasked: With ``lists_broken``, lines about the secrets that get keys without a policy.
     """
 
     header: ResponseHeader | None = None
@@ -264,3 +265,4 @@ class PolicyValidateResponse(Record):
     broken: list[str] = []
     mistyped: list[str] = []
     hints: list[KeyHint] = []
+    unmasked: list[str] = []

@@ -19,6 +19,7 @@ from kvstore.changes.host import Host
 from kvstore.changes.readers import check_types, check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
 from kvstore.changes.send import Send, send_batch
+from kvstore.changes.unmasked import check_masked
 from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import ErrorKind
 from kvstore.types import NoticeKind, calls
@@ -56,6 +57,7 @@ async def run_batch(
         await _check_allowed(host, writes)
         check_unbroken(request, response)
         check_types(request, response)
+    check_masked(request, response)
     response.transactions = 1
     if not request.dry_run:
         success = [*batch.success, *map(_put_if_new, marks)]

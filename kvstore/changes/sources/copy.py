@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError, some_keys
+from kvstore.changes.errors import ChangeConflictError, how_to_unmask, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
@@ -50,7 +50,7 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     names = {key: _renamed(key, source, target) for key in sources.items}
     listed = {key: names[key] for key, it in sources.items.items() if not is_marker(key, it.value)}
     policies = await Policies.for_keys(host.send, [source, target])
-    _check(listed, targets, policies, copy, for_console=request.for_console)
+    _check(listed, targets, policies, request)
 
     changes = _writes(names, sources, targets)
     removals = [
@@ -139,27 +139,22 @@ def _not_found(source: bytes, copy: t.CopySource) -> KvError:
 
 
 def _check(
-    names: Mapping[bytes, bytes],
-    targets: Listing,
-    policies: Policies,
-    copy: t.CopySource,
-    *,
-    for_console: bool,
+    names: Mapping[bytes, bytes], targets: Listing, policies: Policies, request: t.ChangeRequest
 ) -> None:
+    assert request.copy is not None, "the source is a copy"
     if any(key.startswith(t.SYSTEM_PREFIX) for pair in names.items() for key in pair):
         raise ChangeConflictError(f"the keys under {t.SYSTEM_PREFIX.decode()} are reserved")
     if both := [key for key in names.values() if key in names]:
         problem = f"{some_keys(both)} would be both a source and a target; use another name"
         raise ChangeConflictError(problem)
     existing = [key for key in names.values() if key in targets.items]
-    if existing and not copy.overwrite:
+    if existing and not request.copy.overwrite:
         problem = f"nothing was written: replacing {some_keys(existing)} requires --overwrite"
         raise ChangeConflictError(problem)
     is_secret = policies.is_secret
     exposed = [key for key, new in names.items() if is_secret(key) and not is_secret(new)]
-    if exposed and not copy.unmask:
-        unmask = 'select "Unmask secrets"' if for_console else "pass --unmask"
+    if exposed and not request.unmask:
         raise ChangeConflictError(
             f"nothing was written: {some_keys(exposed)} would not be secret under the new name; "
-            f"give the target a secret policy first, or {unmask}"
+            f"give the target a secret policy first, or {how_to_unmask(request)}"
         )

@@ -29,7 +29,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
-from kvstore.documents.properties import list_name
+from kvstore.documents.properties import dotted_key, dotted_prefixes, list_name
 from kvstore.documents.variable_names import variable_name
 from kvstore.documents.whole_file import is_whole_file
 from kvstore.errors import Code, ErrorKind, KvError
@@ -146,7 +146,8 @@ def plan_write(
     first_hints = FirstHints.NEVER if is_edit else FirstHints.IF_DIFFERENT
     options = PlanOptions(not write.keep, first_hints, is_forbidden=is_forbidden)
     quoted = {leaf.name for leaf in body.leaves if leaf.hint.kind == "string"}
-    source = source_of(prefix, leaves, notes)._replace(quoted=quoted)
+    removed = _removed_names(request, body, prefix, managed)
+    source = source_of(prefix, leaves, notes)._replace(quoted=quoted, removed=removed)
     result = plan_changes(source, managed, policies, options)
     if base is not None:
         result = merged(prefix, result, base, listing)
@@ -168,11 +169,27 @@ def plan_write(
             "in 'planned'",
         )
     elif prune and not (request.prune or has_read):
-        objection = _mass_deletion(prefix, body, managed, plan.value_changes)
+        objection = _mass_deletion(prefix, body, managed, plan)
     is_loose = write.patch and not (request.if_match or request.if_none_match)
     guards = _guards(prefix, listing, result, only_named=is_loose)
     lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
     return Draft(plan, listing, guards, lines=lines, objection=objection)
+
+
+def _removed_names(
+    request: t.ChangeRequest, body: Body, prefix: bytes, listing: Listing
+) -> list[bytes]:
+    """Return the stored names that a request deletes by name, if its result lacks them."""
+    assert request.document is not None, "the source is a document"
+    names = [key.removeprefix(prefix) for key in listing.items]
+    if request.document.stored:
+        # Without a condition, the text may be older than a secret, and never have had its line.
+        has_read = request.merge_base or any(tag != "*" for tag in request.if_match)
+        return names if has_read else []
+    if not request.document.patch:
+        return []
+    nulls = {dotted_key(leaf.name) for leaf in body.leaves if leaf.hint.kind == "null"}
+    return [name for name in names if not nulls.isdisjoint(dotted_prefixes(name))]
 
 
 def _with_folder(
@@ -184,13 +201,11 @@ def _with_folder(
     return others if folder.is_done(folder.before) else [folder, *others]
 
 
-def _mass_deletion(
-    prefix: bytes, body: Body, listing: Listing, changes: Sequence[PlannedChange]
-) -> KvError | None:
+def _mass_deletion(prefix: bytes, body: Body, listing: Listing, plan: Plan) -> KvError | None:
     """Return the error for deleting most keys, as when a file is sent to the wrong prefix."""
     replaced = [
         change.key
-        for change in changes
+        for change in plan.value_changes
         if change.before
         and (change.value is None or is_whole_file(change.key, change.before.value))
     ]
@@ -201,7 +216,9 @@ def _mass_deletion(
     kept = {_property_of(leaf.name) for leaf in body.leaves}
     names = (name for key in replaced for name in stored.get(key, ()))
     lost = [name for name in names if _property_of(name.removeprefix(prefix)) not in kept]
-    total = sum(map(len, stored.values()))
+    # A secret that the file lacks is no evidence that the prefix is right.
+    unnamed = [key for key in plan.kept_secrets if _property_of(key[len(prefix) :]) not in kept]
+    total = sum(map(len, stored.values())) - len(unnamed)
     if total <= SMALL_DOCUMENT_MAX or 2 * len(lost) <= total:
         return None
     return conflict(

@@ -91,6 +91,7 @@ def keys_source(source: SourceKeys) -> t.KeysSource:
         source.has_masks,
         source.has_types,
         os.fsencode(source.split_file),
+        removed=sorted(source.removed),
     )
 
 
@@ -109,4 +110,5 @@ def _source_keys(prefix: bytes, source: t.KeysSource) -> SourceKeys:
         contents={key.name: key.content for key in source.keys if key.content},
         modes={key.name: key.mode for key in source.keys if key.mode},
         untouched=frozenset(source.untouched),
+        removed=source.removed,
     )

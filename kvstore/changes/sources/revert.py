@@ -18,7 +18,9 @@ from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.undo import restoring
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import completed_prefix
+from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.kept_secrets import is_own_secret, kept_notices
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker, restored_hint
 from kvstore.errors import Code, KvError
@@ -41,6 +43,8 @@ def revert_read(prefix: bytes, source: t.RevertSource) -> t.PrefixStateRequest:
 
 async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSource) -> Draft:
     """Restore a folder's keys, or else the one key that has its name.
+
+    A secret that has its own policy is restored only if it is missing.
 
     Raises:
         KvError: The retained history does not cover all keys, or the prefix had none.
@@ -67,12 +71,24 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
         notices.append(_info(f"skipping keys that came or went with a lease: {some_keys(leased)}"))
     assert state.header is not None, "response has no header"
     policies = await Policies.read(host.send, prefix)
+    kept = {each.key for each in changes if _is_present_secret(each, prefix, policies)}
+    changes = [each for each in changes if each.subject not in kept]
+    notices += kept_notices(sorted(kept))
     plan = Plan(prefix, state.header.revision, changes, (), False, notices, policies)
+    plan = plan._replace(kept_secrets=sorted(kept))
     return Draft(
         plan.accounting_for(activity),
         checks_whole=not request.force,
         restored_revision=state.revision,
     )
+
+
+def _is_present_secret(change: PlannedChange, prefix: bytes, policies: Policies) -> bool:
+    """Check whether a change would undo a rotation, or delete a secret that was stored since."""
+    if change.before is None or change.is_marker:
+        return False
+    is_real = not is_placeholder(change.before.value, Hint.decode(change.old_hint).kind)
+    return is_real and is_own_secret(policies, prefix, change.key)
 
 
 def _only_key(name: bytes, keys: list[t.PastKey]) -> list[t.PastKey]:

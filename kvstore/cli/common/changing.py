@@ -19,6 +19,9 @@ force_option: Final = click.option(
     is_flag=True,
     help="Write even if this breaks a reader, or does not fit the key's type.",
 )
+unmask_option: Final = click.option(
+    "--unmask", is_flag=True, help="Let a secret get a key that no policy masks."
+)
 force_deletion_option: Final = click.option(
     "--force",
     is_flag=True,
@@ -39,6 +42,8 @@ def make_change(
     return response
 
 
-def batch_change(batch: t.BatchRequest, *, force: bool, dry_run: bool = False) -> t.ChangeRequest:
+def batch_change(
+    batch: t.BatchRequest, *, force: bool, unmask: bool = False, dry_run: bool = False
+) -> t.ChangeRequest:
     """Return the change for writes that name their keys. The command itself requires --all."""
-    return t.ChangeRequest(batch=batch, all_keys=True, force=force, dry_run=dry_run)
+    return t.ChangeRequest(batch=batch, all_keys=True, force=force, unmask=unmask, dry_run=dry_run)

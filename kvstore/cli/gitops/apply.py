@@ -13,6 +13,7 @@ import click
 
 from kvstore.changes.plan import Plan
 from kvstore.cli.common import logs
+from kvstore.cli.common.changing import unmask_option
 from kvstore.cli.common.commit import RETRY_TIMEOUT_SECONDS, Committer
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
@@ -60,6 +61,7 @@ from kvstore.util.quoting import some_of
 @click.option("--prune", is_flag=True, help="Delete keys that are not in DIR.")
 @click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
 @force_option
+@unmask_option
 @no_types_option
 @message_option
 @dry_run_option

@@ -83,13 +83,14 @@ def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
 def change_settings(
     options: Mapping[str, Any], keys: t.KeysSource | None = None
 ) -> t.ChangeRequest:
-    """Return the values of ``--prune``, ``--all``, ``--force`` and ``--no-types`` as a request."""
+    """Return the options that control a plan, such as ``--prune`` and ``--force``, as a request."""
     keys = replace(keys or t.KeysSource(), types="none" if options["no_types"] else "")
     return t.ChangeRequest(
         keys=keys,
         prune=options["prune"],
         all_keys=options["all_keys"],
         force=options.get("force", False),
+        unmask=options.get("unmask", False),
     )
 
 

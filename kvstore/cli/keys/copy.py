@@ -11,6 +11,7 @@ import kvstore.types as t
 from kvstore.cli.common.changing import (
     force_option,
     make_change,
+    unmask_option,
 )
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
@@ -30,7 +31,7 @@ def _copy_parameters(function: Callable[..., Any]) -> Callable[..., Any]:
         click.argument("target_key", metavar="TARGET"),
         click.option("--prefix", is_flag=True, help="SOURCE and TARGET are folders of keys."),
         click.option("--overwrite", is_flag=True, help="Replace keys that already exist."),
-        click.option("--unmask", is_flag=True, help="Let secrets leave their secret policy."),
+        unmask_option,
         force_option,
         message_option,
         dry_run_option,
@@ -68,9 +69,11 @@ def _copy(client: Client, options: dict[str, Any], *, move: bool) -> None:
     source, target = encoded(options["source_key"]), encoded(options["target_key"])
     if not (source and target):
         raise click.UsageError("SOURCE and TARGET must not be empty")
-    flags = {name: options[name] for name in ("overwrite", "unmask")}
-    copy = t.CopySource(target, is_folder=options["prefix"], move=move, **flags)
-    request = t.ChangeRequest(source, copy=copy, dry_run=options["dry_run"], force=options["force"])
+    flags = {name: options[name] for name in ("dry_run", "force", "unmask")}
+    copy = t.CopySource(
+        target, is_folder=options["prefix"], move=move, overwrite=options["overwrite"]
+    )
+    request = t.ChangeRequest(source, copy=copy, **flags)
     response = make_change(client.transport, request, rollout_advice=_ROLLOUT_ADVICE)
     revision = None if request.dry_run else response.revision
 

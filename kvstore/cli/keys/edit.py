@@ -13,6 +13,7 @@ from kvstore.cli.common.changing import (
     batch_change,
     force_option,
     make_change,
+    unmask_option,
 )
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
@@ -34,17 +35,25 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.types import BatchRequest, KeyHint
 
 _HEX_LINE_BYTES: Final = 16
-_CORRECTABLE: Final = (ErrorKind.POLICY_VIOLATION, ErrorKind.BREAKS_READER, ErrorKind.WRONG_TYPE)
+_CORRECTABLE: Final = (
+    ErrorKind.POLICY_VIOLATION,
+    ErrorKind.BREAKS_READER,
+    ErrorKind.WRONG_TYPE,
+    ErrorKind.UNMASKS_SECRET,
+)
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("key")
 @click.option("--prefix", is_flag=True, help="Edit all keys under KEY as one YAML file.")
 @force_option
+@unmask_option
 @message_option
 @reveal_option
 @client_command
-def edit(client: Client, key: str, *, prefix: bool, force: bool, reveal: bool) -> None:
+def edit(
+    client: Client, key: str, *, prefix: bool, force: bool, unmask: bool, reveal: bool
+) -> None:
     """Edit the value of KEY, or a whole prefix, in an editor.
 
     Uses VISUAL, EDITOR or vi. If KEY changes while you edit, nothing is overwritten: you see both
@@ -58,10 +67,12 @@ def edit(client: Client, key: str, *, prefix: bool, force: bool, reveal: bool) -
     if prefix:
         from kvstore.cli.keys.edit_prefix import PrefixEditing  # Imported lazily for startup time.
 
-        PrefixEditing(client, encoded(key), reveal=reveal, force=force).run()
+        PrefixEditing(client, encoded(key), reveal=reveal, force=force, unmask=unmask).run()
         return
     store = Store(client.transport)
-    Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal, force=force).run()
+    Editing(
+        store, encoded(key), as_hex=current_options().hex, reveal=reveal, force=force, unmask=unmask
+    ).run()
 
 
 class Editing:
@@ -78,6 +89,7 @@ class Editing:
         as_hex: bool,
         reveal: bool = False,
         force: bool = False,
+        unmask: bool = False,
         roll_out: Callable[[Item | None, bytes], None] | None = None,
     ) -> None:
         self._roll_out = roll_out
@@ -88,6 +100,7 @@ class Editing:
         self._item = store.get(key)
         self._reveal = reveal
         self._force = force
+        self._unmask = unmask
         self._session = EditSession(self._name)
 
     def run(self) -> None:
@@ -118,7 +131,7 @@ class Editing:
             return True
         batch = BatchRequest(success=[op.put(self._key, value)])
         try:
-            check = batch_change(batch, force=self._force, dry_run=True)
+            check = batch_change(batch, force=self._force, unmask=self._unmask, dry_run=True)
             hints = make_change(self._store.transport, check).hints
             revision, newer = self._session.with_message(partial(self._save, value, hints))
         except KvError as error:

@@ -27,6 +27,7 @@ from kvstore.cli.keys.plan_output import show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.keys import completed_prefix
+from kvstore.documents.planning.kept_secrets import kept_notices
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.tools.gitops.document_file import document_text
@@ -35,7 +36,11 @@ from kvstore.util.text_encoding import decode_text
 
 ATTEMPTS_MAX: Final = 8
 """How often to save again after concurrent writes that do not show in the text."""
-_CORRECTABLE: Final = (ErrorKind.POLICY_VIOLATION, ErrorKind.BREAKS_READER)
+_CORRECTABLE: Final = (
+    ErrorKind.POLICY_VIOLATION,
+    ErrorKind.BREAKS_READER,
+    ErrorKind.UNMASKS_SECRET,
+)
 
 
 class _Stored(NamedTuple):
@@ -54,6 +59,7 @@ class PrefixEditing:
         *,
         reveal: bool,
         force: bool = False,
+        unmask: bool = False,
         roll_out: Callable[[Plan], object] | None = None,
     ) -> None:
         if current_options().hex or reveal:
@@ -65,6 +71,7 @@ class PrefixEditing:
         self._prefix = completed_prefix(prefix)
         self._roll_out = roll_out
         self._force = force
+        self._unmask = unmask
         self._session = EditSession(escape_bytes(self._prefix))
         self._base = self._read().text
         """The stored text on which the draft is based."""
@@ -136,11 +143,13 @@ class PrefixEditing:
             dry_run=is_rollout,
             for_rollout=is_rollout,
             force=self._force,
+            unmask=self._unmask,
             if_match=[tag],
         )
         response = run_change(self._client.transport, request)
         plan = Plan.of_response(response)
         if not plan.changes:
+            report(*map(str, kept_notices(plan.kept_secrets)))
             report("no value has changed; nothing was written")
             return
         show_plan(plan, keys_only=False)

@@ -329,7 +329,9 @@ def _restore(store: Store, key: bytes, revision: int, *, force: bool) -> None:
     if change.is_done(now, current.hint):
         write_lines(f"{name} already has that value: nothing was written")
         return
-    request = t.ChangeRequest(batch=batch_of([change], [change.condition()]), force=force)
+    # As with a revert, history shows the value already.
+    batch = batch_of([change], [change.condition()])
+    request = t.ChangeRequest(batch=batch, force=force, unmask=True)
     result = make_change(store.transport, request).result
     assert result is not None, "a batch has a result"
     if not result.succeeded or result.header is None:

@@ -14,14 +14,17 @@ import click
 import kvstore.types as t
 from kvstore.changes.client import run_change
 from kvstore.changes.permissions import describe_range
+from kvstore.changes.policies import Policies
+from kvstore.changes.unmasked import masking_advice
 from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,
     force_option,
     make_change,
+    unmask_option,
 )
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
-from kvstore.cli.common.escaping import write_lines
+from kvstore.cli.common.escaping import escape_text, write_lines
 from kvstore.cli.common.global_options import (
     ClientCommand,
     TtlType,
@@ -34,7 +37,8 @@ from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.get import selected_range
 from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
 from kvstore.client import Client
-from kvstore.errors import KvError
+from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types.prefixes import check_all_keys
 
 RANGE_DELAY_SECONDS: Final = 2
@@ -53,7 +57,9 @@ RANGE_DELAY_SECONDS: Final = 2
 @click.option("--prev-kv", is_flag=True, help="Print the previous value.")
 @click.option("--ignore-value", is_flag=True, help="Keep the value, change only the lease.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the lease, change only the value.")
+@click.option("--secret", is_flag=True, help="First give KEY a policy that masks its value.")
 @force_option
+@unmask_option
 @message_option
 @client_command
 def put(client: Client, **options: Any) -> None:
@@ -73,10 +79,12 @@ def put(client: Client, **options: Any) -> None:
             file=sys.stderr,
         )
     request = put_request(options, content)
+    if options["secret"]:
+        make_secret(client, request.key)
 
     def write(request: t.PutRequest) -> t.PutResponse:
         batch = t.BatchRequest(success=[t.RequestOp(request_put=request)])
-        change = batch_change(batch, force=options["force"])
+        change = batch_change(batch, force=options["force"], unmask=options["unmask"])
         response = _only_result(make_change(client.transport, change)).response_put
         assert response is not None
         return response
@@ -90,6 +98,28 @@ def put(client: Client, **options: Any) -> None:
     show(response, lambda: show_put(response))
     if is_interactive():
         explain_leading_slash(client, request.key)
+
+
+def make_secret(client: Client, key: bytes) -> None:
+    """Give a key a secret policy, unless one masks it already.
+
+    Raises:
+        KvError: The key is empty, or the caller may not set policies.
+    """
+    if not key:
+        # The policy of an empty prefix covers all keys.
+        raise ErrorKind.EMPTY_KEY.error()
+    if run(Policies.read(client.transport.invoke, key)).is_secret(key):
+        return
+    try:
+        warnings = client.policy_set(t.Policy(key, secret=True)).warnings
+    except KvError as error:
+        if ErrorKind.PERMISSION_DENIED.matches(error):
+            error.hint = f"nothing was written; {masking_advice(key)}"
+        elif is_unknown_call(error):
+            error.hint = "nothing was written; this server has no policies, so omit --secret"
+        raise
+    write_lines(*(f"warning: {escape_text(each)}" for each in warnings), stream=sys.stderr)
 
 
 def read_value(argument: str | None) -> bytes:

@@ -66,6 +66,8 @@ def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: An
         changes.append({"change": "retyped", **named("key", key), "type": kind})
     changes += [{"change": "moved", **named("key", key)} for key in plan.moved()]
     fields = named("prefix", plan.prefix) | {"revision": plan.revision, "changes": changes}
+    if plan.kept_secrets:
+        fields["kept_secrets"] = [named("key", key) for key in plan.kept_secrets]
     if plan.rollouts:
         fields["rollouts"] = [named("prefix", r.prefix) | r.described() for r in plan.rollouts]
     write_line(encode_printable(fields | result))

@@ -22,6 +22,7 @@ from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,
     make_change,
+    unmask_option,
 )
 from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
@@ -77,10 +78,13 @@ Compare version (ver), create (c), mod (m), value (val) or lease using =, !=, < 
 @click.command(cls=ClientCommand, epilog=EXAMPLE)
 @click.option("-i", "--interactive", is_flag=True, help="Prompt for each section.")
 @force_deletion_option
+@unmask_option
 @message_option
 @dry_run_option
 @client_command
-def txn(client: Client, message: str, *, interactive: bool, force: bool, dry_run: bool) -> None:
+def txn(
+    client: Client, message: str, *, interactive: bool, force: bool, unmask: bool, dry_run: bool
+) -> None:
     """Run an atomic transaction from standard input."""
     prompts = (
         "compares:",
@@ -103,7 +107,9 @@ def txn(client: Client, message: str, *, interactive: bool, force: bool, dry_run
         [request_of(line) for line in failure],
     )
     if any(each.request_range is None for each in (*request.success, *request.failure)):
-        make_change(client.transport, batch_change(request, force=force, dry_run=True))
+        make_change(
+            client.transport, batch_change(request, force=force, unmask=unmask, dry_run=True)
+        )
     if dry_run:
         _show_dry_run(client, request, message)
         return
@@ -201,10 +207,12 @@ def request_of(line: str) -> t.RequestOp:
         options = FlagsCommand(name, params=command.params).make_context(name, arguments).params
         if options.get("message"):
             raise click.UsageError("a transaction has one message: use 'kvstore txn -m'")
-        if options.get("force"):
+        for flag in filter(options.get, ("force", "unmask")):
             raise click.UsageError(
-                "--force applies to the whole transaction: use 'kvstore txn --force'"
+                f"--{flag} applies to the whole transaction: use 'kvstore txn --{flag}'"
             )
+        if options.get("secret"):
+            raise click.UsageError("a transaction sets no policy: first run 'kvstore policy set'")
         if options.get("ttl"):
             raise click.UsageError("in a transaction, use --lease with 'kvstore lease grant'")
         if options.get("required"):

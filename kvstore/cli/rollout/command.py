@@ -18,6 +18,7 @@ import kvstore.types as t
 from kvstore.changes.errors import is_too_large
 from kvstore.changes.plan import Plan
 from kvstore.changes.rollouts import changes
+from kvstore.cli.common.changing import unmask_option
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
@@ -93,6 +94,7 @@ class RolloutGroup(ClientGroup):
         "--prune",
         "--all",
         "--force",
+        "--unmask",
         "--no-types",
         "--keys-only",
         "--no-check",
@@ -116,6 +118,7 @@ def rollout() -> None:
 @message_option
 @click.option("--prune", is_flag=True, help="Delete keys that are not in DIR.")
 @force_option
+@unmask_option
 @no_types_option
 @dry_run_option
 @keys_only_option

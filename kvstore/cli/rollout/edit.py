@@ -21,9 +21,8 @@ def _edit(client: Client, **options: Any) -> None:
         from kvstore.cli.rollout.command import roll_out as roll_out_plan
 
         start = partial(roll_out_plan, client, options=options)
-        PrefixEditing(
-            client, key, reveal=options["reveal"], force=options["force"], roll_out=start
-        ).run()
+        flags = {name: options[name] for name in ("reveal", "force", "unmask")}
+        PrefixEditing(client, key, **flags, roll_out=start).run()
         return
     display = {"as_hex": current_options().hex, "reveal": options["reveal"]}
     roll_out = partial(roll_out_key, client, options, key)

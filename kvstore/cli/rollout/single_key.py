@@ -56,6 +56,10 @@ def _put(client: Client, **options: Any) -> None:
     if options["lease"] or options["ignore_value"] or options["prev_kv"]:
         raise click.UsageError("a rollout cannot be used with --lease, --ignore-value or --prev-kv")
     key, value = encoded(options["key"]), kv.read_value(options["value"])
+    if options["secret"] and options["dry_run"]:
+        raise click.UsageError("a dry run sets no policy: omit --secret")
+    if options["secret"]:
+        kv.make_secret(client, key)
     roll_out_key(client, options, key, Store(client.transport).get(key), value)
 
 
@@ -76,7 +80,13 @@ def roll_out_key(
         print("nothing to change")
         return
     batch = t.BatchRequest(success=[op.put(key, value)])
-    check = t.ChangeRequest(batch=batch, dry_run=True, for_rollout=True, force=options["force"])
+    check = t.ChangeRequest(
+        batch=batch,
+        dry_run=True,
+        for_rollout=True,
+        force=options["force"],
+        unmask=options["unmask"],
+    )
     hint = next((each.hint for each in make_change(client.transport, check).hints), None)
     folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value, hint)]
     plan = Plan(folder, 0, changes, [], is_emptying=False, notices=[])

@@ -14,7 +14,9 @@ from kvstore.documents.hints import NO_HINT
 from kvstore.documents.parsing.key_file import FIELDS, HEADING
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import AMBIGUOUS, FormatError
+from kvstore.documents.planning.kept_secrets import is_own_secret
 from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_hints
+from kvstore.documents.properties import loose_name
 from kvstore.util.quoting import escape_bytes
 
 _EXPORT_ADVICE: Final = (
@@ -87,9 +89,12 @@ def _unmasked(
 ) -> list[Leaf]:
     """Replace each secret's mask with the stored value and its type. The planner skips others."""
     hints, result = stored_hints(listing), []
+    # The planner keeps these in any spelling, and lists them. An editor may be renaming one.
+    own = (key for key in listing.items if is_own_secret(policies, request.prefix, key))
+    planned = set() if request.stored else set(map(loose_name, own))
     for leaf in leaves:
         key = request.prefix + leaf.name
-        if leaf.value != t.MASK:
+        if leaf.value != t.MASK or loose_name(key) in planned:
             result.append(leaf)
         elif key not in listing.items:
             # Probably a renamed secret, whose old key would be pruned, or a masked copy.

@@ -11,7 +11,8 @@ from kvstore.documents.hints import NO_HINT
 from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.syntax import syntax_warnings
-from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
+from kvstore.documents.placeholders import is_placeholder
+from kvstore.documents.planning.listing import KeyPolicies, Listing
 from kvstore.documents.planning.unchanged import is_file
 from kvstore.documents.whole_file import whole_file_problem
 from kvstore.util.quoting import escape_bytes
@@ -20,7 +21,7 @@ from kvstore.util.quoting import escape_bytes
 def whole_file_leaves(
     request: t.ConfigApplyRequest, body: Body, listing: Listing, policies: KeyPolicies
 ) -> list[Leaf]:
-    """Return the file as one leaf, followed by the secret keys, which stay and override it.
+    """Return the file as one leaf. The planner keeps the secret keys, which override it.
 
     Raises:
         FormatError: Readers could not read the file, or it would expose a secret or store a mask.
@@ -34,17 +35,14 @@ def whole_file_leaves(
         if not leaf.value or stored_values.get(leaf.name) == leaf.value:
             continue
         key = prefix + leaf.name
-        if policies.is_secret(key) and not is_secret_file:
+        is_real = not is_placeholder(leaf.value, leaf.hint.kind)
+        if is_real and policies.is_secret(key) and not is_secret_file:
             problem = f"{escape_bytes(key)} is secret, but the file is not"
             raise FormatError(f'{problem}; write "" here, which its key overrides', leaf.line)
         if leaf.value == t.MASK or b'"%b"' % t.MASK in leaf.value:
             problem = f"{escape_bytes(key)} is masked, but a file is stored as it is"
             raise FormatError(f"{problem}; send the real value", leaf.line)
-    leaves = [Leaf((b"",), request.document, NO_HINT)]
-    if not (request.keep or is_secret_file):
-        stored = stored_leaves(prefix, listing)
-        leaves += (leaf for leaf in stored if policies.is_secret(prefix + leaf.name))
-    return leaves
+    return [Leaf((b"",), request.document, NO_HINT)]
 
 
 def check_edited_files(prefix: bytes, leaves: Sequence[Leaf], listing: Listing) -> None:

@@ -47,6 +47,12 @@ class Baseline(msgspec.Struct):
             return True
         return self.sent.get(change.key) == digest(before.value if before else None)
 
+    def had_file(self, key: bytes) -> bool:
+        """Check whether the files had a key when they were last exported or applied."""
+        if self.unedited is not None:
+            return bool(self.unedited.get(key))
+        return key in self.revisions and self.sent.get(key) != digest(None)
+
     def after(self, changes: Iterable[PlannedChange], *, is_applied: bool) -> Baseline:
         """Return the baseline once some changes have been applied, or only sent."""
         revisions, sent = dict(self.revisions), {}
@@ -102,3 +108,6 @@ class SourceHistory(Protocol):
         self, name: bytes, value: bytes | None, *, after_commit: str = "", since_seconds: int = 0
     ) -> bool | None:
         """Check whether a commit gave a key a value, or removed it. None means no evidence."""
+
+    def has_removed(self, name: bytes, *, after_commit: str = "", since_seconds: int = 0) -> bool:
+        """Check whether a key's file was removed, in a commit or since the source's commit."""

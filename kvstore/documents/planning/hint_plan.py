@@ -82,7 +82,7 @@ class KeyHints(NamedTuple):
         source: SourceKeys,
         listing: Listing,
         keys: Sequence[bytes],
-        masked: Collection[bytes],
+        placeholders: Collection[bytes],
         *,
         types: bool,
     ) -> KeyHints:
@@ -94,8 +94,8 @@ class KeyHints(NamedTuple):
         for key in keys:
             old = stored.get(key, NO_HINT)
             new = given.get(key, old)
-            # A mask has no type, and a marker does not record slashes.
-            kind = old.kind if source.has_types and key in masked else new.kind
+            # A placeholder has no type, and a marker does not record slashes.
+            kind = old.kind if key in placeholders else new.kind
             slashes = new.slashes if key[len(prefix) :] in source.hints else old.slashes
             wanted[key] = Hint(kind if types else "", old.rank, slashes, types and new.dotted)
         order = in_document_order([key for key in keys if given.get(key, NO_HINT).rank], given)

@@ -41,8 +41,8 @@ class KeyPolicies(Protocol):
     def is_secret(self, key: bytes) -> bool:
         """Check whether the value of a key must be masked."""
 
-    def rollout_policy(self, key: bytes) -> Policy | None:
-        """Return the strictest policy that requires a rollout for a key, if any."""
+    def secret_prefix(self, key: bytes) -> bytes | None:
+        """Return the longest prefix of a key that has a secret policy, if any."""
 
     def shape_of(self, prefix: bytes) -> Shape:
         """Return the types that the schemas give the document of a prefix."""

@@ -7,7 +7,6 @@ its messages must not assume a command line.
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -20,8 +19,10 @@ from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.parsing.syntax import syntax_warnings
+from kvstore.documents.placeholders import is_mask
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import FirstHints, HintPlanner, KeyHints, PlanOptions
+from kvstore.documents.planning.kept_secrets import find_kept, kept_notices
 from kvstore.documents.planning.listing import stored_layer, stored_leaves
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
@@ -36,19 +37,14 @@ from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
 from kvstore.documents.whole_file import may_have_comments, whole_file_problem
 from kvstore.errors import ConfigError
 from kvstore.types import MASK, SYSTEM_PREFIX, Notice, NoticeKind
-from kvstore.util.quoting import escape_bytes, noun_with_names, some_of
-from kvstore.util.text_encoding import decode_text
+from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
     from kvstore.documents.planning.source import SourceKeys
 
 
-_PLACEHOLDER_BYTES_MAX: Final = 256
-_SEPARATORS: Final = re.compile(rb"[/._:-]")
 _INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
-_EMPTY_VALUES: Final = frozenset({("null", b"null"), ("json", b"[]"), ("json", b"{}")})
-"""The type and stored form of null, an empty list and an empty object."""
 
 
 class ChangeSet(NamedTuple):
@@ -61,7 +57,8 @@ class ChangeSet(NamedTuple):
         is_filling: Whether none of the keys that the source is responsible for exist yet.
         notices: Skipped files, protected keys and warnings, one per line.
         wanted: The keys for which the source has a value.
-        omitted: The source's reserved, masked and untouched keys.
+        omitted: The source's reserved, masked and untouched keys, and the secrets that it keeps.
+        kept_secrets: The secrets with their own policy for which the source has no real value.
     """
 
     changes: Sequence[PlannedChange]
@@ -71,6 +68,7 @@ class ChangeSet(NamedTuple):
     notices: Sequence[Notice]
     wanted: frozenset[bytes]
     omitted: frozenset[bytes]
+    kept_secrets: Sequence[bytes]
 
     def manages(self, key: bytes, *, prune: bool) -> bool:
         """Check whether the source has a value for a key under its prefix, or prunes it."""
@@ -82,9 +80,11 @@ def plan_changes(
 ) -> ChangeSet:
     """Compare a source with the stored keys. Masks and reserved keys are not written or pruned.
 
+    Neither are the secrets that ``kept_secrets.py`` selects.
+
     Raises:
         ConfigError: A key is empty, keys would be pruned because the prefix lacks its slash, or a
-            file repeats a property or has a mask inside a value.
+            file repeats a property, has a mask inside a value, or displaces a secret.
     """
     prune = options.prune
     replaced: Collection[bytes] = ()
@@ -102,9 +102,13 @@ def plan_changes(
     stored, scope_notices = _managed_items(source._replace(values=values), listing, prune=prune)
     notices = [*_source_notices(source), *map(_warning_notice, listing.warnings)]
     reserved, masked = _unwritable_keys(source, wanted, stored, policies)
+    secrets, stand_ins = find_kept(source, stored, listing, policies)
+    spared = {*secrets, *stand_ins}
+    masked = [key for key in masked if key not in spared]
     notices += [*scope_notices, *_omission_notices(reserved, masked, stored)]
+    notices += kept_notices(secrets)
     untouched = {source.prefix + name for name in source.untouched}
-    omitted = frozenset({*reserved, *masked, *untouched})
+    omitted = frozenset({*reserved, *masked, *untouched, *spared})
     differences = [change for change in changes_of(wanted, stored) if change.key not in omitted]
     changes: list[PlannedChange] = []
     kept_keys: list[PlannedChange] = []
@@ -116,7 +120,8 @@ def plan_changes(
     present = [
         key for key in wanted if key not in omitted or (key in stored and key not in untouched)
     ]
-    hints = KeyHints.of(source, listing, present, set(masked), types=options.types)
+    typeless = {*secrets, *(masked if source.has_types else ())}
+    hints = KeyHints.of(source, listing, present, typeless, types=options.types)
     if source.has_types:
         _check_inner_masks(written, stored, hints, policies)
         _check_empty_name(source, written)
@@ -126,21 +131,21 @@ def plan_changes(
         warnings = _text_only_warnings(changes, hints) if options.types else []
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes, hints)
-    warnings += _secret_warnings(source.prefix, changes, hints, policies)
-    warnings += _unmasking_warnings(changes, written, stored, policies)
     warnings += check_outcome(
         source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
     )
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
     notices += map(_warning_notice, (*syntax_warnings(files), *warnings))
+    is_empty = not is_blank and len(wanted) == len(reserved)
     return ChangeSet(
         changes,
         kept_keys,
-        is_emptying=prune and not is_blank and len(wanted) == len(reserved) and bool(stored),
+        is_emptying=prune and is_empty and len(stored) > len(secrets),
         is_filling=not stored,
         notices=notices,
         wanted=frozenset(wanted.keys() - omitted),
         omitted=omitted,
+        kept_secrets=secrets,
     )
 
 
@@ -263,86 +268,6 @@ def _split_warnings(
             )
 
 
-def _secret_warnings(
-    prefix: bytes, changes: Sequence[PlannedChange], hints: KeyHints, policies: KeyPolicies
-) -> Iterator[str]:
-    """Warn about deleting or emptying secrets with their own policy, which are rarely in any file.
-
-    If the whole prefix is secret, the source is the file of the secrets, and may drop one.
-    The warning shows that a secret was not empty, but only a caller who may read it gets a plan.
-    """
-    revisions = {}
-    losses: dict[str, list[str]] = {}
-    for change in changes:
-        if change.before is not None and (verb := _loss_of(change, hints)):
-            policy = policies.match(change.key)
-            if policy.secret and len(policy.prefix) > len(prefix):
-                revisions[change.key] = change.before.revision
-                losses.setdefault(verb, []).append(escape_bytes(change.key))
-    if not revisions:
-        return
-    # Unlike the current revision, the secret's own stays valid while a policy keeps its history.
-    key, revision = next(iter(revisions.items()))
-    command = f"kvstore history {shlex.quote(escape_bytes(key))} --restore {revision}"
-    action = "restore it" if len(revisions) == 1 else "restore each"
-    if policies.rollout_policy(key):
-        action += " as root"
-        command += " --emergency -m 'restore the secret'"
-    effects = [f"{verb} the {noun_with_names('secret', keys)}" for verb, keys in losses.items()]
-    yield (
-        f"this {' and '.join(effects)}; keep secrets in a layer of their own. To undo this, "
-        f"{action} from its history before that is compacted, as in: {command}"
-    )
-
-
-def _unmasking_warnings(
-    changes: Sequence[PlannedChange],
-    written: Mapping[bytes, bytes],
-    stored: Collection[bytes],
-    policies: KeyPolicies,
-) -> Iterator[str]:
-    """Warn if a secret moves to a spelling that its policy does not cover, such as ``db.pin``."""
-    deleted = (change.key for change in changes if change.value is None and not change.is_marker)
-    secrets = {_SEPARATORS.sub(b"", key).lower() for key in deleted if policies.is_secret(key)}
-    exposed = [
-        escape_bytes(key)
-        for key in written
-        if key not in stored
-        and _SEPARATORS.sub(b"", key).lower() in secrets
-        and not policies.is_secret(key)
-    ]
-    if exposed:
-        yield (
-            f"{some_of(exposed)}: this replaces a secret, but is not secret itself, so diffs, "
-            "history and exports show its value; give it a secret policy"
-        )
-
-
-def _loss_of(change: PlannedChange, hints: KeyHints) -> str | None:
-    """Return ``deletes`` or ``empties`` if a change does that to a stored value."""
-    if change.before is None or change.is_marker:
-        return None
-    if change.value is None:
-        return "deletes"
-    was_empty = _is_empty(change.before.value, hints.stored.get(change.key, NO_HINT))
-    is_empty = _is_empty(change.value, hints.wanted.get(change.key, NO_HINT))
-    return "empties" if is_empty and not was_empty and change.changes_value else None
-
-
-def _is_empty(value: bytes, hint: Hint) -> bool:
-    return _looks_like(value, b"") or (hint.kind, value) in _EMPTY_VALUES
-
-
-def _looks_like(value: bytes, placeholder: bytes) -> bool:
-    """Compare a value as an editor shows it, without its encoding or surrounding whitespace."""
-    if len(value) > _PLACEHOLDER_BYTES_MAX:
-        return False
-    try:
-        return decode_text(value, "a value").strip().encode() == placeholder
-    except ConfigError:
-        return False
-
-
 def _folders_of(names: Iterable[bytes]) -> set[bytes]:
     """Return the names that have others below them."""
     return {name[: slash.start()] for name in names for slash in re.finditer(b"/", name)}
@@ -403,7 +328,7 @@ def _unwritable_keys(
     """Return the source's reserved keys, and those whose value is only a mask."""
     reserved = [key for key in wanted if key.startswith(SYSTEM_PREFIX)]
     masked = []
-    for key in (key for key, value in wanted.items() if _looks_like(value, MASK)):
+    for key in (key for key, value in wanted.items() if is_mask(value)):
         is_new = wanted[key] == MASK and (key not in stored or stored[key].value != MASK)
         if source.has_masks or policies.is_secret(key) or (source.has_types and is_new):
             masked.append(key)

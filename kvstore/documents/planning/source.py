@@ -35,6 +35,7 @@ class SourceKeys(NamedTuple):
         stamp: The stamp of an export to standard output, unless it is in Git.
         history: The commits that lead to the files, if they are in Git.
         untouched: The keys, without the prefix, that are neither written nor pruned.
+        removed: The secrets, without the prefix, that it deletes by name.
         names_all_keys: Whether the files themselves name the empty prefix.
     """
 
@@ -57,4 +58,5 @@ class SourceKeys(NamedTuple):
     stamp: Stamp | None = None
     history: SourceHistory | None = None
     untouched: Collection[bytes] = ()
+    removed: Collection[bytes] = ()
     names_all_keys: bool = False

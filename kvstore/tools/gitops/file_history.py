@@ -22,7 +22,7 @@ _HASH: Final = re.compile(r"[0-9a-f]{7,64}")
 _LOG: Final = (
     *("-c", "log.showRoot=true", "-c", "log.diffMerges=separate", "-c", "log.follow=false"),
     *("--literal-pathspecs", "log", "--full-history", "-m", "--raw", "-z", "--no-abbrev"),
-    *("--no-renames", "--no-show-signature", "--ignore-submodules=none", "--format=%H %ct"),
+    *("--no-renames", "--no-show-signature", "--ignore-submodules=none", "--format=%H %ct %P"),
 )
 
 
@@ -36,6 +36,7 @@ class _Edit(NamedTuple):
     new_blob: str
     is_indirect: bool
     """Whether it is a link or a submodule, whose content is elsewhere."""
+    is_merge: bool
 
 
 class FileHistory:
@@ -87,6 +88,29 @@ class FileHistory:
         except GitError:
             return None
 
+    def has_removed(self, name: bytes, *, after_commit: str = "", since_seconds: int = 0) -> bool:
+        """Check whether a key that the source lacks was removed. The limits are ``had_value``'s.
+
+        A removal that is not committed yet counts too.
+        """
+        with suppress(GitError):
+            edits = [each for each in self._edits_of(name) if not each.is_indirect]
+            if any(self._is_in_commit(name, path) for path in {each.path for each in edits}):
+                return True
+            earlier = self._commits_of(after_commit) if self.has_commit(after_commit) else ()
+            # The merge of an old branch repeats the removals that the branch had not seen.
+            return any(
+                self._sets(each, name, None)
+                for each in edits
+                if each.seconds >= since_seconds and not (each.is_merge or each.commit in earlier)
+            )
+        return False
+
+    def _is_in_commit(self, name: bytes, path: str) -> bool:
+        options = ("--quiet", "--verify", f"{self._commit.id}:{path}")
+        blob = self._git.run("rev-parse", *options, may_find_nothing=True).strip()
+        return name in self._values_in(path, blob)
+
     def _sets(self, edit: _Edit, name: bytes, value: bytes | None) -> bool:
         new = self._values_in(edit.path, edit.new_blob).get(name)
         if new == self._values_in(edit.path, edit.old_blob).get(name):
@@ -120,13 +144,15 @@ class FileHistory:
         location = self._commit.resolved_path.as_posix()
         fields = iter(records(self._git.run(*_LOG, self._tip, "--", location)))
         commit = seconds = ""
+        parents: list[str] = []
         for field in map(str.strip, fields):
             if not field.startswith(":"):
-                commit, seconds = field.split()
+                commit, seconds, *parents = field.split()
                 continue
             _, mode, *blobs, _ = field.split()
             old, new = (blob if blob.strip("0") else "" for blob in blobs)
-            yield _Edit(commit, int(seconds), next(fields), old, new, mode in (LINK, SUBMODULE))
+            is_indirect = mode in (LINK, SUBMODULE)
+            yield _Edit(commit, int(seconds), next(fields), old, new, is_indirect, len(parents) > 1)
 
     def _read_values(self, path: str, blob: str) -> Mapping[bytes, bytes]:
         if not blob:

@@ -1,7 +1,7 @@
 """The engine's dry run of a folder or file, which leaves alone what only the files' side knows.
 
 The engine sees neither Git nor an export's baseline. Their rules are applied to the changes of a
-dry run. If they spare any key, which is rare, the dry run is repeated without it.
+dry run. If they spare a key or name a secret, which is rare, the dry run is repeated.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvstoreError
 from kvstore.tools.gitops.baseline import read_header, write_baseline
 from kvstore.tools.gitops.drift import Drift, find_drift
+from kvstore.tools.gitops.removed_secrets import removed_secrets
 from kvstore.types.prefixes import check_all_keys
 
 SUBJECT_LENGTH_MAX: Final = 200
@@ -118,11 +119,13 @@ def plan_source(
     request = _request(source, settings)
     preview, rejection = _dry_run(store, request, retry)
     missing = [each.key for each in preview.changes if each.change == "deleted"]
-    spared = with_ignored(source, [*missing, *preview.kept])
+    spared = with_ignored(source, [*missing, *preview.kept, *preview.kept_secrets])
+    own = _without_foreign_origin(store, source, preview)
+    if settings.prune and (removed := removed_secrets(store, own, preview.kept_secrets)):
+        spared = spared._replace(removed=removed)
     if spared is not source:
         request = _request(spared, settings)
         preview, rejection = _dry_run(store, request, retry)
-    own = _without_foreign_origin(store, source, preview)
     drift = Drift()
     # Filling an empty prefix is a restore.
     if not preview.is_filling:
@@ -174,7 +177,7 @@ def _without_foreign_origin(
 ) -> SourceKeys:
     """Drop the baseline or stamp of files that were exported from another prefix or cluster."""
     origin = source.baseline or source.stamp
-    if origin is None or not preview.changes:
+    if origin is None or not (preview.changes or preview.kept_secrets):
         return source
     # The engine has no header if it runs in this process.
     header = preview.header or read_header(store, source.prefix)

@@ -191,7 +191,8 @@ def test_retained_history_is_listed_and_restored_after_compaction(
         for number in range(60):
             db.put("past/changed", str(number))
         db.txn(then=[op.delete("past/deleted"), op.put("past/added", "x")])
-        client.compact(db.put("past/secret/token", "hunter2"))
+        # A restore keeps a present secret, but replaces a placeholder.
+        client.compact(db.put("past/secret/token", ""))
 
         page = open_page(cluster.urls[0], "#/past/past/")
         page.get_by_text("All changes, including retained history").click()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -125,7 +126,8 @@ def test_changes_follow_a_policy_that_is_set_later(page: Page, db: Store, node: 
 
 def test_previews_are_masked(page: Page, db: Store) -> None:
     before = db.put("app/host", "db1")
-    db.put("app/secret/password", "hunter3")
+    # A restore keeps a present secret, but replaces a placeholder.
+    db.put("app/secret/password", "")
     go(page, f"past/app/?revision={before}")
     page.get_by_role("button", name="Diff").click()
     page.locator(".all-keys > summary").click()
@@ -138,6 +140,20 @@ def test_previews_are_masked(page: Page, db: Store) -> None:
     expect(page.get_by_text("loses the secret masking of the policy on")).to_be_visible()
     page.get_by_role("button", name="Value").click()
     expect_masked(page)
+
+
+def test_another_spelling_of_a_secret_needs_consent(page: Page, db: Store) -> None:
+    go(page, "key/app/secret.password?edit")
+    page.get_by_label("Value", exact=True).fill("hunter9")
+    page.keyboard.press("Control+Enter")
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("kvstore policy set app/secret.password --secret")
+    save = dialog.get_by_role("button", name=re.compile("Save|Create"))
+    expect(save).to_be_disabled()
+    dialog.get_by_label("Unmask secrets").check()
+    save.click()
+    expect(page.get_by_text("Saved as revision")).to_be_visible()
+    assert values(db, "app/")[b"secret.password"] == b"hunter9"
 
 
 def export(page: Page, form: str, directory: Path) -> Path:
@@ -159,7 +175,7 @@ def test_masked_export_keeps_secrets_on_import(
     db.put("app/extra", "x")
     go(page, "bulk/app/?do=import")
     page.get_by_label("Choose files").set_input_files(path)
-    expect(page.get_by_text("values of masked keys: app/secret/password")).to_be_visible()
+    expect(page.get_by_text("keeping the stored secret app/secret/password")).to_be_visible()
     page.get_by_label("Delete other keys").check()
     confirm_action(page, "Delete 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()

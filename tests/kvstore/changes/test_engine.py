@@ -140,7 +140,7 @@ def test_secrets_are_masked_unless_the_request_reveals_them(db):
     client = Client.of(db.transport)
     db.put("shop/pin", "1234")
     client.policy_set(t.Policy(b"shop/pin", secret=True))
-    copy = t.ChangeRequest(b"shop/pin", copy=t.CopySource(b"pin", unmask=True), dry_run=True)
+    copy = t.ChangeRequest(b"shop/pin", copy=t.CopySource(b"pin"), unmask=True, dry_run=True)
     for request in (replace(keys(pin="1235"), dry_run=True), copy):
         (masked,) = client.call(calls.CHANGE, request).changes
         assert masked.value == t.MASK

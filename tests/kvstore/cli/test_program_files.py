@@ -123,7 +123,7 @@ def test_later_layer_replaces_a_whole_file(db, run):
     assert "as files, which are not merged" in run("explain", "base/", "app/")[2]
     assert json.loads(run("readers", "-w", "json")[1])["instances"][0]["format"] == "files"
     set_policy(db, b"base/a.json", secret=True)
-    assert "overrides the secret base/a.json" in run("put", "app/a.json", "{}")[2]
+    assert "overrides the secret base/a.json" in run("put", "app/a.json", '{"size": 3}')[2]
 
 
 @pytest.mark.parametrize(

@@ -36,8 +36,7 @@ def feed(monkeypatch, text: bytes, *, terminal: bool = False) -> None:
 
 @pytest.fixture
 def secret(db):
-    set_policy(db, secret=True)
-    set_policy(db, b"app/public/")
+    set_policy(db, b"app/password", secret=True)
     db.put("app/password", "hunter1")
     db.put("app/public/port", "80")
 

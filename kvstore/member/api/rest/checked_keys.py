@@ -40,12 +40,14 @@ def begin_checked(
         if outcome == _DENIED and put is not None and put.prev_kv:
             # A caller that may write but not read does not learn whether the key existed.
             blind = t.RequestOp(request_put=t.PutRequest(put.key, put.value, put.lease))
-            retry = t.ChangeRequest(batch=t.BatchRequest(success=[blind]), force=force)
+            retry = t.ChangeRequest(
+                batch=t.BatchRequest(success=[blind]), force=force, unmask=force
+            )
             service.change(retry, caller, partial(_as_replaced, reply))
         else:
             reply(outcome)
 
-    service.change(t.ChangeRequest(batch=batch, force=force), caller, done)
+    service.change(t.ChangeRequest(batch=batch, force=force, unmask=force), caller, done)
 
 
 def _as_replaced(reply: Reply, outcome: Outcome) -> None:
@@ -68,7 +70,7 @@ async def check_readers(
         The hints to add to them.
     """
     request = t.ChangeRequest(
-        batch=batch, all_keys=all_keys, force=force, dry_run=True, for_rollout=True
+        batch=batch, all_keys=all_keys, force=force, unmask=force, dry_run=True, for_rollout=True
     )
     response: t.ChangeResponse = await response_to(service.change, request, caller)
     return response.hints

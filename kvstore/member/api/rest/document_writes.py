@@ -12,7 +12,7 @@ from kvstore import types as t
 from kvstore.documents.parsing.flattened import first_value, is_flattened, may_assign
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest import uploads
-from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.api.rest.fields import Base64, Maybe, NamedKey, named_keys, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import opaque_tags
 from kvstore.member.api.rest.query import Bytes, Flag, Override, Query, Seconds, Syntax
@@ -40,7 +40,7 @@ _FORMAT_OF: Final = {
     **dict.fromkeys(("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml"), "yaml"),
 }
 _ROLLOUT_OPTIONS: Final = "bake timeout id no_health ignore require_traffic"
-_PUT_OPTIONS: Final = "prefix dry_run force format profile prune stored whole"
+_PUT_OPTIONS: Final = "prefix dry_run force unmask format profile prune stored whole"
 
 
 def _text(value: bytes, _: str) -> str:
@@ -54,6 +54,7 @@ class _WriteQuery(Query, frozen=True):
     prefix: Annotated[Bytes, "the prefix of the document's keys, which is required"] = b""
     dry_run: Annotated[Flag, "only check the write, and return its changes"] = False
     force: Annotated[Override, "write it even if that breaks a reader"] = False
+    unmask: Annotated[Override, "let a secret get a key that no policy masks"] = False
     steps: Annotated[_Text, "start a rollout with these steps (comma-separated) instead"] = ""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
     timeout: Annotated[Seconds, "with 'steps', how long canaries may take to confirm"] = 60.0
@@ -71,8 +72,8 @@ class _PatchQuery(_WriteQuery, frozen=True):
     ] = "json"
 
     modes = (
-        Mode("steps", f"prefix dry_run force format {_ROLLOUT_OPTIONS}", "start a rollout"),
-        Mode("", "prefix dry_run force format", "write one revision"),
+        Mode("steps", f"prefix dry_run force unmask format {_ROLLOUT_OPTIONS}", "start a rollout"),
+        Mode("", "prefix dry_run force unmask format", "write one revision"),
     )
 
 
@@ -115,6 +116,7 @@ class AppliedDocument(msgspec.Struct, kw_only=True):
     dry_run: bool
     etag: str
     rollout: Maybe[str] = UNSET
+    kept_secrets: Maybe[list[NamedKey]] = UNSET
     warnings: list[str]
     changes: list[_Change]
 
@@ -193,6 +195,7 @@ def _response(write: t.ConfigApplyRequest, result: t.ConfigApplyResponse) -> Res
         dry_run=write.dry_run,
         etag=f'"{result.etag}"',
         rollout=result.rollout or UNSET,
+        kept_secrets=named_keys(result.kept_secrets),
         warnings=result.warnings,
         changes=[],
     )
@@ -210,6 +213,7 @@ def _write_of(request: RestRequest, query: _WriteQuery, file_format: str) -> t.C
         file_format,
         dry_run=query.dry_run,
         force=query.force,
+        unmask=query.unmask,
         if_match=_tags(request.header("If-Match"), "If-Match"),
         if_none_match=_tags(request.header("If-None-Match"), "If-None-Match"),
         rollout=_rollout(query),

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
-from msgspec import Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 
 from kvstore.member.api.json import base64
@@ -45,6 +45,18 @@ def text_field(name: str, value: bytes) -> dict[str, Any]:
         return {name: value.decode()}
     except UnicodeDecodeError:
         return {f"{name}_base64": base64.encode(value).decode()}
+
+
+class NamedKey(Struct):
+    """A key, as text or in base64."""
+
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+
+
+def named_keys(keys: list[bytes]) -> Maybe[list[NamedKey]]:
+    """Return a field that lists keys, and is omitted without any."""
+    return [NamedKey(**text_field("key", key)) for key in keys] or UNSET
 
 
 def plain(value: Any) -> Any:

@@ -8,7 +8,14 @@ from msgspec import UNSET
 from kvstore import types as t
 from kvstore.client.prefix_history import rollout_settings
 from kvstore.member.api.await_reply import response_to
-from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
+from kvstore.member.api.rest.fields import (
+    Base64,
+    Maybe,
+    NamedKey,
+    Timestamp,
+    named_keys,
+    text_field,
+)
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import (
@@ -136,6 +143,7 @@ class Reverted(msgspec.Struct):
     changed: int
     warnings: list[str]
     rollout: Maybe[str] = UNSET
+    kept_secrets: Maybe[list[NamedKey]] = UNSET
 
 
 class RestPrefixHistory(Handlers):
@@ -237,6 +245,7 @@ class RestPrefixHistory(Handlers):
             len(result.changes),
             result.warnings,
             result.rollout or UNSET,
+            named_keys(result.kept_secrets),
         )
         return json_response(body)
 

@@ -92,6 +92,7 @@ class DocumentEditor:
             prune=write.prune,
             dry_run=write.dry_run,
             force=write.force,
+            unmask=write.unmask,
             if_match=write.if_match,
             if_none_match=write.if_none_match,
             rollout=write.rollout,
@@ -161,7 +162,17 @@ def _applied(response: t.ChangeResponse) -> t.ConfigApplyResponse:
             change = t.DocumentChange(each.change, each.key, before.value, each.value, old_type)
             change.type, change.masked = "" if each.change == "deleted" else new_type, each.masked
             changes.append(change)
-    warnings = [notice.text for notice in response.notices if notice.level != "note"]
+    warnings = [
+        notice.text
+        for notice in response.notices
+        if notice.level != "note" and notice.kind != t.NoticeKind.KEPT_SECRET
+    ]
     return t.ConfigApplyResponse(
-        None, response.revision, response.etag, changes, warnings, response.rollout
+        None,
+        response.revision,
+        response.etag,
+        changes,
+        warnings,
+        response.rollout,
+        response.kept_secrets,
     )

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.errors import ErrorKind, KvError
@@ -19,6 +20,7 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.put_check import PutCheck
+from kvstore.member.rpc.policy.respelled_secrets import respelled_secrets
 from kvstore.member.rpc.policy.secret_files import secret_policy_warnings, secret_write_warnings
 from kvstore.member.rpc.policy.spanning_rules import (
     SpanningCheck,
@@ -271,8 +273,11 @@ class PolicyHandlers:
             check = self._readers.check
             effects = await check(readers, request, caller, identity, self.view_violations)
             warnings += effects.warnings
-            response.broken = effects.broken
+            response.broken, response.unmasked = effects.broken, effects.unmasked
             response.mistyped += effects.mistyped
+        if request.lists_broken:
+            respelled = await respelled_secrets(self._backend, puts, may_read)
+            response.unmasked += describe_unmasked(respelled, "is another spelling of")
         warnings += await secret_write_warnings(self._backend, puts, identity)
         response.warnings = warnings
         return response

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from kvstore import types as t
+from kvstore.changes.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.required_layers import has_keys
 from kvstore.errors import ErrorKind, KvError
@@ -24,8 +25,8 @@ from kvstore.member.rpc.document_reads.snapshot import (
 from kvstore.member.rpc.policy.spanning_rules import policies_of, range_of
 from kvstore.member.rpc.readers.overrides import (
     OverrideCheck,
+    Unmasked,
     describe_overrides,
-    describe_unmasked,
 )
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
@@ -99,7 +100,8 @@ class ReaderCheck:
         deadline = clock() + CHECK_SECONDS_MAX
         warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
         broken: list[str] = []
-        unmasked: dict[bytes, bytes] = {}
+        created: dict[bytes, bytes] = {}
+        rewritten: dict[bytes, bytes] = {}
         mistyped: dict[bytes, str] = {}
         for position, group in enumerate(groups):
             if position == SELECTIONS_MAX or clock() > deadline:
@@ -121,11 +123,17 @@ class ReaderCheck:
                     broken.append(line + self._forget_advice(group))
                 else:
                     warnings.append(line)
-            unmasked |= await self._unmasked(first)
+            before, after = await self._unmasked(first)
+            for name, secret in after.items():
+                is_new = self._lists_broken and name not in before
+                (created if is_new else rewritten)[name[0]] = secret
             mistyped |= await self._mistyped(first)
-        warnings[:0] = describe_unmasked(unmasked, self._access.backend.machine.policies.match)
-        misfits = list(mistyped.values())[:NAMES_MAX]
-        return t.PolicyValidateResponse(warnings=warnings, broken=broken, mistyped=misfits)
+        return t.PolicyValidateResponse(
+            warnings=describe_unmasked(rewritten, "overrides") + warnings,
+            broken=broken,
+            mistyped=list(mistyped.values())[:NAMES_MAX],
+            unmasked=describe_unmasked(created, "overrides"),
+        )
 
     def _forget_advice(self, group: list[t.ConfigReader]) -> str:
         """Give the command that forgets some readers, unless one of them is running."""
@@ -137,19 +145,29 @@ class ReaderCheck:
             command += ["--forget", address]
         return f". To forget a reader that is gone, run '{shlex.join(command)}'"
 
-    async def _unmasked(self, reader: t.ConfigReader) -> dict[bytes, bytes]:
-        """Return the written keys that expose a reader's secret property, with its secret key."""
+    async def _unmasked(self, reader: t.ConfigReader) -> tuple[Unmasked, Unmasked]:
+        """Return the written keys that expose a reader's secrets, before the change and after."""
         earlier = policies_of(self._access.backend, tuple(reader.prefixes[:-1]), None)
         if not any(policy.secret for policy in earlier):
-            return {}
+            return {}, {}
         try:
-            _, after = await self._outcome(tuple(reader.prefixes))
-            return await self._overrides.find_unmasked(after.layers, reader.format)
+            snapshot, after = await self._outcome(tuple(reader.prefixes))
+            found = await self._overrides.find_unmasked(after.layers, reader.format)
+            policies = self._access.backend.machine.policies
+            unmasked = {
+                (key, path): secret
+                for (key, path), secret in found.items()
+                if not t.is_secret_value(policies, key, self._puts[key])
+            }
+            if not unmasked:
+                return {}, {}
+            before = await self._values(snapshot, {}, {})
+            return await self._overrides.find_unmasked(before.layers, reader.format), unmasked
         except KvError as error:
             if ErrorKind.STOPPED.matches(error):
                 raise
             # ``_effect`` reports the layers that cannot be checked.
-            return {}
+            return {}, {}
 
     async def _mistyped(self, reader: t.ConfigReader) -> dict[bytes, str]:
         """Describe the puts that no longer fit the type that their keys inherit for a reader."""

@@ -6,10 +6,10 @@ from functools import partial
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from kvstore import types as t
-from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import INHERITED_KINDS, KIND_DESCRIPTIONS
 from kvstore.documents.merging import Setting
+from kvstore.documents.placeholders import is_parsed_placeholder
 from kvstore.documents.properties import Path
 from kvstore.documents.values import without_newline
 from kvstore.member.rpc.document_errors import DocumentConflictError
@@ -17,7 +17,7 @@ from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.shared.policy.checker import key_text
 from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.util.quoting import NAMES_MAX, some_of
+from kvstore.util.quoting import some_of
 
 T = TypeVar("T")
 
@@ -31,6 +31,8 @@ class Overridden(NamedTuple):
 
 Overrides: TypeAlias = dict[tuple[bytes, Path], Overridden]
 """By written key and property. A key that holds a file has several properties."""
+Unmasked: TypeAlias = dict[tuple[bytes, Path], bytes]
+"""The secret key that each written key and property overrides."""
 
 
 class OverrideCheck:
@@ -52,10 +54,8 @@ class OverrideCheck:
             return {}
         return await self._search(visible, format_name, self._select)
 
-    async def find_unmasked(
-        self, layers: Sequence[t.ConfigLayer], format_name: str
-    ) -> dict[bytes, bytes]:
-        """Return the secret key that each written key overrides, unless that is secret too."""
+    async def find_unmasked(self, layers: Sequence[t.ConfigLayer], format_name: str) -> Unmasked:
+        """Return the secrets that written keys override with a real value that is not secret."""
         visible = self._visible(layers)
         if not self._may_override(visible):
             return {}
@@ -143,16 +143,16 @@ class OverrideCheck:
 
     def _select_unmasked(
         self, layers: Sequence[t.ConfigLayer], settings: Sequence[Setting], limit: TimeLimit
-    ) -> dict[bytes, bytes]:
+    ) -> Unmasked:
         secrets = {each.prefix + item.key for each in layers for item in each.items if item.secret}
-        unmasked: dict[bytes, bytes] = {}
+        unmasked: Unmasked = {}
         for setting in settings:
             limit.tick()
             secret: bytes | None = None
             for each in (*reversed(setting.overrides), setting):
-                if secret is not None:
+                if secret is not None and not is_parsed_placeholder(each.value):
                     plain = (key for key in each.keys if key not in secrets)
-                    unmasked |= {key: secret for key in plain if key in self._written}
+                    unmasked |= {(key, each.path): secret for key in plain if key in self._written}
                 secret = next((key for key in each.keys if key in secrets), secret)
         return unmasked
 
@@ -166,20 +166,6 @@ def _files_of(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Setting
             file = Setting((key_text(item.key),), item.value, (layer.prefix + item.key,))
             files[item.key] = file.overriding([files[item.key]]) if item.key in files else file
     return list(files.values())
-
-
-def describe_unmasked(
-    unmasked: dict[bytes, bytes], policy_of: Callable[[bytes], t.Policy | None]
-) -> list[str]:
-    """Return a warning for each of the first keys that override a secret, with the fix."""
-    warnings = [
-        f"{key_text(key)} overrides the secret {key_text(secret)}, but is not secret itself, so "
-        f"history, diffs and exports show its value; {masking_advice(key, policy_of(key))}"
-        for key, secret in list(unmasked.items())[:NAMES_MAX]
-    ]
-    if others := list(map(key_text, unmasked))[NAMES_MAX:]:
-        warnings.append(f"more keys override a secret without being secret: {some_of(others)}")
-    return warnings
 
 
 def describe_overrides(before: Overrides, after: Overrides) -> str:

@@ -112,16 +112,16 @@ export const isRunning = () => running > 0 && "The change is still being written
 /**
  * Commit a request that has conditions, which make it safe to repeat after an unknown outcome.
  * @param {Message} request
- * @param {Message} options `force`; `onWait` is called before each retry; for the others, see `call`
+ * @param {Message} options `force`; `unmask`, unless the request has it; `onWait` is called before each retry; for the others, see `call`
  * @returns {Promise<Message>} the response; `isRepeated` if an earlier attempt may have been applied
  */
-export async function commitChange(request, { force, onWait, ...options }) {
+export async function commitChange(request, { force, unmask, onWait, ...options }) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
   running += 1;
   try {
     for (let isRepeated = false; ; isRepeated = true) {
       try {
-        return { ...(await fetchJson("POST", PATH, { json: { ...request, force }, ...options })), isRepeated };
+        return { ...(await fetchJson("POST", PATH, { json: { unmask, ...request, force }, ...options })), isRepeated };
       } catch (error) {
         if (!(error instanceof ApiError) || options.signal?.aborted) throw error;
         if (!UNKNOWN.includes(error.status) || Date.now() > until) {

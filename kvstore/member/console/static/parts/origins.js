@@ -75,7 +75,7 @@ function actionsOf({ name, path, key, masked }, layers, policies) {
   const override = (folder) => {
     const target = folder + path.join("/");
     const anchor = action(`Override in ${printable(folder)}`, target, isPlain ? inKey(target) : inDocument(folder));
-    // The editor warns too, but only if the members know a reader of these layers.
+    // The editor rejects it too, but only if the members know a reader of these layers.
     const exposes = anchor && masked && !policies.isSecret(bytesOf(target));
     return exposes ? [anchor, h("div.quiet", {}, "not masked there without a secret policy")] : anchor;
   };

@@ -92,7 +92,8 @@ async function compare(point, known, context, signal) {
     box.append(h("p", {}, error.serverMessage.replace(/^.*?compacted, and /, "It cannot be restored: "), "."));
     return box;
   }
-  const unchanged = revision >= known.current.revision ? "This is the current revision. Choose an earlier revision or time." : "No changes since this revision.";
+  const none = plan.kept_secrets?.length ? "Only secrets have changed since this revision. Restore one from its own history." : "No changes since this revision.";
+  const unchanged = revision >= known.current.revision ? "This is the current revision. Choose an earlier revision or time." : none;
   const body = [planNotices(plan), plan.entries.length ? restoreForm(request, plan, revision, context) : h("p", {}, unchanged)];
   if (isCompacted) {
     const source = h("p.quiet", {}, "This revision was compacted, and is read from the history that policies keep.");

@@ -294,12 +294,12 @@ async def test_instance_counts_once_on_every_member_until_it_exits(cluster: Clus
 
 
 @scenario(1)
-async def test_override_of_a_secret_warns_until_it_is_secret_too(cluster: Cluster) -> None:
+async def test_override_of_a_secret_is_rejected_unless_it_is_secret_too(cluster: Cluster) -> None:
     client = RestClient(leader := await ready(cluster))
     follower, _ = await cluster.followers()
 
-    async def set_policy(prefix: str, body: bytes = b'{"secret": true}') -> None:
-        assert (await client("PUT", f"/v1/policies/{prefix}", body)).status < 300
+    async def set_policy(prefix: str) -> None:
+        assert (await client("PUT", f"/v1/policies/{prefix}", b'{"secret": true}')).status < 300
 
     await set_policy("base/pin")
     await patch(client, "base/", {"pin": "shared"})
@@ -313,12 +313,12 @@ async def test_override_of_a_secret_warns_until_it_is_secret_too(cluster: Cluste
 
     await leader.call("delete_range", t.DeleteRangeRequest(b"host/pin"))
     await read(follower, f"{LAYERS}&format=yaml")
-    assert await patch(client, "prod/", {"pin": "hunter2"}) == [warning]
-    assert (await leader.call("policy_validate", put)).warnings == [warning]
+    rejected = await client("PATCH", "/v1/config?prefix=prod/", b'{"pin": "hunter2"}')
+    assert rejected.status == 409
+    assert warning in rejected.json["error"]
+    assert await patch(client, "prod/&unmask", {"pin": "hunter2"}) == []
+    assert await patch(client, "prod/", {"pin": "hunter3"}) == [warning]
     assert await patch(client, "prod/", {"db": {"host": "db2"}}) == []
-    for prefix, advice in (("prod/", "replace the policy on prod/"), ("prod/pin", "policy update")):
-        await set_policy(prefix, b'{"keep_versions": 3}')
-        assert advice in (await patch(client, "prod/", {"pin": prefix}))[0]
     await set_policy("prod/pin")
     assert await patch(client, "prod/", {"pin": "masked"}) == []
 

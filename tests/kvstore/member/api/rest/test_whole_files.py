@@ -75,7 +75,7 @@ def test_secrets_stay_in_their_own_keys() -> None:
             rejected = await client("PUT", WHOLE, b'port: 80\ndb: {pin: "%b"}' % value)
             assert (rejected.status, rejected.json["line"]) == (400, 2)
         for file in (b"port: 80 # A comment.", b'port: 80\ndb: {pin: ""}'):
-            assert (await client("PUT", WHOLE, file)).status == 200
+            assert (await client("PUT", f"{WHOLE}&prune=true", file)).status == 200
             assert (await client("GET", JSON)).json == {"port": 80, "db": {"pin": "007"}}
         await set_schema(client, {"required": ["db"], "properties": {"db": {"required": ["pin"]}}})
         assert (await client("PUT", WHOLE, b'port: 81\ndb: {pin: ""}')).status == 200

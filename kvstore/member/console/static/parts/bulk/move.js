@@ -44,8 +44,8 @@ async function planned({ overwrite, unmask, isRename, signal, refresh, ...names 
     throw new ApiError(403, { title: `No write permission for keys under ${printable(target)}`, detail: "A user with the root role can grant it." });
   }
   // The plan lists every target. One that exists is skipped by leaving it out of the selection.
-  const copy = { target: toBase64(target), is_folder: isFolder, move: isRename, overwrite: true, unmask };
-  const request = { prefix: toBase64(prefix), copy, all_keys: !prefix.length || !target.length };
+  const copy = { target: toBase64(target), is_folder: isFolder, move: isRename, overwrite: true };
+  const request = { prefix: toBase64(prefix), copy, unmask, all_keys: !prefix.length || !target.length };
   const [plan, policies] = await Promise.all([planChange(request, signal), readPolicies(new Uint8Array(), signal)]);
   const { entries = [], skipped = [] } = Object.groupBy(plan.entries, ({ before }) => (before && !overwrite ? "skipped" : "entries"));
   const about = (chosen) => [
