@@ -21,7 +21,7 @@ import msgspec
 
 from wal.errors import DiskFullError, is_out_of_descriptors, wal_error
 from wal.interfaces import Disk, Lane
-from wal.options import WalOptions
+from wal.options import SHARES, WalOptions
 from wal.segment import Ready, prepare
 
 REST_SECONDS: Final = 0.02
@@ -54,6 +54,9 @@ class SegmentPool:
         full: The error that prevents preallocation, or None.
         free_bytes: The volume's free space at the last attempt.
         reserve_bytes: The space to keep free, set by the owner.
+        before_fill: Lets the owner update ``reserve_bytes``, which a burst of writes outdates.
+        burst_bytes_max: How much of the pending writes the spare segments can absorb if the disk
+            fills up, as of the last attempt.
         lane: The I/O thread that fills new segments and removes old ones.
     """
 
@@ -65,6 +68,8 @@ class SegmentPool:
         "_options",
         "_ready",
         "_used",
+        "before_fill",
+        "burst_bytes_max",
         "closed",
         "filling",
         "free_bytes",
@@ -96,6 +101,8 @@ class SegmentPool:
         self.full: DiskFullError | None = None
         self.free_bytes = sys.maxsize
         self.reserve_bytes = 0
+        self.before_fill: Callable[[], None] = lambda: None
+        self.burst_bytes_max = sys.maxsize
 
     def __len__(self) -> int:
         """Return the number of ready segments."""
@@ -129,6 +136,7 @@ class SegmentPool:
             return
         number = (self._ready[-1].number if self._ready else tail_number) + 1
         self.filling = True
+        self.before_fill()
         reserve = 0 if is_urgent else self.reserve_bytes
         job = partial(self._fill, number, reserve, is_urgent)
         self.lane.submit(job, partial(self._on_done, is_urgent))
@@ -186,6 +194,8 @@ class SegmentPool:
         result: Ready | BaseException
         if isinstance(filled, _Filled):
             self.free_bytes, result = filled.free_bytes, filled.result
+            share = (self.free_bytes - self.reserve_bytes) // SHARES
+            self.burst_bytes_max = max(share, self._options.segment_bytes_for(0) // 2)
         else:
             result = filled
         if isinstance(result, Ready):

@@ -48,7 +48,7 @@ class LastKnown:
 
     @property
     def is_outage(self) -> bool:
-        """Whether no member served the last request for configuration."""
+        """Whether no member served the last request."""
         return self._saved.is_outage
 
     def note_outage(self, *, is_outage: bool) -> None:

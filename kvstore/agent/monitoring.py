@@ -63,7 +63,7 @@ class MonitoringEndpoints:
             ),
             gauge(
                 "kvstore_agent_outage",
-                "Whether no member served the last request for configuration.",
+                "Whether no member served the last request.",
                 status.is_outage,
             ),
         ]

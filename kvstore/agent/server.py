@@ -35,7 +35,8 @@ from kvstore.agent.monitoring import MonitoringEndpoints
 from kvstore.agent.queries import Queries
 from kvstore.agent.registry import Registry
 from kvstore.agent.request import Call, Route
-from kvstore.errors import Code, ConfigError, KvError
+from kvstore.client import is_transient
+from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.shared.http.connection_limit import TOO_MANY_CONNECTIONS, ConnectionLimit
 from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.listener import Listener
@@ -207,11 +208,16 @@ class _Router:
                 await self._on_denial(call)
             elif is_denied(error):
                 await self._keeper.on_invalid_token(call.token)
+            elif is_transient(error) and not ErrorKind.TOO_MANY_REQUESTS.matches(error):
+                self._keeper.note_outage(error.message)
             raise from_store(error, has_token=call.token != ANONYMOUS) from None
         except AgentError as error:
             if error.status == 403:
                 await self._on_denial(call)
             raise
+        if route.path.startswith("/v1/"):
+            # The response may be from the agent's own state, so it does not end an outage itself.
+            self._keeper.check_outage()
         if call.has("pretty") and response.content_type == "application/json":
             assert isinstance(response.body, bytes), "JSON responses have a body"
             response.body = msgspec.json.format(response.body, indent=4) + b"\n"

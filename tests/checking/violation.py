@@ -46,6 +46,7 @@ CHECKERS = {
     "replica": "a replica never votes or raises an alarm, and its reads have bounded staleness",
     "priority": "leadership reaches the highest priority, without flapping or undoing a move "
     "or a stop",
+    "handover": "a planned leader change fails no call, and reports its success",
     "fairness": "a light client does not wait for another's burst, which stays in order",
     "equality": "members that applied the same entries have the same state",
     "recovery": "corruption is reported, and repaired or rejected, but never served",

@@ -236,6 +236,24 @@ PROFILES = {
             replace_share=0.5,
             settings={"snapshot_count": 60},
         ),
+        Profile(
+            name="recovery",
+            sizes=(1, 3, 3, 5),
+            seconds=40.0,
+            faults={},
+            workloads=_table("drills 1, register 1"),
+            settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
+        ),
+        Profile(
+            name="quota",
+            sizes=(1, 3, 3),
+            seconds=350.0,
+            faults=_table("pause 1, partition 1, leader isolated 1, links reset 1"),
+            fault_every_seconds=60.0,
+            heartbeats_ms=(500,),
+            workloads=_table("history 1"),
+            settings={"quota_backend_bytes": 200_000},
+        ),
     ]
 }
 """By name."""

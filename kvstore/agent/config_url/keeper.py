@@ -130,7 +130,16 @@ class CopyKeeper:
         """Log the start of an outage."""
         if not self._last_known.is_outage and not self._members.is_closed:
             self._last_known.note_outage(is_outage=True)
-            log.warning("no member serves configuration; readers get copies or 503: %s", reason)
+            log.warning("no member serves configuration or Consul's API: %s", reason)
+
+    def check_outage(self) -> None:
+        """Find out in the background whether an outage has ended."""
+        if self._last_known.is_outage:
+            self._start("outage", self._probe)
+
+    async def _probe(self) -> None:
+        with suppress(UnavailableError):
+            await self._send(AUTH_STATUS, None)
 
     # --- callers' requests ------------------------------------------------------------------------
 
@@ -195,7 +204,7 @@ class CopyKeeper:
             raise
         if self._last_known.is_outage:
             self._last_known.note_outage(is_outage=False)
-            log.info("the members serve configuration again")
+            log.info("the members serve requests again")
         return reply
 
     async def _keep(
@@ -331,8 +340,7 @@ class CopyKeeper:
         await self._refresh_all(sources)
         if self._last_known.is_outage and not sources:
             # After a restart, no copy may be in use whose refresh would notice the outage's end.
-            with suppress(UnavailableError):
-                await self._send(AUTH_STATUS, None)
+            await self._probe()
 
     async def _refresh_all(self, sources: Sequence[Source]) -> None:
         """Refresh copies one at a time, so that an agent never causes a burst of requests."""

@@ -134,7 +134,7 @@ class LeaseManager:
             none could be renewed during the election.
 
     Attributes:
-        pause_seconds: A longer gap between ticks restarts the leases, as an election would have.
+        pause_seconds: A longer gap between ticks is a pause, which postpones every expiry.
         served_term: The term in which this member runs the lease clock as the leader, or 0.
     """
 
@@ -229,9 +229,11 @@ class LeaseManager:
 
     def _tick(self, now: float) -> None:
         view = self._view
-        if now - self._last_tick > self.pause_seconds:
-            self._lessor.restart(now, self._extend_seconds, self._horizon.time)
-        self._last_tick = now
+        gap_seconds, self._last_tick = now - self._last_tick, now
+        if gap_seconds > self.pause_seconds:
+            self._lessor.delay(now, gap_seconds, self._horizon.time)
+            # With very many leases, that work would otherwise count as the next pause.
+            self._last_tick = self._loop.time()
         applied = view.machine.applied_index
         # Earlier stalls do not matter to a new leader, which restarts every lease.
         committed = view.raft.commit_index if self._serving else applied

@@ -103,6 +103,13 @@ class StateLimits(msgspec.Struct, frozen=True):
     watch_records_max: int = 256
 
 
+def is_growing(body: Body) -> bool:
+    """Return whether a command is one that a lack of space rejects."""
+    if isinstance(body, TxnRequest):
+        return has_puts(body)
+    return isinstance(body, PutRequest | LeaseGrantRequest)
+
+
 class StateMachine(ReplicatedState):
     """The replicated state and the commands that change it.
 
@@ -165,11 +172,7 @@ class StateMachine(ReplicatedState):
 
     def lacks_space_for(self, body: Body) -> bool:
         """Return whether applying a command now would fail because NOSPACE is active."""
-        if not self._puts_blocked or self._corrupt:
-            return False
-        if isinstance(body, TxnRequest):
-            return has_puts(body)
-        return isinstance(body, PutRequest | LeaseGrantRequest)
+        return self._puts_blocked and not self._corrupt and is_growing(body)
 
     def capture(self) -> Capture:
         """Capture the current state atomically. The caller must close the capture."""

@@ -36,6 +36,8 @@ class LeaseClock:
         "_checkpoints",
         "_deadline",
         "_expiries",
+        "_extend_seconds",
+        "_grace_seconds",
         "_in_flight",
         "_inherited",
         "_leases",
@@ -54,10 +56,13 @@ class LeaseClock:
         self._leases = leases
         self._promoted_at = now
         self._base = now + extend_seconds
+        self._extend_seconds = extend_seconds
         self._checkpoint_seconds = checkpoint_seconds
         self._retry_seconds = retry_seconds
-        # Only leases granted or renewed in this term; other deadlines derive from _base.
+        # Only leases granted, renewed or delayed in this term; other deadlines derive from _base.
         self._deadline: dict[LeaseId, float] = {}
+        self._grace_seconds: dict[LeaseId, float] = {}
+        """The time beyond the pauses themselves that each lease got since its last renewal."""
         self._expiries = Deadlines()
         self._checkpoints = Deadlines()
         self._in_flight: set[LeaseId] = set()
@@ -87,6 +92,7 @@ class LeaseClock:
     def dismantle(self, budget: Budget) -> Sliced[None]:
         """Free all deadlines incrementally. The clock is unusable once this starts."""
         yield from empty_dict(self._deadline, budget)
+        yield from empty_dict(self._grace_seconds, budget)
         yield from self._expiries.dismantle(budget)
         yield from self._checkpoints.dismantle(budget)
 
@@ -96,20 +102,32 @@ class LeaseClock:
         deadline = now + lease.ttl_seconds
         self._deadline[lease_id] = deadline
         self._expiries.set(lease_id, deadline)
+        self._grace_seconds.pop(lease_id, None)
         self._checkpoint_paused.discard(lease_id)
         self._schedule_checkpoint(lease, now)
 
-    def restart(self, now: float, extend_seconds: float, horizon: float) -> None:
-        """See ``Lessor.restart``."""
-        leases = list(self._leases.values())
-        self._deadline = {x.id: at for x in leases if (at := self.deadline(x)) <= horizon}
-        self._promoted_at, self._base = now, now + extend_seconds
-        self._expiries = Deadlines()
-        self._inherited = iter(leases)
+    def delay(self, now: float, pause_seconds: float, horizon: float) -> None:
+        """See ``Lessor.delay``."""
+        for lease_id, lease in self._leases.items():
+            deadline = self.deadline(lease)
+            if deadline <= horizon:
+                continue
+            full_seconds = (lease.remaining_seconds or lease.ttl_seconds) + self._extend_seconds
+            deadline = min(deadline + pause_seconds, now + full_seconds)
+            lacking_seconds = now + min(pause_seconds, full_seconds) - deadline
+            if lacking_seconds > 0:
+                used_seconds = self._grace_seconds.get(lease_id, 0.0)
+                grace_seconds = max(0.0, min(lacking_seconds, full_seconds - used_seconds))
+                self._grace_seconds[lease_id] = used_seconds + grace_seconds
+                deadline += grace_seconds
+            self._deadline[lease_id] = deadline
+            if lease_id in self._expiries:
+                self._expiries.set(lease_id, deadline)
 
     def stop(self, lease_id: LeaseId) -> None:
         """Stop tracking a revoked lease."""
         self._deadline.pop(lease_id, None)
+        self._grace_seconds.pop(lease_id, None)
         self._expiries.forget(lease_id)
         self._checkpoints.forget(lease_id)
         self._in_flight.discard(lease_id)

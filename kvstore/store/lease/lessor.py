@@ -248,13 +248,18 @@ class Lessor:
                 break
             self._clock.start(lease, now)
 
-    def restart(self, now: float, extend_seconds: float, horizon: float) -> None:
-        """Give the leases as much time as a new leader would, because none could be renewed.
+    def delay(self, now: float, pause_seconds: float, horizon: float) -> None:
+        """Postpone every deadline by a pause of the leader, in which no lease could be renewed.
 
-        Those that were due by ``horizon`` stay expired, because their expiry may be in flight.
+        The longer the pause, the longer a holder may need to reconnect. A lease with less time left
+        than the pause took therefore gets the difference as *grace*. Neither the time left nor the
+        total grace between two renewals exceeds the time that a new leader would give, so repeated
+        pauses cannot keep a lease alive.
+
+        Leases that were due by ``horizon`` stay expired, because their expiry may be in flight.
         """
         if self._clock is not None:
-            self._clock.restart(now, extend_seconds, horizon)
+            self._clock.delay(now, pause_seconds, horizon)
 
     def demote(self) -> None:
         """Stop the lease clock after losing leadership."""

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from tests.chaos import sandbox
-from tests.chaos.faults import damage, machines, network, operators
+from tests.chaos.faults import damage, machines, network, operators, recovery
 from tests.chaos.members import ChaosMember, World
 
 __all__ = ["FAULTS", "Fault"]
@@ -123,4 +123,10 @@ FAULTS: Final = (
     Fault("save snapshots", operators.save_snapshots),
     Fault("compact", operators.compact),
     Fault("defragment", operators.defragment),
+    *(
+        Fault(f"recover from {name}", happen, _on_small_disk, True, sandbox.is_inside)
+        for name, happen in (("a full leader", recovery.fill_leader), ("a burst", recovery.burst))
+    ),
+    Fault("recover from repeated pauses", recovery.pause_repeatedly, _all, alone=True),
+    Fault("recover from a handover", recovery.hand_over, alone=True),
 )

@@ -7,7 +7,7 @@ import random
 import shutil
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Final
@@ -101,20 +101,27 @@ def change_monotonic_clock(world: World, rng: random.Random, victim: ChaosMember
     return int(fields[1]) == ahead
 
 
-def fill_disk(world: World, rng: random.Random, victim: ChaosMember) -> bool:
-    """Temporarily fill the disk with another file."""
+@contextlib.contextmanager
+def full_disk(victim: ChaosMember) -> Iterator[None]:
+    """Fill a member's disk with another file for the duration of the block."""
     filler = victim.data_dir / "filler"
     try:
         with contextlib.suppress(OSError), filler.open("wb", buffering=0) as sink:
             while sink.write(bytes(FILLER_BYTES)):
                 pass
+        yield
+    finally:
+        filler.unlink(missing_ok=True)
+
+
+def fill_disk(world: World, rng: random.Random, victim: ChaosMember) -> bool:
+    """Temporarily fill the disk."""
+    with full_disk(victim):
         is_full = not shutil.disk_usage(victim.data_dir).free
         hold(rng, *BAD_DISK_SECONDS)
         with contextlib.suppress(KvError), victim.client(2.0) as client:
             world.notes["a full disk raised an alarm"] += bool(client.alarm_list().alarms)
         return is_full
-    finally:
-        filler.unlink(missing_ok=True)
 
 
 def slow_syncs(world: World, rng: random.Random, victim: ChaosMember) -> bool:

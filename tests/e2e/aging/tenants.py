@@ -56,7 +56,7 @@ def request(
 
 
 def revoke_held_leases(member: Target) -> None:
-    """End the long leases. A step of the clock is a pause, which would only restart them."""
+    """End the long leases. A step of the clock is a pause, which would only delay them."""
     for lease in request(member, "POST", "/v3/lease/leases", {}).json().get("leases", []):
         granted = request(member, "POST", "/v3/lease/timetolive", lease).json().get("grantedTTL")
         if granted == str(HELD_SECONDS):

@@ -166,6 +166,20 @@ def test_outage_lasts_until_a_member_responds(
         wait_for("the outage ends", lambda: not health(api)["outage"], SECONDS)
 
 
+def test_failed_consul_requests_are_an_outage(store: Cluster, down: list[str], tmp_path: Path):
+    with agent_thread(tmp_path, store.urls) as api:
+        assert api.get("kv/missing").status == 404
+        assert not health(api)["outage"]
+    with agent_thread(tmp_path, down) as api:
+        assert api.get("kv/missing").status == 500
+        assert api.get("agent/self").status == 200
+        assert health(api)["outage"]
+    with agent_thread(tmp_path, store.urls) as api:
+        assert health(api)["outage"]
+        assert api.get("kv/missing").status == 404
+        wait_for("the outage ends", lambda: not health(api)["outage"], 10)
+
+
 @pytest.mark.long
 def test_failing_instance_stays_critical_without_a_quorum(
     new_cluster_of_module: ClusterMaker, tmp_path: Path, monkeypatch

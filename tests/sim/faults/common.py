@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
+from kvstore.types import DeleteRangeRequest
+
 if TYPE_CHECKING:
     from tests.sim.schedule import Fault
     from tests.sim.world import World
@@ -28,6 +30,9 @@ LOOK_SECONDS = 0.005
 GONE_SECONDS_MAX = 3.0
 RECOVERY_STEPS_MAX = 16
 """The approximate number of disk steps in a recovery."""
+PADDING = DeleteRangeRequest(b"padding" + bytes(8000))
+PADDINGS_MAX = 40
+PADDING_SECONDS = 0.02
 
 
 def immediate(work: Callable[P, Steps]) -> Callable[P, Rest]:
@@ -78,6 +83,17 @@ def _reaching_leader(world: World) -> Host | None:
     others = [host.known_id for host in world.cluster.up if host is not leader]
     reaches = not others or any(wire.is_open(leader.known_id, other) for other in others)
     return leader if reaches else None
+
+
+async def fill_until_noticed(host: Host, room_bytes: int) -> None:
+    """Leave a disk this much free space, and grow the log until its member notices."""
+    host.disk.capacity_bytes = host.disk.used_bytes() + room_bytes
+    for _ in range(PADDINGS_MAX):
+        if not host.up or host.node.wal.disk_full:
+            break
+        # Deleting a missing key takes room in the log and changes nothing.
+        host.send("delete_range", PADDING).add_done_callback(asyncio.Future.exception)
+        await asyncio.sleep(PADDING_SECONDS)
 
 
 # --- links ----------------------------------------------------------------------------------------

@@ -9,8 +9,7 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kvstore.types import DeleteRangeRequest
-from tests.sim.faults.common import FaultKind, Steps, cut_again, immediate
+from tests.sim.faults.common import FaultKind, Steps, cut_again, fill_until_noticed, immediate
 from tests.support.host import DISK_SECONDS
 from wal.interfaces import SECTOR_BYTES
 
@@ -24,9 +23,6 @@ WAIT_SECONDS_MAX = 3.0
 STALL_SECONDS_MAX = 5.0
 FULL_SECONDS_MAX = 6.0
 ROOM_BYTES_MAX = 150_000
-PADDING = DeleteRangeRequest(b"padding" + bytes(8000))
-PADDINGS_MAX = 40
-PADDING_SECONDS = 0.02
 LANES = ("wal", "wal", "wal-prepare", "snapshots")
 RUN_ON_SECONDS_MAX = 3.0
 MISDIRECTED_SECTORS_MAX = 4
@@ -64,13 +60,7 @@ async def disk_full(world: World, fault: Fault, rng: random.Random) -> None:
     """Fill a disk completely or nearly, and grow the log until its member notices."""
     host = world.victim(fault)
     async with world.machines.allow_exit(host):
-        host.disk.capacity_bytes = host.disk.used_bytes() + int(fault.amount * ROOM_BYTES_MAX)
-        for _ in range(PADDINGS_MAX):
-            if not host.up or host.node.wal.disk_full:
-                break
-            # Deleting a missing key takes room in the log and changes nothing.
-            host.send("delete_range", PADDING).add_done_callback(asyncio.Future.exception)
-            await asyncio.sleep(PADDING_SECONDS)
+        await fill_until_noticed(host, int(fault.amount * ROOM_BYTES_MAX))
         await asyncio.sleep(rng.random() * FULL_SECONDS_MAX)
         host.disk.capacity_bytes = None
 

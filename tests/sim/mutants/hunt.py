@@ -12,6 +12,7 @@ from tests.sim.mutants import (
     policies,
     priorities,
     raft,
+    recovery,
     replicas,
     rollouts,
     server,
@@ -23,7 +24,10 @@ from tests.sim.mutants.planting import Mutant
 from tests.sim.profile import PROFILES
 from tests.sim.run import run
 
-ROOMS = (raft, wal, server, state, service, policies, rollouts, replicas, fairness, priorities)
+ROOMS = (
+    *(raft, wal, server, state, service, policies, rollouts, replicas, fairness, priorities),
+    recovery,
+)
 MUTANTS = {
     mutant.name: mutant
     for room in ROOMS

@@ -17,6 +17,7 @@ from tests.sim.workloads.locks import candidate, locks, observer
 from tests.sim.workloads.maintenance import backups, compaction, hashes
 from tests.sim.workloads.members import leadership, members
 from tests.sim.workloads.policies import policies
+from tests.sim.workloads.recovery import drills, history
 from tests.sim.workloads.rollouts import rollouts
 from tests.sim.workloads.watches import watches
 
@@ -37,7 +38,7 @@ WORKLOADS: dict[str, Callable[[World, Client], Work]] = {
         work.__name__: work
         for work in (
             *(observer, watches, administrator, visitor, policies, rollouts, noisy),
-            *(compaction, backups, hashes, members, leadership),
+            *(compaction, backups, hashes, members, leadership, drills, history),
         )
     },
 }

@@ -6,10 +6,16 @@ The leader's verdict is one of:
 
 - **not needed**: a majority of voters have space and are up to date. The member stops accepting
   entries, which preserves its spare segment, and rejects clients. It still votes and responds to
-  heartbeats. A leader transfers leadership first.
+  heartbeats.
 - **needed**: the member keeps replicating and raises NOSPACE, so that the spare segment holds the
   deletes and compactions that free space. It reports to the other members too, so that the alarm
   can end without it (``disk_alarms.py``).
+
+A leader transfers leadership in both cases, because it may have no space for the snapshot that a
+lagging voter needs.
+
+A burst of writes could use up the spare segment before the verdict. A member therefore limits its
+pending writes to a share of its free space, and rejects growing writes as soon as its disk is full.
 
 The verdict does not affect safety: to Raft, a suspended member is simply losing appends.
 """
@@ -21,7 +27,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.disk_alarms import DiskAlarms
 from kvstore.member.node.replication.driver import Driver
@@ -30,6 +36,8 @@ from kvstore.member.node.replication.reads import Reads
 from kvstore.member.node.snapshots.manager import SnapshotManager
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
+from kvstore.store.apply.state_machine import is_growing
+from kvstore.store.commands import Body
 from kvstore.types import AlarmType
 from raft.effects import RoleChange
 from raft.events import PauseReplication, TransferLeader
@@ -179,6 +187,9 @@ class DiskSpace:
         self._next_report = 0.0
         self._next_transfer = 0.0
         self._has_had_leader = False
+        self._id = NodeId(view.member_id)
+        self._members = 1
+        proposals.space_error = self._space_error
         view.on_tick(self._tick)
         view.on_role(self._on_role)
 
@@ -190,7 +201,26 @@ class DiskSpace:
             # After a restart, the backlog would fill the spare segment before the first verdict.
             self._pause(is_paused=self._wal.disk_full)
 
+    def _space_error(self, body: Body) -> KvError | None:
+        """Return the error for a client's command that the disk has no space for, or None."""
+        spares = self._wal.spares
+        # Every member's pending writes end up in every log.
+        bytes_max = spares.burst_bytes_max // self._members
+        has_space = spares.full is None and self._proposals.bytes_waiting < bytes_max
+        if has_space or not is_growing(body):
+            return None
+        if spares.full is None:
+            self._proposals.rejected_total += 1
+            error = ErrorKind.TOO_MANY_REQUESTS.error()
+            error.hint = f"the free disk space allows {bytes_max} bytes of pending writes"
+            return error
+        if self._is_needed or self._view.raft.configuration.is_only_voter(self._id):
+            return ErrorKind.NO_SPACE.error()
+        # Another member may accept it.
+        return ErrorKind.DISK_FULL.error()
+
     def _tick(self, now: float) -> None:
+        self._members = max(1, len(self._view.roster.members))
         if not self._wal.disk_full:
             self._is_needed = False
             self._step_in("the disk has space again")
@@ -219,10 +249,14 @@ class DiskSpace:
 
     def _lead(self, now: float) -> None:
         is_needed = self._quorum.is_needed(self._view.member_id)
+        if is_needed is None:
+            return
         if is_needed:
             self._stay()
-        elif is_needed is False and now >= self._next_transfer:
+        else:
             self._is_needed = False
+        # The successor may need this member's vote, which a stalled log cannot store.
+        if now >= self._next_transfer and not (is_needed and self._wal.is_stalled):
             self._next_transfer = now + 2 * self._election_seconds
             for successor in self._quorum.healthy_voters()[:1]:
                 name = self._view.named(successor)

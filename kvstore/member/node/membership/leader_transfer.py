@@ -206,7 +206,8 @@ class LeadershipTransfer:
             elif self._can_win(target, links):
                 self._planned.announce()
                 self._driver.step(TransferLeader(NodeId(target)))
-                view.loop.call_later(POLL_SECONDS, self._await_move, target, deadline, reply)
+                # This runs after Raft has the event. On a busy loop, a timer could fire before.
+                view.loop.call_soon(self._await_move, target, deadline, reply)
             elif view.now() >= links_deadline:
                 log.warning(
                     "not transferring leadership to %s, which is not connected to a majority of "

@@ -109,6 +109,7 @@ class Driver:
         self._on_role: list[Callable[[RoleChange], None]] = []
         self.role = Role.FOLLOWER
         self.leader = NO_NODE
+        self._term = raft.term
         self._leaderless_at = 0.0
         self.is_out_of_space = False
         self.round_trips = round_trips
@@ -210,9 +211,12 @@ class Driver:
     def unreachable(self, member: int) -> None:
         """Report that frames to a member may have been lost."""
         if member == self.leader:
-            election_seconds = self.raft.election_ticks * self._tick_seconds
-            self._leaderless_at = self._loop.time() + election_seconds
+            self._expect_leader()
         self.step(PeerUnreachable(NodeId(member)))
+
+    def _expect_leader(self) -> None:
+        """Let clients wait for a leader for one election timeout."""
+        self._leaderless_at = self._loop.time() + self.raft.election_ticks * self._tick_seconds
 
     def reachable(self, member: int) -> None:
         """Report that a member is linked."""
@@ -222,8 +226,9 @@ class Driver:
     def is_leaderless(self) -> bool:
         """Whether to report to clients that there is no leader.
 
-        A follower forgets its leader as soon as their link breaks, even briefly. Clients see this
-        only after an election timeout, as if the leader had gone silent.
+        A follower forgets its leader as soon as their link breaks, even briefly, and every member
+        does so during a handover. Clients see this only after an election timeout, as if the leader
+        had gone silent.
         """
         return self.leader == NO_NODE and self._loop.time() >= self._leaderless_at
 
@@ -407,12 +412,14 @@ class Driver:
             if change.leader != NO_NODE:
                 self.leader_changes_total += 1
             if change.leader == NO_NODE:
+                if change.term > self._term:
+                    self._expect_leader()
                 log.warning("term %d: no leader", change.term)
             else:
                 name = named(self.applier.machine.roster, change.leader)
                 log.info("term %d: leader is %s", change.term, name)
         self.elections.on_leader(change.leader, change.term)
-        self.role = change.role
+        self.role, self._term = change.role, change.term
         self.round_trips.forget()
         self.leader = change.leader
         self._proposals.on_leader(known=change.leader != NO_NODE, here=change.role == Role.LEADER)

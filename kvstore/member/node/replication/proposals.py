@@ -180,6 +180,8 @@ class Proposals:
         self._tick = 0
         self.congested = False
         """Whether the disk is too backlogged to accept more commands."""
+        self.space_error: Callable[[commands.Body], KvError | None] = lambda _: None
+        """Returns the error for a command that the disk has no space for (``disk_space.py``)."""
         self.bytes_waiting = 0
         self.rejected_total = 0
         self.failed_total = 0
@@ -221,6 +223,9 @@ class Proposals:
         ):
             self.rejected_total += 1
             reply(self._overload_error())
+            return
+        if not internal and (error := self.space_error(body)) is not None:
+            reply(error)
             return
         if internal:
             identity = SYSTEM

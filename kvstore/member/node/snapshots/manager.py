@@ -151,6 +151,7 @@ class SnapshotManager:
         self.received = Transfers(self._loop.time)
         self.installed_total = 0
         self._loaded_blocks = 0
+        self._wal.spares.before_fill = self._reserve_space
         view.on_tick(self._tick)
 
     async def stop(self) -> None:
@@ -178,10 +179,14 @@ class SnapshotManager:
         is_swept = machine.store.swept_revision >= machine.store.compacted_revision
         return is_swept and has_shrunk(machine.size_bytes, self._peak_bytes)
 
+    def _reserve_space(self) -> None:
+        size_bytes = self._applier.machine.size_bytes
+        self._wal.spares.reserve_bytes = min(size_bytes, self.reserve_bytes_max)
+
     def _tick(self, now: float) -> None:
         latest = self.latest
         size_bytes = self._applier.machine.size_bytes
-        self._wal.spares.reserve_bytes = min(size_bytes, self.reserve_bytes_max)
+        self._reserve_space()
         self._peak_bytes = max(self._peak_bytes, size_bytes)
         if self._awaits_mark and latest and self.has_durable():
             self._adopt(latest)

@@ -81,6 +81,35 @@ def test_paused_cluster_gives_holders_a_full_ttl_to_renew(size: int) -> None:
 
 
 @scenario(1, size=1)
+async def test_short_pauses_delay_expiry_by_their_length(cluster: Cluster) -> None:
+    [host] = cluster.hosts
+    await asyncio.sleep(1)
+    granted, lease = cluster.loop.now, await host.grant(10)
+    await host.put(b"k", b"v", lease=lease.ID)
+    for _ in range(2):
+        await asyncio.sleep(3)
+        host.pause(1.5)
+        await asyncio.sleep(1.5)
+    assert 13.0 <= await wait_gone(cluster, host, b"k") - granted < 13.5
+
+
+@pytest.mark.parametrize("is_renewed", [False, True])
+def test_time_to_reconnect_is_limited_between_renewals(*, is_renewed: bool) -> None:
+    async def run(cluster: Cluster) -> None:
+        [host] = cluster.hosts
+        lease = (await host.grant(3)).ID
+        for _ in range(4):
+            await asyncio.sleep(2.5)
+            host.pause(10)
+            await asyncio.sleep(10.5)
+            if is_renewed:
+                assert await host.keep_alive(lease) == 3
+        assert (await host.time_to_live(lease) >= 0) == is_renewed
+
+    run_scenario(run, seed=1, size=1)
+
+
+@scenario(1, size=1)
 async def test_lease_granted_as_a_member_becomes_ready_is_not_extended(cluster: Cluster) -> None:
     [host] = cluster.hosts
     granted, lease = cluster.loop.now, await host.grant(2)

@@ -14,6 +14,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.backup import snapshot_export
 from kvstore.member.node.backup.file import read_backup
 from kvstore.member.node.backup.snapshot_export import EXPORTS_MAX
+from kvstore.member.node.membership.leader_transfer import POLL_SECONDS
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.maintenance import HASHES_MAX, SNAPSHOT_CHUNK_BYTES
 from tests.support.cluster import Cluster
@@ -357,6 +358,36 @@ async def test_move_leader_transfers_to_the_target(cluster: Cluster) -> None:
     itself = await target.call("move_leader", t.MoveLeaderRequest(target.member_id))
     assert itself == t.MoveLeaderResponse()
     await target.put(b"k", b"v")
+
+
+@scenario(1)
+async def test_move_leader_succeeds_if_timers_overtake_raft(cluster: Cluster) -> None:
+    """On a busy uvloop, a timer that is due runs before the callbacks that were queued earlier."""
+    leader = await cluster.wait_leader()
+    target = (await cluster.followers())[0]
+    call_later = cluster.loop.call_later
+
+    def overtaking(seconds: float, callback: Any, *args: Any) -> Any:
+        return callback(*args) if seconds == POLL_SECONDS else call_later(seconds, callback, *args)
+
+    with mock.patch.object(cluster.loop, "call_later", overtaking):
+        moved = leader.begin("move_leader", t.MoveLeaderRequest(target.member_id))
+    assert await moved == t.MoveLeaderResponse()
+    assert target.leads
+
+
+@scenario(1, 2)
+async def test_only_a_lasting_lack_of_a_leader_is_reported(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    target, other = await cluster.followers()
+    moved = leader.begin("move_leader", t.MoveLeaderRequest(target.member_id))
+    while not moved.done():
+        assert all(host.service.has_leader for host in cluster.up)
+        await asyncio.sleep(0.0002)
+    leader.crash()
+    target.crash()
+    await asyncio.sleep(2.5)
+    assert not other.service.has_leader
 
 
 @scenario(1)

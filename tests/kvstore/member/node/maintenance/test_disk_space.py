@@ -16,6 +16,7 @@ from tests.support.host import Host
 from tests.support.operator import Operator
 from tests.support.readiness import failed_checks
 from tests.support.scenario import run_scenario, scenario
+from wal.errors import DiskFullError
 
 DISK_FULL = ErrorKind.DISK_FULL.error()
 NO_SPACE = ErrorKind.NO_SPACE.error()
@@ -109,6 +110,61 @@ async def test_full_leader_transfers_leadership(cluster: Cluster) -> None:
     assert not old.leads
     assert old.node.maintenance.alarms.raised_total == 0
     await recover(cluster, old)
+
+
+@scenario(1, 2, snapshot_count=10, snapshot_catchup_entries=5)
+async def test_full_leader_lets_another_voter_catch_up_a_follower(cluster: Cluster) -> None:
+    old = await cluster.wait_leader()
+    other, absent = await cluster.followers()
+    absent.crash()
+    await asyncio.sleep(3.0)
+    await write(old)
+    await fill_disk(old, other)
+    await cluster.wait(lambda: other.leads and alarms(other) == {old.member_id})
+    await absent.start()
+    await cluster.wait(lambda: not alarms(other))
+    await write(absent)
+    assert absent.node.storage.snapshots.installed_total
+    await recover(cluster, old)
+
+
+@pytest.mark.parametrize(("size", "expected"), [(1, NO_SPACE), (3, DISK_FULL)])
+def test_full_member_rejects_growing_writes_before_any_alarm(size: int, expected: KvError) -> None:
+    async def body(cluster: Cluster) -> None:
+        host = await cluster.wait_leader()
+        await host.put(b"k", b"v")
+        put, delete = t.PutRequest(b"k", VALUE), t.DeleteRangeRequest(b"k")
+        host.node.wal.spares.full = DiskFullError("no space")
+        growing = [
+            host.begin("put", put),
+            host.begin("txn", t.TxnRequest([], [t.RequestOp(request_put=put)])),
+            host.begin("lease_grant", t.LeaseGrantRequest(60)),
+        ]
+        freeing = host.begin("txn", t.TxnRequest([], [t.RequestOp(request_delete_range=delete)]))
+        assert [await error_of(call) for call in growing] == [expected] * 3
+        assert (await freeing).succeeded
+
+    run_scenario(body, 1, size=size)
+
+
+@pytest.mark.parametrize(("room_bytes", "accepted"), [(None, 40), (1_600_000, 24), (400_000, 9)])
+def test_pending_writes_are_limited_by_the_free_space(
+    room_bytes: int | None, accepted: int
+) -> None:
+    async def body(cluster: Cluster) -> None:
+        [host] = cluster.hosts
+        if room_bytes is not None:
+            host.disk.capacity_bytes = host.disk.used_bytes() + room_bytes
+        # The member measures the space when it needs a new segment.
+        await write(host, 20)
+        calls = [host.begin("put", t.PutRequest(b"k", VALUE)) for _ in range(40)]
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        assert all(isinstance(each, t.PutResponse) for each in results[:accepted])
+        for error in results[accepted:]:
+            assert error == ErrorKind.TOO_MANY_REQUESTS.error()
+            assert "the free disk space allows" in error.hint
+
+    run_scenario(body, 1, size=1)
 
 
 @scenario(1, size=1)
