@@ -93,6 +93,7 @@ wait_option = click.option(
 @click.option("--learner", is_flag=True, help="Add it as a non-voting learner.")
 @click.option("--promote", is_flag=True, help="Add it as a learner, and promote it when ready.")
 @click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
+@click.option("--force", is_flag=True, help="Add a second voter, which stops writes until it runs.")
 @wait_option
 @client_command
 def add(
@@ -103,6 +104,7 @@ def add(
     learner: bool,
     promote: bool,
     replica: bool,
+    force: bool,
     wait_seconds: float,
 ) -> None:
     """Add a member, and print the command that starts it.
@@ -115,6 +117,8 @@ def add(
     if promote:
         Addition(client, name, _peer_urls(peer_urls), wait_seconds, on_progress=click.echo).run()
         return
+    if not (learner or replica or force):
+        _check_not_second_voter(client, _peer_urls(peer_urls))
     response = client.member_add(_peer_urls(peer_urls), learner=learner, replica=replica)
     assert response.member is not None, "the response names the new member"
     show_lines(
@@ -122,6 +126,19 @@ def add(
         f"Member {response.member.ID:x} added to cluster {_cluster(response.header)}\n",
         start_instructions(name, response.member, response.members),
     )
+
+
+def _check_not_second_voter(client: Client, urls: list[str]) -> None:
+    """Reject an addition that only the new member's vote could undo."""
+    members = client.member_list(linearizable=True).members
+    # The cluster rejects a URL that is in use, with a more exact error.
+    is_used = any(url in row.peerURLs for row in members for url in urls)
+    if sum(not row.isLearner for row in members) == 1 and not is_used:
+        raise click.UsageError(
+            "the cluster has one voter, so adding a second stops all writes until it runs, and a "
+            "wrong peer URL could not be corrected. Use --promote to add it as a learner that "
+            "votes once it has caught up, or --learner; to add a voter anyway, use --force"
+        )
 
 
 @member.command()
