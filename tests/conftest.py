@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import logging
 import os
 import re
+import shutil
 import signal
+import tempfile
 import threading
 from collections.abc import Generator, Iterator
 
@@ -54,6 +57,10 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 # Most tests of failover stop or cut off the first endpoint, and expect the client to be on it.
 # Tests of the default, a random order, remove this variable.
 os.environ["KVSTORE_ENDPOINT_ORDER"] = "listed"
+
+# Commands such as make-mirror save their state there, which must not outlast the run.
+os.environ["XDG_STATE_HOME"] = tempfile.mkdtemp(prefix="kvstore-state-")
+atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 
 # A shell makes background jobs ignore SIGINT. Child processes would inherit that, and commands that
 # a test interrupts would keep running.

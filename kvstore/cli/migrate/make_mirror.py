@@ -22,10 +22,11 @@ from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.undo import undo_advice
+from kvstore.tools.migration.mirror_position import PositionFile
+from kvstore.tools.migration.mirror_run import PositionCompactedError, run_mirror
 from kvstore.tools.migration.replicator import (
     BUMP_MARGIN,
     ClusterMirror,
-    ClusterReplacedError,
     SourcePrefix,
     compare_keys,
 )
@@ -47,6 +48,11 @@ REPORT_SECONDS: Final = 30.0
     help="Skip the initial copy, and mirror changes from this revision onward.",
 )
 @click.option(
+    "--prune",
+    is_flag=True,
+    help="Copy all keys, and delete the destination's other keys under the prefix.",
+)
+@click.option(
     "--max-txn-ops",
     type=click.IntRange(min=1),
     default=128,
@@ -61,17 +67,21 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
     """Continuously mirror keys to another cluster.
 
     Copies all keys to DESTINATION, then follows every change until you press Ctrl-C. Either side
-    may be etcd. Prints the number of changes copied every 30 seconds, and on exit the --rev value
-    with which to resume.
+    may be etcd. Prints the number of changes copied every 30 seconds. The command saves its
+    position, so running it again also mirrors the changes that it missed.
     """
     if dry_run and options["revision"]:
         raise click.UsageError("--dry-run previews the initial copy, which --rev skips")
+    if options["prune"] and options["revision"]:
+        raise click.UsageError("--prune belongs to the initial copy, which --rev skips")
     if options["no_dest_prefix"] and options["dest_prefix"]:
         raise click.UsageError("--dest-prefix and --no-dest-prefix are mutually exclusive")
     prefix = encoded(options["prefix"])
     new_prefix = encoded(options["dest_prefix"]) or (b"" if options["no_dest_prefix"] else prefix)
     with connect_remote("dest", destination, options) as other:
-        _check_no_loop(client, other, prefix, new_prefix)
+        source_id, destination_id = _cluster_id(client), _cluster_id(other)
+        if source_id == destination_id:
+            _check_no_overlap(prefix, new_prefix, prune=options["prune"])
         if _may_have_hints(client, prefix):
             print_status(
                 "warning: the types and order of imported files are not copied, so the "
@@ -79,7 +89,7 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
                 "'kvstore apply'"
             )
         if dry_run:
-            preview_mirror(client, other, prefix, new_prefix)
+            preview_mirror(client, other, prefix, new_prefix, prune=options["prune"])
             return
         print_status(f"not copied: {describe_not_copied(client, leases=True)}")
         print_status(f"at the destination, {undo_advice(other, new_prefix, names_cluster=True)}")
@@ -87,7 +97,9 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
             client, other, prefix, new_prefix, options["max_txn_ops"], print_status
         )
         print_status(switch_advice(mirror.source.revision()))
-        _run(mirror, options["revision"])
+        urls = [endpoint.url for endpoint in client.transport.endpoints]
+        file = PositionFile(source_id, sorted(urls), destination_id, (prefix, new_prefix))
+        _run(mirror, file, options["revision"], prune=options["prune"])
 
 
 def switch_advice(source_revision: int) -> str:
@@ -117,23 +129,29 @@ def _may_have_hints(source: Client, prefix: bytes) -> bool:
     return bool(page.next_key) or any(each.past and each.past.hint for each in page.keys)
 
 
-def _check_no_loop(source: Client, destination: Client, prefix: bytes, new_prefix: bytes) -> None:
-    """Reject a mirror that would copy its own writes forever.
+def _cluster_id(client: Client) -> int:
+    header = client.status().header
+    return header.cluster_id if header is not None else 0
 
-    Raises:
-        KvError: Either cluster is unreachable.
-    """
-    headers = [source.status().header, destination.status().header]
-    clusters = {header.cluster_id for header in headers if header is not None}
-    if len(clusters) == 1 and new_prefix.startswith(prefix):
+
+def _check_no_overlap(prefix: bytes, new_prefix: bytes, *, prune: bool) -> None:
+    """Reject a mirror within one cluster that would copy its own writes, or delete its source."""
+    if new_prefix.startswith(prefix):
         raise click.UsageError(
             "source and destination are the same cluster, so the mirror would loop: "
             "choose a --dest-prefix outside --prefix"
         )
+    if prune and prefix.startswith(new_prefix):
+        raise click.UsageError(
+            "source and destination are the same cluster, so --prune would delete the source's "
+            "keys: choose a --dest-prefix that does not contain --prefix"
+        )
 
 
-def preview_mirror(source: Client, destination: Client, prefix: bytes, new_prefix: bytes) -> None:
-    """Print how many keys would be copied and overwritten."""
+def preview_mirror(
+    source: Client, destination: Client, prefix: bytes, new_prefix: bytes, *, prune: bool = False
+) -> None:
+    """Print how many keys would be copied, overwritten and deleted."""
     written = DeleteRangeRequest(new_prefix or b"\0", prefix_end(new_prefix))
     run(check_deletable(destination.transport.invoke, [written]))
     one = SourcePrefix(source, prefix, print_status)
@@ -142,11 +160,12 @@ def preview_mirror(source: Client, destination: Client, prefix: bytes, new_prefi
     existing = counts[0, 1]
     write_lines(
         f"would copy {counted(counts[0,] + existing, 'key')}, of which {existing:,} already exist",
-        f"would keep {counts[1,]:,} other keys at the destination, then follow changes",
+        f"would {'delete' if prune else 'keep'} {counts[1,]:,} other keys at the destination, then "
+        "follow changes",
     )
 
 
-def _run(mirror: ClusterMirror, revision: int) -> None:
+def _run(mirror: ClusterMirror, file: PositionFile, revision: int, *, prune: bool) -> None:
     stopped = threading.Event()
 
     def report() -> None:
@@ -158,19 +177,11 @@ def _run(mirror: ClusterMirror, revision: int) -> None:
     threading.Thread(target=report, name="report", daemon=True).start()
     try:
         with terminable():
-            # As in etcdctl, revision 1 is the empty store, so everything is copied.
-            if revision <= 1:
-                mirror.copy()
-            mirror.follow(mirror.next_revision or revision)
-    except ClusterReplacedError:
-        # There is no revision to resume from.
-        mirror.next_revision = 0
-        raise
+            run_mirror(mirror, file, revision, prune=prune)
     except WatchCanceledError as error:
         if error.compact_revision:
-            print_status(
-                "the source has compacted these changes: omit --rev to copy all keys again"
-            )
+            mirror.next_revision = 0
+            raise PositionCompactedError from error
         raise
     finally:
         stopped.set()

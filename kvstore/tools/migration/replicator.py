@@ -143,6 +143,10 @@ class SourcePrefix:
         for page in self.pages(self.revision(), keys_only=True):
             yield from (pair.key.removeprefix(self._prefix) for pair in page)
 
+    def is_empty(self) -> bool:
+        """Return whether the prefix has no keys."""
+        return next(self.names(), None) is None
+
     def changes(
         self, revision: int, *, prev_kv: bool = False
     ) -> Iterator[tuple[Sequence[Event], int]]:
@@ -196,6 +200,8 @@ class ClusterMirror:
 
     Attributes:
         source: The keys that are copied.
+        destination: The keys under the new prefix.
+        destination_revision: The revision of the last write, or 0.
         next_revision: All changes before this source revision are copied; 0 during the initial
             copy.
         total: The number of changes written.
@@ -212,6 +218,8 @@ class ClusterMirror:
         pause: Callable[[float], None] = time.sleep,
     ) -> None:
         self.source = SourcePrefix(source, prefix, report, pause)
+        self.destination = SourcePrefix(destination, new_prefix, report, pause, "destination")
+        self.destination_revision = 0
         self._destination = destination
         self._prefix = prefix
         self._new_prefix = new_prefix
@@ -222,20 +230,34 @@ class ClusterMirror:
         self.next_revision = 0
         self.total = 0
 
-    def copy(self) -> None:
-        """Copy all keys at one revision of the source.
+    def copy(self, revision: int = 0) -> None:
+        """Copy all keys at one revision of the source, by default the current one.
 
         Raises:
             KvError: Either side rejected a request, or the source compacted the revision.
         """
-        revision = self.source.revision()
+        revision = revision or self.source.revision()
         for page in self.source.pages(revision):
             puts = (self._put(pair.key, pair.value) for pair in page)
             for batch in self._batches(puts):
                 self._write(batch)
         self.next_revision = revision + 1
 
-    def follow(self, revision: int) -> None:
+    def prune(self) -> None:
+        """Delete the destination's keys that the source does not have.
+
+        Raises:
+            KvError: Either side rejected a request.
+        """
+        deletes = (
+            RequestOp(request_delete_range=DeleteRangeRequest(self._new_prefix + name))
+            for name, sides in compare_keys(self.source, self.destination)
+            if sides == (1,)
+        )
+        while batch := list(itertools.islice(deletes, self._operations_max)):
+            self._write(batch)
+
+    def follow(self, revision: int, on_progress: Callable[[], None] = lambda: None) -> None:
         """Replay changes from a revision onward until an error occurs.
 
         Raises:
@@ -246,6 +268,7 @@ class ClusterMirror:
         for events, next_revision in changes:
             self._replay(events)
             self.next_revision = next_revision
+            on_progress()
 
     def _replay(self, events: Iterable[Event]) -> None:
         for revision, changes in itertools.groupby(events, revision_of):
@@ -283,6 +306,7 @@ class ClusterMirror:
         ):
             raise ClusterReplacedError("destination")
         self._last_write = header
+        self.destination_revision = header.revision if header else 0
         self.total += len(operations)
 
     def _operation(self, event: Event) -> RequestOp:

@@ -148,6 +148,8 @@ def test_a_mirror_within_one_cluster_must_not_see_its_own_writes(fake, run):
         code, _, err = run("make-mirror", "b:2", *options)
         assert code == 2
         assert "choose a --dest-prefix outside" in err
+    code, _, err = run("make-mirror", "b:2", "--prefix=a/b/", "--dest-prefix=a/", "--prune")
+    assert (code, "would delete the source's keys" in err) == (2, True)
     code, _, err = run("make-mirror", "b:2", "--no-dest-prefix", "--dest-prefix=a")
     assert "are mutually exclusive" in err
 
