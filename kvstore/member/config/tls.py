@@ -15,6 +15,7 @@ from kvstore.member.config.setting import Setting
 from kvstore.shared.http.addresses import is_https
 from kvstore.shared.http.tls.settings import TLS12_SUITES, TlsSettings, checked_suites
 
+INIT_PEER_NAME: Final = "kvstore-peer"
 _VERSIONS: Final = ("TLS1.2", "TLS1.3")
 _WEAK_SUITES: Final = re.compile(
     r"TLS_(RSA|ECDHE_RSA|ECDHE_ECDSA)_WITH_"
@@ -113,6 +114,11 @@ class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
     tls_max_version: Annotated[
         str, Setting("Maximum TLS version.", choices=("", *_VERSIONS), shown_default="latest")
     ] = ""
+
+    @property
+    def is_from_init(self) -> bool:
+        """Whether ``kvstore init`` made the cluster, as the name of its peer certificates shows."""
+        return INIT_PEER_NAME in _parts(self.peer_cert_allowed_cn)
 
     @property
     def client_tls(self) -> TlsSettings:

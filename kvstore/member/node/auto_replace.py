@@ -49,6 +49,10 @@ LOCK_TRIES: Final = 50
 LOCK_SECONDS: Final = 0.1
 
 
+def _is_founder(node: Node) -> bool:
+    return any(node.member_id == member.ID for member in node.identity.members)
+
+
 class NodeOpener:
     """Creates a ``Node`` from a data directory in any state.
 
@@ -112,23 +116,45 @@ class NodeOpener:
         return isinstance(failure, lost)
 
     async def watch_blank(self, node: Node) -> None:
-        """Fail an initial member that has yet to hear of an election, once a peer knows it.
+        """Query the other initial members for as long as this one has yet to hear of an election.
 
-        No peer responded when it started. Those with data reject its links, but it could found an
-        empty cluster with another member that lost its data.
+        If one of them knows this member, it has lost its data, and fails. Those with data reject
+        its links, but it could found an empty cluster with another member that lost its data.
+
+        While those with data are down, that looks like a first start. A member from ``kvstore
+        init`` therefore campaigns only once every other one has responded that it is blank too. The
+        responses are not saved, so they never vouch for a later start. One campaign is enough,
+        because a member that still waits votes.
         """
-        if all(node.member_id != member.ID for member in node.identity.members):
+        if not _is_founder(node):
             return
+        others = [member for member in node.identity.members if node.member_id != member.ID]
+        unconfirmed = {member.name for member in others}
         is_blank = node.coordination.peer_handler.is_blank
+
+        async def ask(member: Member) -> None:
+            views = await self._known.query(member.peerURLs)
+            if any(view.cluster_id == node.cluster_id and not view.started for view in views):
+                unconfirmed.discard(member.name)
+
         while is_blank():
+            await asyncio.gather(*map(ask, others))
+            if not is_blank():
+                return
             if self._known.has_lost_data:
                 advice = join.REPLACE.format(member=self._config.name)
                 message = f"this member is known to its cluster, but its log is empty: {advice}"
                 node.fail(join.LostMemberError(message, node.member_id))
                 return
+            if not unconfirmed:
+                node.driver.may_found = True
+            elif not node.driver.may_found and not self._known.exists:
+                self._log_once(
+                    f"waiting for {', '.join(sorted(unconfirmed))}: a new cluster forms only once "
+                    "every initial member has started without data. If this cluster has run "
+                    f"before, {self._config.data_dir} has lost its data or is not mounted"
+                )
             await asyncio.sleep(BLANK_QUERY_SECONDS)
-            if is_blank():
-                await self._known.query(self._urls)
 
     def on_stopped(self, node: Node) -> None:
         """Discard a blank log that the cluster has rejected, so that it cannot found another."""
@@ -189,6 +215,7 @@ class NodeOpener:
 
     def _new_node(self, identity: MemberIdentity | None) -> Node:
         node = Node(self._config, self._environment, identity)
+        node.driver.may_found = not (self._config.is_from_init and _is_founder(node))
         self._known.clear()
         self._member_id = node.member_id
         self._node = node

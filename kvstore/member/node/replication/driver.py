@@ -79,6 +79,8 @@ class Driver:
         leader: The leader of this term, or ``NO_NODE``.
         is_out_of_space: Whether this member suspended replication because its disk is full. It then
             rejects clients, because it applies no new entries.
+        may_found: Whether a member without a term or entries may campaign. Until then, Raft gets no
+            ticks. The member still votes, and follows a leader.
     """
 
     def __init__(
@@ -112,6 +114,7 @@ class Driver:
         self._term = raft.term
         self._leaderless_at = 0.0
         self.is_out_of_space = False
+        self.may_found = True
         self.round_trips = round_trips
         self.times = times
         self._commit_notification = CommitNotification(loop, raft, self.step)
@@ -260,7 +263,8 @@ class Driver:
             due = now
         due += interval
         self._timer = self._loop.call_later(max(0.0, due + interval - now), self._tick, due)
-        self._events.append(Tick())
+        if self.may_found or self.raft.term or self.raft.last_index:
+            self._events.append(Tick())
         try:
             self._batches.tick()
             self._command_times.tick()

@@ -244,7 +244,7 @@ async def check_not_known(
 
     A member that lost its directory has lost its votes and acknowledgments. Under its old ID it
     could complete a majority that lacks committed entries. Unreachable peers are skipped, because
-    none may be running yet when a cluster is created.
+    none may be running yet when a cluster is created; ``NodeOpener.watch_blank`` keeps asking them.
 
     Raises:
         ConfigError: The cluster knows this member as started or removed, or the peers belong to a

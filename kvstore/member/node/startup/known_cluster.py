@@ -86,6 +86,11 @@ class KnownCluster:
         self._lost_ids: set[int] = set()
 
     @property
+    def exists(self) -> bool:
+        """Whether the cluster is known to have run."""
+        return self._exists
+
+    @property
     def has_lost_data(self) -> bool:
         """Whether a member has already started at this one's peer URLs."""
         return bool(self._lost_ids)

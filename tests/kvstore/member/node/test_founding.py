@@ -9,10 +9,12 @@ import msgspec
 import pytest
 
 from kvstore.errors import ConfigError
+from kvstore.member.config.tls import TlsConfig
 from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.startup import join
 from kvstore.member.node.startup.known_cluster import KnownCluster
 from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
+from kvstore.tools.authority import PEER_NAME
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import lose_directory
@@ -127,3 +129,96 @@ async def test_stale_peer_cannot_clear_a_lost_id(cluster: Cluster) -> None:
     second_start.load()
     with pytest.raises(join.LostMemberError):
         await join.join(lost.config, second_start.query)
+
+
+# --- members from kvstore init --------------------------------------------------------------------
+
+
+@pytest.fixture
+def from_init(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Treat all members as made by ``kvstore init``. The virtual network has no TLS."""
+    monkeypatch.setattr(TlsConfig, "is_from_init", True)
+
+
+@pytest.mark.parametrize(("names", "expected"), [(PEER_NAME, True), ("member", False), ("", False)])
+def test_members_from_init_are_known_by_their_peer_name(names: str, *, expected: bool) -> None:
+    assert TlsConfig(peer_cert_allowed_cn=names).is_from_init == expected
+
+
+async def serve(*hosts: Host) -> None:
+    """Start members as ``kvstore serve`` does, and give them time for an election."""
+    for host in hosts:
+        await host.start()
+        assert host._opening is not None
+        host.running.spawn(host._opening.watch_blank(host.node))
+    await asyncio.sleep(ELECTIONS_SECONDS)
+
+
+@pytest.mark.parametrize("is_from_init", [True, False])
+def test_two_of_three_found_a_cluster_only_with_etcds_flags(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, *, is_from_init: bool
+) -> None:
+    monkeypatch.setattr(TlsConfig, "is_from_init", is_from_init)
+
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1)
+        first, second, third = cluster.hosts
+        await serve(first)
+        await serve(second)
+        assert (cluster.leader() is None) == is_from_init
+        assert (f"waiting for {third.config.name}: a new cluster" in caplog.text) == is_from_init
+        await serve(third)
+        await third.put(b"k", b"v")
+
+    run_virtual(work, 600.0)
+
+
+@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.usefixtures("from_init")
+def test_emptied_majority_from_init_founds_no_cluster(size: int) -> None:
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1, size)
+        await serve(*cluster.hosts)
+        survivor, *lost = await lose_majority(cluster)
+        survivor.crash()
+        # The second start finds the blank logs of the first.
+        for _ in range(2):
+            await serve(*lost)
+            assert [host.node.view.raft.term for host in lost] == [0] * len(lost)
+            for host in lost:
+                await host.stop()
+        await serve(*lost)
+        await serve(survivor)
+        assert all(isinstance(host.node.failed.result(), join.LostMemberError) for host in lost)
+
+    run_virtual(work, 600.0)
+
+
+@pytest.mark.usefixtures("from_init")
+def test_member_that_has_responded_may_join_late() -> None:
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1)
+        first, second, late = cluster.hosts
+        await serve(first, late)
+        await late.stop()
+        await serve(second)
+        await second.put(b"k", b"v")
+        await serve(late)
+        assert await late.get(b"k") == b"v"
+
+    run_virtual(work, 600.0)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.usefixtures("from_init")
+def test_majority_from_init_restarts_without_the_others(size: int) -> None:
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1, size)
+        await serve(*cluster.hosts)
+        await cluster[0].put(b"k", b"v")
+        for host in cluster.hosts:
+            host.crash()
+        await serve(*cluster.hosts[:2])
+        assert await cluster[0].get(b"k") == b"v"
+
+    run_virtual(work, 600.0)
