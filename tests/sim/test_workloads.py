@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from math import inf
 
+import msgspec
 import pytest
 
 from kvstore.types import (
@@ -20,7 +21,7 @@ from tests.checking.violation import ViolationError
 from tests.sim import workloads
 from tests.sim.client import WORKER
 from tests.sim.feed import seen_revision
-from tests.sim.profile import Profile
+from tests.sim.profile import PROFILES, Profile
 from tests.sim.run import Report, run
 from tests.sim.world import World
 from tests.support.virtual_loop import VirtualLoop
@@ -74,11 +75,15 @@ CALLS = {
     "large": {"put", "txn", "range", "delete_range", "lease_grant", "lease_revoke"},
     "members": {"member_add", "member_remove", "member_promote", "member_list", "member_update"},
     "leadership": {"status", "move_leader"},
+    "drills": {"put", "delete_range", "compact", "lease_grant", "lease_keep_alive", "move_leader"},
+    "history": {"put"},
 }
 """The calls that each workload completes without faults."""
 GUARDED = ["administrator", "visitor", "register"]
 """Some of these need authentication to be enabled."""
-OTHERS = [name for name in CALLS if name not in (*GUARDED, "rollouts")]
+ALONE = ["drills", "history"]
+"""These disrupt the cluster, so each has its own profile."""
+OTHERS = [name for name in CALLS if name not in (*GUARDED, *ALONE, "rollouts")]
 
 
 def calm(*names: str, seconds: float = 40.0, seed: int = 1, **settings: object) -> Report:
@@ -110,6 +115,14 @@ def test_workloads_complete_their_calls(names: list[str]) -> None:
         assert CALLS[name] <= done, name
     for call in report.history.operations:
         assert (call.returned_at == inf) == (call.outcome is Outcome.UNKNOWN)
+
+
+@pytest.mark.long
+def test_every_drill_completes_its_calls() -> None:
+    report = run(2, msgspec.structs.replace(PROFILES["recovery"], seconds=80.0))
+    assert report.violation is None, report.violation
+    done = {call.method for call in report.history.operations if call.outcome is Outcome.OK}
+    assert CALLS["drills"] <= done
 
 
 def test_client_has_one_call_in_flight_and_is_renumbered_after_unknown_outcome() -> None:

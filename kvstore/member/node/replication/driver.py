@@ -111,7 +111,7 @@ class Driver:
         self._on_role: list[Callable[[RoleChange], None]] = []
         self.role = Role.FOLLOWER
         self.leader = NO_NODE
-        self._term = raft.term
+        self._term = 0
         self._leaderless_at = 0.0
         self.is_out_of_space = False
         self.may_found = True
