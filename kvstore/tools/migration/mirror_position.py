@@ -73,13 +73,13 @@ class PositionFile:
                 return path, position
         return None
 
-    def save(self, next_revision: int, destination_revision: int, *, at_once: bool) -> None:
-        """Save a position, unless the last one is recent and this one need not be saved at once.
+    def save(self, next_revision: int, destination_revision: int, *, immediately: bool) -> None:
+        """Save a position, unless the last one is recent and this one need not be saved now.
 
         Raises:
             ConfigError: The file cannot be written.
         """
-        if not at_once and time.monotonic() - self._saved_at < SAVE_SECONDS:
+        if not immediately and time.monotonic() - self._saved_at < SAVE_SECONDS:
             return
         position = Position(self.source_id, self._source_urls, next_revision, destination_revision)
         try:

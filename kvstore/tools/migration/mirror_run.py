@@ -44,8 +44,8 @@ def run_mirror(mirror: ClusterMirror, file: PositionFile, revision: int, *, prun
     if revision <= 1:
         revision = _catch_up(mirror, file, None if revision else _load(mirror, file), prune=prune)
 
-    def save(*, at_once: bool = False) -> None:
-        file.save(mirror.next_revision, mirror.destination_revision, at_once=at_once)
+    def save(*, immediately: bool = False) -> None:
+        file.save(mirror.next_revision, mirror.destination_revision, immediately=immediately)
 
     try:
         mirror.follow(revision, on_progress=save)
@@ -55,7 +55,7 @@ def run_mirror(mirror: ClusterMirror, file: PositionFile, revision: int, *, prun
         raise
     finally:
         if mirror.next_revision:
-            save(at_once=True)
+            save(immediately=True)
 
 
 def _if_readable(read: Callable[[], int]) -> int | None:
@@ -95,11 +95,11 @@ def _catch_up(
         revision = mirror.source.revision()
         if position is None:
             # A key that an interrupted copy has written may be deleted before the next one.
-            file.save(revision + 1, 0, at_once=True)
+            file.save(revision + 1, 0, immediately=True)
         mirror.copy(revision)
         if prune:
             mirror.prune()
-        file.save(revision + 1, mirror.destination_revision, at_once=True)
+        file.save(revision + 1, mirror.destination_revision, immediately=True)
     elif position.destination_revision == _if_readable(mirror.destination.revision):
         mirror.destination_revision = position.destination_revision
         return position.next_revision

@@ -149,7 +149,7 @@ def hand_over(world: World, rng: random.Random) -> bool:
     with leader.client() as client, ThreadPoolExecutor(world.size) as pool:
         header = client.put(PREFIX + b"polled", b"").header
         assert header is not None, "a response has a header"
-        # The key has changed since that revision, so each poll returns at once.
+        # The key has changed since that revision, so each poll returns immediately.
         query = f"{PREFIX.decode()}polled?wait=30s&revision={header.revision - 1}"
         target_id, failure = target.member_id(), None
         polls = pool.map(poll, world.voters)

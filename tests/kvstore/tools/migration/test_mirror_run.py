@@ -15,7 +15,7 @@ from kvstore.testing import MemoryServer
 from kvstore.testing.transports import MemoryTransport
 from kvstore.tools.migration.mirror_position import PositionFile
 from kvstore.tools.migration.mirror_run import PositionCompactedError, run_mirror
-from kvstore.tools.migration.replicator import ClusterMirror, ClusterReplacedError
+from kvstore.tools.migration.replicator import ClusterMirror, ClusterReplacedError, SourcePrefix
 
 
 class CaughtUp(BaseException):
@@ -36,19 +36,21 @@ class Mirrors:
         changes, save, last = mirror.source.changes, file.save, mirror.source.revision()
 
         def until_caught_up(revision: int) -> Iterator[Any]:
-            stream = changes(revision)
+            stream: Any = changes(revision)
             while mirror.next_revision <= last:
                 yield next(stream)
             stream.close()
             raise CaughtUp
 
-        def save_once(*args: int, at_once: bool) -> None:
+        def save_once(*args: int, immediately: bool) -> None:
             if not file.path.exists():
-                save(*args, at_once=at_once)
+                save(*args, immediately=immediately)
 
-        mirror.source.changes = until_caught_up
-        file.save = save_once if is_killed else save
-        with pytest.raises(CaughtUp):
+        with (
+            mock.patch.object(mirror.source, "changes", until_caught_up),
+            mock.patch.object(file, "save", save_once if is_killed else save),
+            pytest.raises(CaughtUp),
+        ):
             run_mirror(mirror, file, 0, prune=prune)
         return mirror.total
 
@@ -101,7 +103,7 @@ def test_compacted_position_needs_prune(mirrors: Mirrors, is_killed: bool, error
     mirrors.run(is_killed=is_killed)
     before = mirrors.mirrored()
     mirrors.miss_changes()
-    mirrors.source.compact(mirrors.source.status().header.revision)
+    mirrors.source.compact(SourcePrefix(mirrors.source, b"", print).revision())
     for _ in range(2):
         with pytest.raises(error):
             mirrors.run()

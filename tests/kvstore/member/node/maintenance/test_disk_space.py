@@ -161,6 +161,7 @@ def test_pending_writes_are_limited_by_the_free_space(
         results = await asyncio.gather(*calls, return_exceptions=True)
         assert all(isinstance(each, t.PutResponse) for each in results[:accepted])
         for error in results[accepted:]:
+            assert isinstance(error, KvError)
             assert error == ErrorKind.TOO_MANY_REQUESTS.error()
             assert "the free disk space allows" in error.hint
 
