@@ -40,7 +40,8 @@ def _package_chart(helm: str, output: Path) -> Path:
     package = (helm, "package", ROOT / "deploy" / "helm", "--destination", output)
     subprocess.run(package, stdout=subprocess.DEVNULL, check=True)
     (chart,) = output.glob("*.tgz")
-    subprocess.run((helm, "template", "kvstore", chart), stdout=subprocess.DEVNULL, check=True)
+    render = (helm, "template", "kvstore", chart, "--set=auth.rbac.create=false")
+    subprocess.run(render, stdout=subprocess.DEVNULL, check=True)
     return chart
 
 

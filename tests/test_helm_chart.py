@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -12,12 +13,13 @@ import yaml
 
 from kvstore.version import KVSTORE_VERSION
 from tests.support import chart
-from tests.support.chart_upgrades import ROOT
+from tests.support.chart_upgrades import CLIENT_TLS, ROOT
 
 KUBERNETES_VERSIONS = ("1.27", "1.31", "1.35")
 """The oldest version that the chart supports, and later ones."""
 NOT_OF_KUBERNETES = ("cert-manager.io/", "monitoring.coreos.com/")
 
+ROOT_PASSWORD = "KVSTORE_INITIAL_ROOT_PASSWORD_FILE"
 needs_helm = pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}")
 
 
@@ -76,6 +78,25 @@ def test_helm_lint_passes() -> None:
 def test_invalid_values_are_rejected_by_name(setting: str, words: str) -> None:
     with pytest.raises(chart.HelmError, match=words):
         chart.helm(*chart.TEMPLATE, "--set", setting)
+
+
+@needs_helm
+def test_chart_renders_only_after_authentication_is_chosen_or_declined() -> None:
+    with pytest.raises(chart.HelmError, match="choose authentication"):
+        chart.helm(*chart.BARE_TEMPLATE)
+    certificates = f"{CLIENT_TLS},auth.client.enableAuthentication=true"
+    readme = (chart.CHART / "README.md").read_text(encoding="utf-8").replace("\\\n", "")
+    (install,) = re.findall(r"^\$ helm install .*", readme, re.MULTILINE)
+    documented = ",".join(re.findall(r"--set (\S+)", install))
+    choices = {documented: True, "auth.rbac.create=false": False, certificates: False}
+    for settings, has_root in choices.items():
+        members = _stateful_set(chart.helm(*chart.BARE_TEMPLATE, "--set", settings))
+        assert (ROOT_PASSWORD in chart.member_env(members)) == has_root, settings
+
+
+@pytest.mark.parametrize("variant", chart.VARIANTS)
+def test_plain_manifests_have_authentication(variant: str) -> None:
+    assert ROOT_PASSWORD in chart.member_env(_stateful_set(_manifest(variant)))
 
 
 def _stateful_set(text: str) -> dict[str, Any]:
@@ -166,7 +187,7 @@ def _render(directory: Path, values: dict[str, Any], *more: str) -> list[dict[st
 def test_read_replicas_join_as_replicas_and_leave_the_voters_unchanged(tmp_path: Path) -> None:
     values = {"readReplicas": {"count": 2, "nodeSelector": {"site": "b"}}}
     resources = {(it["kind"], it["metadata"]["name"]): it for it in _render(tmp_path, values)}
-    assert resources["StatefulSet", "kvstore"] == _stateful_set(_manifest("kvstore"))
+    assert resources["StatefulSet", "kvstore"] == chart.only(_render(tmp_path, {}), "StatefulSet")
     replicas = resources["StatefulSet", "kvstore-read"]
     pod = replicas["spec"]["template"]
     assert (replicas["spec"]["replicas"], pod["spec"]["nodeSelector"]) == (2, {"site": "b"})
@@ -238,7 +259,9 @@ def _with_all_strings(schema: dict[str, Any], text: str) -> Any:
         return {name: value for name, value in values.items() if value is not None}
     if schema.get("type") == "array":
         return [text] if schema["items"]["type"] == "string" else None
-    return {"string": text, "boolean": True}.get(str(schema.get("type")))
+    if schema.get("type") in ("boolean", ["boolean", "null"]):
+        return True
+    return text if schema.get("type") == "string" else None
 
 
 @pytest.mark.long
@@ -334,7 +357,12 @@ def test_parent_chart_can_switch_the_dependency(tmp_path: Path, enabled: bool) -
     dependency = {"name": "kvstore", "version": "*", "alias": "etcd", "condition": "etcd.enabled"}
     parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
     (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(parent))
-    values = {"global": {"team": "a"}, "etcd": {"enabled": enabled, "replicaCount": 5}}
+    values: dict[str, Any] = {
+        "global": {"team": "a"},
+        "etcd": {"enabled": enabled, "replicaCount": 5},
+    }
+    if enabled:
+        values["etcd"] |= {"auth": {"rbac": {"create": False}}}
     (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
     text = chart.helm("template", "shop", tmp_path, "--kube-version=1.31", "--is-upgrade")
     names = [

@@ -68,8 +68,9 @@ logLevel: info
 
 auth:
   rbac:
-    # Creates the user root and enables authentication. A new cluster never serves anonymous clients.
-    create: false
+    # Required, unless auth.client.enableAuthentication is set. `true` creates the user root and enables authentication,
+    # so that a new cluster never serves anonymous clients. With `false`, every pod can read and write all keys.
+    create: null
     rootPassword: ""
     existingSecret: ""
     existingSecretPasswordKey: root-password

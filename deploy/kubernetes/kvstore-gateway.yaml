@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, d9f190fe7d5c22c6
+# Rendered by `make manifests` from deploy/helm, d1ab062dc01814bd
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, df766c2a71db9273
+# Rendered by `make manifests` from deploy/helm, 446da347dfe8f87e
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

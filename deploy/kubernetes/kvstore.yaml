@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, f33f43a746c4a259
+# Rendered by `make manifests` from deploy/helm, 727e9d4ad9e955fa
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -217,6 +217,7 @@ metadata:
   # The next upgrade is checked against these.
   annotations:
     kvstore/members: "3"
+    kvstore/root-password-secret: "kvstore-root/root-password"
 spec:
   replicas: 3
   serviceName: "kvstore-headless"
@@ -334,6 +335,9 @@ spec:
               value: new
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: "kvstore-k8s"
+            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
+            - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
+              value: /etc/kvstore/root/password
             - name: KVSTORE_REPLACE_DAMAGED_MEMBER
               value: "true"
             - name: KVSTORE_LOG_LEVEL
@@ -383,6 +387,9 @@ spec:
             - name: release-state
               mountPath: /etc/kvstore-state
               readOnly: true
+            - name: root-password
+              mountPath: /etc/kvstore/root
+              readOnly: true
       volumes:
         # Not variables: the kubelet would need the API server to restart a crashed container.
         - name: release-state
@@ -390,6 +397,12 @@ spec:
             sources:
               - configMap: {name: "kvstore-state", optional: true}
               - configMap: {name: "kvstore-recoveries", optional: true}
+        - name: root-password
+          secret:
+            secretName: "kvstore-root"
+            items:
+              - {key: "root-password", path: password}
+            defaultMode: 0440
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -623,6 +636,13 @@ spec:
               env:
                 - name: KVSTORE_ENDPOINTS
                   value: "http://kvstore.kvstore.svc.cluster.local:2379"
+                - name: KVSTORE_USER
+                  value: root
+                - name: KVSTORE_PASSWORD
+                  valueFrom:
+                    secretKeyRef:
+                      name: "kvstore-root"
+                      key: "root-password"
               command: [kvstore, backup, "--to=/backups", --keep=24, --keep-daily=14]
               resources:
                 requests:
@@ -639,3 +659,89 @@ spec:
                 claimName: "kvstore-backups"
             - name: tmp
               emptyDir: {}
+---
+# Source: kvstore/templates/users.yaml
+# Verifies root's password. If the cluster was created without authentication, it enables that first.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: "kvstore-users"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/managed-by: Helm
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/component: users
+        app.kubernetes.io/instance: kvstore
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: kvstore
+        app.kubernetes.io/version: 0.14.0
+    spec:
+      restartPolicy: OnFailure
+      serviceAccountName: "kvstore"
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: users
+          image: "kvstore:0.14.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          env:
+            - name: KVSTORE_ENDPOINTS
+              value: "http://kvstore.kvstore.svc.cluster.local:2379"
+            - name: KVSTORE_USER
+              value: root
+            - name: KVSTORE_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: "kvstore-root"
+                  key: "root-password"
+          command: [sh, -ec]
+          args:
+            - |
+              status=$(kvstore auth status)
+              if ! echo "$status" | grep -q 'Status: true'; then
+                # An existing root may have another password.
+                if kvstore user list | grep -qx root; then verb=passwd; else verb=add; fi
+                printf %s "$KVSTORE_PASSWORD" | kvstore user $verb root --password-stdin
+                kvstore role list | grep -qx root || kvstore role add root
+                kvstore user grant-role root root
+                kvstore auth enable
+              fi
+              if ! kvstore user get root; then
+                echo "Cannot log in as root. If the password was rejected, remove any line break from the Secret," >&2
+                echo "or set root's password to the Secret's: kvstore user passwd root --user=root" >&2
+                exit 1
+              fi
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+      volumes:
+        - name: tmp
+          emptyDir: {}
+

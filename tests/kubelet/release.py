@@ -87,7 +87,9 @@ class Release:
 
     def helm(self, command: str, values: str) -> str:
         """Run a helm command that takes the release, the chart and values."""
-        return self.run(f"helm {command} kvstore deploy/helm --set={values}", self._image_values)
+        defaults = () if "--reuse-values" in command else (chart.OPEN_VALUES,)
+        line = f"helm {command} kvstore deploy/helm --set={values}"
+        return self.run(line, self._image_values, *defaults)
 
     def install(self, values: str) -> None:
         self.helm(f"install --wait --wait-for-jobs {TIMEOUT}", values)

@@ -54,9 +54,12 @@ class LiveRelease:
         return chart.helm(command, *target, *arguments)
 
     def install(self, settings: str) -> None:
-        self.helm("install", chart.RELEASE, self._source, "--no-hooks", "--set", settings)
+        flags = ("--no-hooks", chart.OPEN_VALUES, "--set", settings)
+        self.helm("install", chart.RELEASE, self._source, *flags)
 
     def upgrade(self, settings: str, *flags: str) -> None:
+        if "--reuse-values" not in flags:
+            flags += (chart.OPEN_VALUES,)
         self.helm("upgrade", chart.RELEASE, chart.CHART, "--no-hooks", "--set", settings, *flags)
 
     def path(self, kind: str, name: str = "") -> str:

@@ -27,7 +27,7 @@ INSTALL_HINT: Final = (
 NAMESPACE: Final = "kvstore"
 RELEASE: Final = "kvstore"
 # A helm built with `go install` assumes Kubernetes 1.20 by default.
-TEMPLATE: Final = (
+BARE_TEMPLATE: Final = (
     "template",
     RELEASE,
     str(CHART),
@@ -36,6 +36,8 @@ TEMPLATE: Final = (
     "--kube-version=1.31",
     "--skip-tests",
 )
+OPEN_VALUES: Final = f"--values={Path(__file__).with_name('open-values.yaml')}"
+TEMPLATE: Final = (*BARE_TEMPLATE, OPEN_VALUES)
 VARIANTS: Final = tuple(
     sorted(path.name.removesuffix("-values.yaml") for path in (CHART / "ci").glob("*-values.yaml"))
 )
@@ -117,7 +119,7 @@ def helm(*arguments: str | Path) -> str:
 
 def render(variant: str, *more: str) -> str:
     """Render a variant's manifest, passing ``more`` to helm."""
-    return heading(variant) + helm(*TEMPLATE, "--values", _values_of(variant), *more)
+    return heading(variant) + helm(*BARE_TEMPLATE, "--values", _values_of(variant), *more)
 
 
 def main() -> int:

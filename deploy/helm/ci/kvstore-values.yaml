@@ -1,3 +1,8 @@
-# Three members on a trusted network, with hourly backups.
+# Three members with authentication and hourly backups, but without TLS. Requires a Secret `kvstore-root` that holds
+# root's password.
+auth:
+  rbac:
+    create: true
+    existingSecret: kvstore-root
 disasterRecovery:
   enabled: true

@@ -2,6 +2,9 @@
 {{- if and (not .create) (or .rootPassword .existingSecret) }}
 {{- fail "auth.rbac.rootPassword and auth.rbac.existingSecret have no effect without auth.rbac.create=true" }}
 {{- end }}
+{{- if not (or (kindIs "bool" .create) $.Values.auth.client.enableAuthentication) }}
+{{- fail "choose authentication: set auth.rbac.create=true, with root's password in auth.rbac.existingSecret or auth.rbac.rootPassword. To let every pod read and write all keys instead, set auth.rbac.create=false" }}
+{{- end }}
 {{- end }}
 {{- if .Values.auth.rbac.create }}
 {{- $full := include "kvstore.fullname" . }}

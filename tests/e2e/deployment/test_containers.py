@@ -21,8 +21,7 @@ def bootstrap_cluster(directory: Path, variant: str = "kvstore") -> Namespace:
     """Start all pods of a manifest concurrently to bootstrap a cluster."""
     space = Namespace(chart.resources_of(chart.manifest_of(variant).read_text()), directory)
     space.start()
-    if "KVSTORE_INITIAL_ROOT_PASSWORD_FILE" in space.members[0].environ:
-        log_in_as_root(space)
+    log_in_as_root(space)
     space.members[0].execute("kvstore", "put", "a", "before")
     return space
 

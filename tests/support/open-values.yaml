@@ -1,0 +1,4 @@
+# Declines authentication, unless later values choose it.
+auth:
+  rbac:
+    create: false
