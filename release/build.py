@@ -39,6 +39,7 @@ CLIENT_FILES: Final = (
     "kvstore/util/cycles.py",
     "kvstore/util/durations.py",
     "kvstore/util/prefixes.py",
+    "kvstore/util/private_keys.py",
     "kvstore/util/quoting.py",
     "kvstore/util/text_encoding.py",
     "kvstore/util/yaml_reader.py",

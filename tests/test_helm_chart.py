@@ -288,9 +288,9 @@ def test_every_string_value_is_quoted(tmp_path: Path, text: str, existing: bool)
         skipped = ("cronjob=", "-join-", "-gateway-user-", "-formation-", "-backup-volume-")
         return [it for it in scalars if not any(part in str(it) for part in skipped)]
 
-    plain = render("PLAIN")
+    plain = render("PLACEHOLDER")
     assert render(text) == [
-        it.replace("PLAIN", text) if isinstance(it, str) else it for it in plain
+        it.replace("PLACEHOLDER", text) if isinstance(it, str) else it for it in plain
     ]
 
 
