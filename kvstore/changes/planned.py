@@ -129,8 +129,7 @@ def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
     response.prefix, response.restored_revision = plan.prefix, draft.restored_revision
     response.revision = response.base_revision = plan.revision
     response.etag = state_tag(draft.listing) if draft.listing else ""
-    reveal = request.reveal or not plan.policies.has_secrets
-    response.changes = [_described(draft, each, reveal=reveal) for each in plan.changes]
+    response.changes = [_described(draft, each, reveal=request.reveal) for each in plan.changes]
     response.kept = [each.key for each in plan.kept_keys]
     response.kept_secrets = list(plan.kept_secrets)
     response.is_emptying, response.is_filling = plan.is_emptying, plan.is_filling
@@ -149,9 +148,10 @@ def _described(draft: Draft, change: PlannedChange, *, reveal: bool) -> t.Planne
     )
     described.source = draft.origins.get(key, b"")
     described.lease = draft.leases.get(key, 0) if draft.leases else 0
-    is_secret = draft.plan.policies.is_secret
+    policies = draft.plan.policies
     is_masked = not reveal and (
-        is_secret(key) or (described.source and is_secret(described.source))
+        t.is_secret_value(policies, key, change.value, before.value if before else None)
+        or (described.source and policies.is_secret(described.source))
     )
     if is_masked and not change.is_marker:
         described.masked, described.value = True, b"" if change.value is None else t.MASK

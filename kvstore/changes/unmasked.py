@@ -13,7 +13,7 @@ from kvstore.util.quoting import NAMES_MAX, escape_bytes, some_of
 
 
 def unmasked_warnings(keys: Iterable[bytes], evidence: str, policies: Policies) -> Iterator[str]:
-    """Name the keys that are not secret. ``evidence`` is a phrase like "has a private key"."""
+    """Name the keys that are not secret. ``evidence`` is a phrase like "has a private file"."""
     exposed = [key for key in keys if not policies.is_secret(key)]
     for key in exposed[:NAMES_MAX]:
         yield (

@@ -88,7 +88,7 @@ def _check_locally(
         is_covered = key.startswith(policy.prefix) and not key.startswith(t.SYSTEM_PREFIX)
         if value is not None and is_covered:
             scope.add(key, value, policies.rules(key), hints.get(key, ""))
-    if any(t.is_secret_value(policies, key, value) for key, value in scope.own.items()):
+    if any(map(policies.is_secret, scope.own)):
         policy = replace(policy, secret=True)
     limit = TimeLimit(LOCAL_SECONDS)
     try:

@@ -320,6 +320,7 @@ from kvstore.types.policy_rules import (
     is_secret_value,
     rules_by_prefix,
     schema_rules,
+    secret_parts,
     with_nested_policy,
 )
 from kvstore.types.prefix_history import (
@@ -828,6 +829,7 @@ __all__ = [
     "rollout_required",
     "rules_by_prefix",
     "schema_rules",
+    "secret_parts",
     "service_problem",
     "since",
     "some_of",

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from kvstore.types.policy import SYSTEM_PREFIX, Policy
-from kvstore.util.private_keys import any_private_key
+from kvstore.util.private_keys import any_private_key, split_at_private_keys
 
 ACCUMULATING_RULES: Final = (
     "schema",
@@ -41,6 +41,19 @@ def is_secret_value(policies: SecretPolicies, key: bytes, *values: bytes | None)
     Pass both sides of a change. None is a missing value.
     """
     return policies.is_secret(key) or any_private_key(*values)
+
+
+def secret_parts(values: Iterable[tuple[bytes, bool]]) -> list[bytes]:
+    """Return the strings to mask in a message, given each value and whether a policy masks it.
+
+    Without a policy, the settings beside a private key stay readable in a program's error.
+    """
+    parts = (
+        part
+        for value, has_policy in values
+        for part in ([value] if has_policy else split_at_private_keys(value)[1::2])
+    )
+    return list(dict.fromkeys(parts))
 
 
 def accumulated_rules(key: bytes, policies: Iterable[Policy]) -> Policy:

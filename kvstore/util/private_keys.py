@@ -1,6 +1,10 @@
 """Detection of PEM private keys, which are confidential even without a secret policy."""
 
 import re
+from typing import Final
+
+LABEL_END: Final = b"PRIVATE KEY"
+"""Every private key contains this text."""
 
 # A label (RFC 7468 §2), such as "RSA PRIVATE KEY", and then base64 or a header of an encrypted or
 # OpenPGP key. In a quoted string, the line break between them is escaped.

@@ -10,12 +10,8 @@ from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.permissions import BATCH_MAX
-from kvstore.changes.policies import Policies
-from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.keys import is_lock_key
 from kvstore.types import NoticeKind
-from kvstore.util.prefixes import common_prefix
-from kvstore.util.private_keys import contains_private_key
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 _GATEWAY: Final = b"gateway/"
@@ -29,7 +25,6 @@ async def key_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
     """Return the warnings about changing keys. Writing ordinary keys needs no request."""
     notices = await _subsystem_warnings(reader, changes)
     for kind, question, check, needs in (
-        (NoticeKind.UNMASKED, "whether a private key is secret", _private_keys, "the policies"),
         (NoticeKind.REQUIRED_KEY, "whether this deletes a required key", _missing, ""),
         (NoticeKind.LOCK, "whether this releases a lock", _deleted_locks, "the key"),
         (NoticeKind.RESERVED, "whether this deletes rollouts", _reserved, t.SYSTEM_PREFIX.decode()),
@@ -72,18 +67,6 @@ async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Not
 
         notices += await instance_warnings(reader, changes)
     return notices
-
-
-async def _private_keys(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    keys = [put.key for put in changes.puts if contains_private_key(put.value)]
-    if not keys:
-        return
-    request = t.PolicyListRequest(common_prefix(keys))
-    listed = await reader.read_extension(request, t.PolicyListResponse)
-    # Without a header, the server is etcd, which has no policies to advise.
-    if listed.header is not None:
-        for warning in unmasked_warnings(keys, "has a private key", Policies(listed.policies)):
-            yield warning
 
 
 async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

@@ -16,7 +16,7 @@ from kvstore.changes.policies import Policies
 from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
-from kvstore.util.private_keys import contains_private_key
+from kvstore.types import is_secret_value
 from kvstore.util.quoting import escape_bytes
 
 
@@ -24,19 +24,20 @@ def folder_warnings(
     source: SourceKeys, changes: Sequence[PlannedChange], policies: Policies
 ) -> Iterator[str]:
     """Name the files of a folder that lose their privacy."""
-    private = _private_files(source, changes)
+    private = _private_files(source, changes, policies)
     yield from unmasked_warnings(private, "has a file more private than its neighbors", policies)
 
 
-def _private_files(source: SourceKeys, changes: Sequence[PlannedChange]) -> Iterator[bytes]:
-    """Yield the written keys whose files fewer users can read than another of the folder."""
+def _private_files(
+    source: SourceKeys, changes: Sequence[PlannedChange], policies: Policies
+) -> Iterator[bytes]:
+    """Yield the unmasked keys whose files fewer users can read than another of the folder."""
     widest = max(map(_audience, source.modes.values()), default=0)
     for change in changes:
         mode = source.modes.get(change.key.removeprefix(source.prefix))
         if mode is None or not change.value or not change.changes_value:
             continue
-        # A private key has a warning of its own, whatever its mode.
-        if _audience(mode) < widest and not contains_private_key(change.value):
+        if _audience(mode) < widest and not is_secret_value(policies, change.key, change.value):
             yield change.key
 
 

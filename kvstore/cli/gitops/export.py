@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import os
-import shlex
-import stat
 import sys
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -44,8 +42,7 @@ from kvstore.tools.gitops.edits import EditFinder
 from kvstore.tools.gitops.export import ExportResult, export_document, export_files, export_yaml
 from kvstore.tools.gitops.export_plan import with_masks
 from kvstore.tools.gitops.past import read_listing
-from kvstore.types import MASK, KeyVersion
-from kvstore.util.private_keys import contains_private_key
+from kvstore.types import KeyVersion, is_secret_value
 from kvstore.util.quoting import some_of
 
 FILES: Final = "files"
@@ -97,7 +94,7 @@ def export(
     """Export the keys under a prefix to a folder or YAML file.
 
     All keys are read at one revision. Use 'kvstore diff DIR' and 'kvstore apply DIR' to bring your
-    edits back. Values that a policy marks as secret are masked, unless DIR already has them.
+    edits back. Secrets and private keys are masked, unless DIR already has them.
     Edits in DIR that have not been applied are kept.
     --time and --revision also work after compaction if a policy keeps the history.
     --from-backup needs no cluster. If DIR is -, the file is written to standard output.
@@ -114,15 +111,17 @@ def export(
         raise click.UsageError("--from-backup cannot be combined with --revision or --time")
     else:
         listing, policies = backup.read(start)
-    confidential = _confidential(start, listing, policies, reveal=reveal)
-    if reveal:
-        policies = Policies()
     print_warnings(list(listing.warnings))
     if is_current:
         warn_about_rollouts(client.transport, start)
     values = {key[len(start) :]: item.value for key, item in listing.items.items()}
     names = [name for name, value in values.items() if not is_marker(name, value)]
-    secrets = {name for name in names if policies.is_secret(start + name)}
+    protected = {name for name in names if policies.is_secret(start + name)}
+    secrets = {
+        name
+        for name in names
+        if not reveal and is_secret_value(policies, start + name, values[name])
+    }
     hints = {key[len(start) :]: hint for key, hint in listing.hints.items() if hint}
     document = Document(start, values, is_exact=exact, hints=hints)
     if prune and not values:
@@ -132,7 +131,7 @@ def export(
         )
     if location == STANDARD_OUTPUT:
         if form == DOCUMENT:
-            text = _document_text(start, listing, policies)
+            text = _document_text(start, listing, policies, reveal=reveal)
         else:
             text = write_document(with_masks(document, secrets, {}))
         # A file that is stored whole is printed as it is, and may not allow comments.
@@ -146,7 +145,7 @@ def export(
         history = partial(versions_of, store) if backup is None else _no_versions
         find_edits = _no_edits if force else EditFinder(location, start, listing, previous, history)
         if form == DOCUMENT:
-            text = _document_text(start, listing, policies)
+            text = _document_text(start, listing, policies, reveal=reveal)
             result = export_document(
                 location,
                 start,
@@ -154,10 +153,17 @@ def export(
                 find_edits,
                 replace=yes or force,
                 dry_run=dry_run,
+                has_secret=reveal and bool(protected),
             )
         elif form == YAML:
             result = export_yaml(
-                location, document, find_edits, prune=prune, dry_run=dry_run, secrets=secrets
+                location,
+                document,
+                find_edits,
+                prune=prune,
+                dry_run=dry_run,
+                secrets=secrets,
+                protected=protected,
             )
         else:
             confirm = _confirm_removal if prune and not yes else None
@@ -169,6 +175,7 @@ def export(
                 dry_run=dry_run,
                 confirm=confirm,
                 secrets=secrets,
+                protected=protected,
             )
         if not dry_run:
             # An export of the past is meant to undo later changes.
@@ -179,11 +186,6 @@ def export(
                     cluster_id, start, listing, result.values, result.left, previous
                 )
             write_baseline(location, baseline)
-            # A secret that the folder already had is written again if its file moves.
-            written = secrets.intersection(result.files)
-            confidential += [name for name in written if result.files[name].read_bytes() != MASK]
-            files = result.files if form == FILES else dict.fromkeys(values, location)
-            _warn_if_public({files[name] for name in confidential if name in files}, location)
     except OSError as error:
         name = printable(os.fsdecode(error.filename2 or error.filename or location))
         raise click.ClickException(f"{name}: {error.strerror}") from error
@@ -199,35 +201,8 @@ def _no_edits(_: object) -> list[bytes]:
     return []
 
 
-def _confidential(
-    start: bytes, listing: Listing, policies: Policies, *, reveal: bool
-) -> list[bytes]:
-    """Return the secrets and private keys that an export does not mask, without the prefix."""
-    return [
-        key.removeprefix(start)
-        for key, item in listing.items.items()
-        if (reveal if policies.is_secret(key) else contains_private_key(item.value))
-    ]
-
-
-def _warn_if_public(files: Iterable[Path], location: Path) -> None:
-    if names := sorted(printable(str(each)) for each in files if _is_public(each, location)):
-        print_status(
-            f"warning: secrets or private keys are in files that all users can read: "
-            f"{some_of(names)}; "
-            f"to prevent that, run: chmod -R o-rwx {shlex.quote(printable(str(location)))}"
-        )
-
-
-def _is_public(file: Path, location: Path) -> bool:
-    """Check the modes of a file and of the export's folders. The export may be moved later."""
-    folders = [each for each in file.parents if each.is_relative_to(location)]
-    is_reachable = all(each.stat().st_mode & stat.S_IXOTH for each in folders)
-    return os.name == "posix" and is_reachable and bool(file.stat().st_mode & stat.S_IROTH)
-
-
-def _document_text(start: bytes, listing: Listing, policies: Policies) -> bytes:
-    text, warnings = document_file(start, listing, policies)
+def _document_text(start: bytes, listing: Listing, policies: Policies, *, reveal: bool) -> bytes:
+    text, warnings = document_file(start, listing, policies, reveal=reveal)
     print_warnings(warnings)
     return text
 

@@ -14,7 +14,7 @@ from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.keys.diff import difference, shortened
 from kvstore.documents.planning.changes import PlannedChange
-from kvstore.types import MASK
+from kvstore.types import MASK, is_secret_value
 
 LINES_MAX: Final = 200
 """The maximum number of diff lines shown per key."""
@@ -29,6 +29,7 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
         lines = [f"{change.kind} {escape_bytes(change.key)}{_lease_note(change)}"]
         if not keys_only:
             before = None if change.before is None else change.before.value
+            # Without a policy, ``difference`` masks only the private keys in a value.
             masked = not reveal and plan.policies.is_secret(change.key)
             diff = difference(before, change.value, masked=masked, reveal=reveal)
             lines += shortened(diff, LINES_MAX)
@@ -57,9 +58,7 @@ def _lease_note(change: PlannedChange) -> str:
 def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: Any) -> None:
     """Print the changes and their result as one JSON object, with the REST API's field names."""
     changes = [
-        _to_object(
-            each, keys_only=keys_only, masked=not reveal and plan.policies.is_secret(each.key)
-        )
+        _to_object(each, keys_only=keys_only, masked=not reveal and _is_secret(plan, each))
         for each in plan.value_changes
     ]
     for key, kind in plan.retyped().items():
@@ -71,6 +70,11 @@ def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: An
     if plan.rollouts:
         fields["rollouts"] = [named("prefix", r.prefix) | r.described() for r in plan.rollouts]
     write_line(encode_printable(fields | result))
+
+
+def _is_secret(plan: Plan, change: PlannedChange) -> bool:
+    before = None if change.before is None else change.before.value
+    return is_secret_value(plan.policies, change.key, before, change.value)
 
 
 def _to_object(change: PlannedChange, *, keys_only: bool, masked: bool) -> dict[str, Any]:

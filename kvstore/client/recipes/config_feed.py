@@ -252,7 +252,7 @@ class BaseConfigFeed:
         """Report that the application cannot use a view. Secret values in the reason are masked."""
         if view.has_values_of(self._accepted):
             self._accepted = None
-        secrets = view.secret_values + (self._applied.secret_values if self._applied else ())
+        secrets = view.masked_values() + (self._applied.masked_values() if self._applied else [])
         text = reason.encode(errors="backslashreplace").decode()
         text = t.redact(text, dict.fromkeys(secrets)).strip() or "no reason given"
         if self._applied is not None and self._applied.rollout and not view.rollout:

@@ -69,7 +69,12 @@ class ConfigView(msgspec.Struct, frozen=True):
 
     def redact(self, text: str) -> str:
         """Mask this view's secret values, and fragments of them, in a message."""
-        return t.redact(text, self.secret_values)
+        return t.redact(text, self.masked_values())
+
+    def masked_values(self) -> list[bytes]:
+        """Return the secret values, and the private keys in the other values."""
+        values = ((value, False) for layer in self.layers for value in layer.values())
+        return [*self.secret_values, *t.secret_parts(values)]
 
     def has_values_of(self, other: ConfigView | None) -> bool:
         """Return whether two views have the same values, and both or neither are cached."""

@@ -100,7 +100,7 @@ def _unmasked(
             # Probably a renamed secret, whose old key would be pruned, or a masked copy.
             problem = f"{escape_bytes(key)} is masked, but has no stored value; send its real value"
             raise FormatError(problem, leaf.line)
-        elif request.stored or policies.is_secret(key):
+        elif request.stored or t.is_secret_value(policies, key, listing.items[key].value):
             hint = leaf.hint._replace(kind=hints.get(key, NO_HINT).kind)
             result.append(leaf._replace(value=listing.items[key].value, hint=hint))
         else:

@@ -19,7 +19,7 @@ from kvstore.documents.parsing.nested import (
 )
 from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
 from kvstore.documents.type_markers import is_marker
-from kvstore.types import MASK
+from kvstore.types import MASK, is_secret_value
 from kvstore.util.quoting import escape_bytes
 
 TEXT_FORMATS: Final = ("yaml", "json", "properties")
@@ -72,8 +72,10 @@ def leaves_of(tree: Tree) -> Iterator[Leaf]:
         yield from [child] if isinstance(child, Leaf) else leaves_of(child)
 
 
-def stored_text(prefix: bytes, tree: Tree, policies: KeyPolicies, text_format: str) -> bytes:
-    """Return a tree in one of ``TEXT_FORMATS``, with its secrets masked.
+def stored_text(
+    prefix: bytes, tree: Tree, policies: KeyPolicies, text_format: str, *, reveal: bool = False
+) -> bytes:
+    """Return a tree in one of ``TEXT_FORMATS``, with its secrets masked unless ``reveal`` is set.
 
     Raises:
         ShapeError: The format cannot represent it.
@@ -82,7 +84,7 @@ def stored_text(prefix: bytes, tree: Tree, policies: KeyPolicies, text_format: s
     def convert(node: Tree | Leaf) -> Any:
         if not isinstance(node, Leaf):
             return {name.decode(): convert(child) for name, child in node.items()}
-        if policies.is_secret(prefix + node.name):
+        if not reveal and is_secret_value(policies, prefix + node.name, node.value):
             return MASK.decode()
         try:
             text = node.value.decode()

@@ -36,7 +36,7 @@ from kvstore.documents.planning.safeguards import (
 from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
 from kvstore.documents.whole_file import may_have_comments, whole_file_problem
 from kvstore.errors import ConfigError
-from kvstore.types import MASK, SYSTEM_PREFIX, Notice, NoticeKind
+from kvstore.types import MASK, SYSTEM_PREFIX, Notice, NoticeKind, is_secret_value
 from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
@@ -330,7 +330,8 @@ def _unwritable_keys(
     masked = []
     for key in (key for key, value in wanted.items() if is_mask(value)):
         is_new = wanted[key] == MASK and (key not in stored or stored[key].value != MASK)
-        if source.has_masks or policies.is_secret(key) or (source.has_types and is_new):
+        is_secret = is_secret_value(policies, key, stored[key].value if key in stored else None)
+        if source.has_masks or is_secret or (source.has_types and is_new):
             masked.append(key)
     return reserved, masked
 

@@ -402,7 +402,11 @@ def _version(store: Store, past: PastVersion, *, reveal: bool, hint: str = "") -
         version.expired = past.attribution.is_expiry
         version.message = past.attribution.message
         version.commit = past.attribution.commit
-    if record.version and not reveal and store.policies.is_secret(record.key):
+    if (
+        record.version
+        and not reveal
+        and t.is_secret_value(store.policies, record.key, record.value)
+    ):
         version.value, version.masked = t.MASK, True
     return version
 

@@ -19,7 +19,6 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.mvcc.recent_versions import RecentVersions, Step
-from kvstore.util.private_keys import any_private_key
 from kvstore.util.time_slicing import Budget, Sliced
 
 PAGE_REVISIONS_MAX: Final = 1000
@@ -176,11 +175,9 @@ class RecentChanges:
     def _for_display(self, changed: t.ChangedKey) -> t.ChangedKey:
         """Mask or shorten the values of a change, and return it."""
         is_long = max(len(changed.old_value), len(changed.value)) > EXCERPT_BYTES_MAX
-        # Clients mask a private key, but cannot recognize an excerpt of one.
-        is_secret = self._machine.policies.is_secret(changed.key) or (
-            is_long and any_private_key(changed.old_value, changed.value)
-        )
-        if is_secret and not self._request.reveal:
+        if not self._request.reveal and t.is_secret_value(
+            self._machine.policies, changed.key, changed.old_value, changed.value
+        ):
             changed.masked, changed.truncated = True, False
             changed.value = b"" if changed.action == "deleted" else t.MASK
             changed.old_value = t.MASK if changed.has_old_value else b""

@@ -149,7 +149,7 @@ class SearchHandlers:
             async with aclosing(self._search(store, pin, request, areas)) as responses:
                 async for response in responses:
                     if response.done:
-                        response.skipped = skipped
+                        response.skipped = list(dict.fromkeys(skipped + response.skipped))
                     yield response
                     self._backend.check_stream(identity, caller)
         except KvError as error:
@@ -195,9 +195,12 @@ class SearchHandlers:
                 searched = 0
                 if is_done or now() >= report_at:
                     searched, report_at = search.searched, now() + PROGRESS_SECONDS
-                yield t.SearchResponse(
+                response = t.SearchResponse(
                     None, revision, search.take(), searched, total, done=is_done, more=search.more
                 )
+                if is_done and search.has_private_keys:
+                    response.skipped = [t.SKIPPED_SECRET]
+                yield response
         finally:
             limit.cancel()
 

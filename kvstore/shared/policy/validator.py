@@ -28,7 +28,7 @@ from kvstore.shared.policy.schema import Schema, compile_schema
 from kvstore.shared.policy.scope import ParsedLayer
 from kvstore.shared.policy.subschemas import Navigator
 from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.types import Policy, Violation
+from kvstore.types import Policy, Violation, is_secret_value
 
 FormatCheck: TypeAlias = Callable[[bytes, bytes], str]
 """Returns why a key's value is not in a format, or an empty string if it is."""
@@ -67,6 +67,10 @@ class PolicyValidator:
                 policy.schema, limit, check=check_schema, formats=policy.check_formats
             )
         self._shape = Shape([self._schema])
+
+    def is_secret(self, key: bytes) -> bool:  # noqa: ARG002 - it has one policy for all keys
+        """Return whether the policy masks values."""
+        return self.policy.secret
 
     def review(self) -> list[str]:
         """Return the warnings about the schema."""
@@ -246,10 +250,11 @@ class PolicyValidator:
     def _violation(
         self, key: bytes, path: Sequence[str | int], error: ValidationError
     ) -> Violation:
-        is_secret = self.policy.secret
-        if is_secret:
+        if self.policy.secret:
             path = [part if self._is_public(part) else "*" for part in path]
         rule = str(error.validator or "false")
+        text = error.instance if isinstance(error.instance, str) else ""
+        is_secret = is_secret_value(self, key, text.encode(errors="replace"))
         return Violation(key, pointer(path), rule, describe(error, is_secret=is_secret))
 
     def _is_public(self, part: str | int) -> bool:

@@ -19,7 +19,7 @@ from kvstore.store.mvcc.keyrange import Area, prefix_area
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.revision_log import RevisionLog
 from kvstore.store.mvcc.search import start_of
-from kvstore.types import MASK, Child, ChildrenRequest, ChildrenResponse, KeyValue
+from kvstore.types import MASK, Child, ChildrenRequest, ChildrenResponse, KeyValue, is_secret_value
 from kvstore.util.time_slicing import Budget, Sliced
 
 SEPARATOR: Final = b"/"
@@ -138,7 +138,7 @@ class Level:
     def _child(self, record: KeyValue) -> Child:
         child = Child(record.key, 0, record.create_revision, record.mod_revision, record.version)
         child.time = self._log.time_of(record.mod_revision)
-        if not self._request.reveal and self._policies.is_secret(record.key):
+        if not self._request.reveal and is_secret_value(self._policies, record.key, record.value):
             child.preview, child.masked = MASK, True
         else:
             child.value_bytes = len(record.value)

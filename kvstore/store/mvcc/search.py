@@ -15,7 +15,8 @@ from kvstore.store.mvcc.keyrange import Area
 from kvstore.store.mvcc.matcher import Matcher
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.revision_log import RevisionLog
-from kvstore.types import KeyValue, SearchHit, SearchPlace, SearchRequest
+from kvstore.types import KeyValue, SearchHit, SearchPlace, SearchRequest, is_secret_value
+from kvstore.util.private_keys import LABEL_END, contains_private_key
 from kvstore.util.time_slicing import Budget, Sliced
 
 HITS_DEFAULT: Final = 1_000
@@ -49,6 +50,7 @@ class Search:
         searched: The approximate number of keys searched so far.
         hits: The hits that the caller has not taken yet.
         more: Whether there are more hits than the limit.
+        has_private_keys: Whether a value was skipped for its private key, matching or not.
     """
 
     def __init__(
@@ -74,6 +76,7 @@ class Search:
         self.searched = 0
         self.hits: list[SearchHit] = []
         self.more = False
+        self.has_private_keys = False
 
     def count(self, counter: KeyCounter, budget: Budget) -> Sliced[None]:
         """Count the keys to search."""
@@ -128,11 +131,18 @@ class Search:
         place = self._request.place
         keys = [record.key for record in records] if place != SearchPlace.VALUES else []
         values = [record.value for record in records] if place != SearchPlace.KEYS else []
+        # One scan of the whole batch is much faster than one of each value.
+        if not (self._request.reveal or self.has_private_keys) and LABEL_END in b"".join(values):
+            self.has_private_keys = any(
+                contains_private_key(each.value) and self._is_visible(each) for each in records
+            )
         if self._matcher.rules_out([*keys, *values]):
             return
         for strings in (keys, values):
             for record in (yield from self._matcher.among(records, strings, budget)):
-                masked = not self._request.reveal and self._policies.is_secret(record.key)
+                masked = not self._request.reveal and is_secret_value(
+                    self._policies, record.key, record.value
+                )
                 # Even without an excerpt, matches would let a caller guess a secret.
                 if not (masked and strings is values) and self._is_visible(record):
                     hit = SearchHit(record.key, record.mod_revision, masked=masked)

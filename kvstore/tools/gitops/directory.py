@@ -17,6 +17,7 @@ from kvstore.documents.planning.safeguards import SPARSE, SkippedFile, skip_reas
 from kvstore.errors import ConfigError
 from kvstore.shared.runtime.portable import set_mode
 from kvstore.tools.gitops.work_tree import WorkTree
+from kvstore.tools.programs.permissions import secret_mode
 
 FILE_BYTES_MAX: Final = 128 * 1024 * 1024
 """Larger than any value that a store accepts."""
@@ -183,8 +184,8 @@ class KeyFolder:
         """Check whether a path exists, whatever its type."""
         return os.path.lexists(self._root / path)
 
-    def write(self, path: str, content: bytes) -> None:
-        """Create or atomically replace a file, preserving its mode.
+    def write(self, path: str, content: bytes, *, is_private: bool = False) -> None:
+        """Create or atomically replace a file. It keeps its mode, unless ``is_private`` limits it.
 
         Raises:
             ConfigError: A file, a folder or a link is in the way.
@@ -195,7 +196,8 @@ class KeyFolder:
         def keep_mode(descriptor: int) -> None:
             with suppress(FileNotFoundError):
                 if stat.S_ISREG(old_mode := here.mode(name)):
-                    set_mode(descriptor, stat.S_IMODE(old_mode))
+                    mode = stat.S_IMODE(old_mode)
+                    set_mode(descriptor, secret_mode(mode, is_chosen=True) if is_private else mode)
 
         with self._opened(folders, make=True) as here:
             try:
@@ -203,7 +205,7 @@ class KeyFolder:
                 replace_file(
                     Path(here.at(name)),
                     content,
-                    mode=0o666,
+                    mode=0o600 if is_private else 0o666,
                     set_attributes=keep_mode,
                     dir_fd=here.descriptor,
                     sync=False,

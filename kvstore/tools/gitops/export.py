@@ -22,6 +22,7 @@ from kvstore.tools.gitops.export_plan import (
 )
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.types import MASK
+from kvstore.util.private_keys import any_private_key, contains_private_key
 from kvstore.util.quoting import counted, escape_bytes, some_of
 
 ATTRIBUTES: Final = ".gitattributes"
@@ -43,7 +44,6 @@ class ExportResult(NamedTuple):
         kept: Files or keys that were kept although they are not in the store.
         hint: Advice about ``kept``.
         ignored: Written files that ``apply`` will skip because Git ignores them.
-        files: In a folder, the file of each written key, by key without the prefix.
         values: The values that the files have afterward, by key without the prefix.
         left: The keys, without the prefix, whose files have other values than the stored ones.
         edits: The keys, without the prefix, whose files have edits that were not applied.
@@ -54,7 +54,6 @@ class ExportResult(NamedTuple):
     kept: Sequence[str]
     hint: str = _PRUNE_HINT
     ignored: Sequence[str] = ()
-    files: Mapping[bytes, Path] = {}
     values: Mapping[bytes, bytes] = {}
     left: Collection[bytes] = ()
     edits: Sequence[bytes] = ()
@@ -76,11 +75,13 @@ def export_files(
     dry_run: bool,
     confirm: Callable[[Sequence[str]], None] | None = None,
     secrets: Collection[bytes] = (),
+    protected: Collection[bytes] = (),
 ) -> ExportResult:
     """Write one file per key, except over unapplied edits.
 
     ``confirm`` receives the files to be removed before anything is changed, and may raise.
-    The keys in ``secrets`` are masked, unless they already have a file.
+    The keys in ``secrets`` are masked, unless they already have a file. Those in ``protected``
+    have a secret policy, so a file with one of their values is private.
     """
     folder = KeyFolder(location)
     existing = folder.read() if location.exists() else {}
@@ -93,6 +94,9 @@ def export_files(
     edits = _edits(find_edits, before, document, secrets) if SETTINGS in existing else []
     plan = plan_export(existing, str(location), document, prune=prune, secrets={*secrets, *edits})
     removed = [printable(path) for path in plan.removed if f"{path}/{VALUE}" not in plan.written]
+    remaining = {path: existing[path] for path in existing.keys() - plan.removed}
+    files = {**remaining, **plan.written}
+    after = folder_values(files, str(location))
     ignored = []
     if not dry_run:
         if confirm is not None:
@@ -100,22 +104,30 @@ def export_files(
         location.mkdir(parents=True, exist_ok=True)
         for path in plan.removed:
             folder.remove(path)
+        names = {path: [key] for path, key in keys_of(files.keys() - {SETTINGS}).items()}
+        if SETTINGS in files:
+            names[SETTINGS] = list(read_document(files[SETTINGS], SETTINGS).values)
         for path, content in plan.written.items():
-            folder.write(path, content)
+            values = {name: after[name] for name in names.get(path, ())}
+            is_private = _is_private(values, protected, existing.get(path, b""))
+            folder.write(path, content, is_private=is_private)
         if not folder.has(ATTRIBUTES):
             folder.write(ATTRIBUTES, KEEP_EVERY_BYTE)
         ignored = list(map(printable, _excluded(location, plan.written)))
     summary = f"{counted(len(plan.written), 'file')} written, {len(plan.removed)} removed"
     hint = _PREDATE_HINT if plan.is_new else _PRUNE_HINT
-    written = keys_of(plan.written.keys() - {SETTINGS})
-    files = {key: location / path for path, key in written.items()}
-    if SETTINGS in plan.written:
-        long_keys = read_document(plan.written[SETTINGS], SETTINGS).values
-        files |= dict.fromkeys(long_keys, location / SETTINGS)
-    result = ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored, files)
-    remaining = {path: existing[path] for path in existing.keys() - plan.removed}
-    after = folder_values({**remaining, **plan.written}, str(location))
+    result = ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored)
     return result.with_values(after, document, edits)
+
+
+def _is_private(values: Mapping[bytes, bytes], protected: Collection[bytes], old: bytes) -> bool:
+    """Decide whether to restrict a file with these values, given its previous content.
+
+    Without a policy, a file that already had a private key keeps its mode.
+    """
+    if any(value != MASK for name, value in values.items() if name in protected):
+        return True
+    return any_private_key(*values.values()) and not contains_private_key(old)
 
 
 def _edits(
@@ -138,13 +150,15 @@ def export_yaml(
     prune: bool,
     dry_run: bool,
     secrets: Collection[bytes] = (),
+    protected: Collection[bytes] = (),
 ) -> ExportResult:
     """Write all keys to one YAML file. The keys in ``secrets`` are masked, unless it has them."""
     # Write through a link rather than replacing it, since the user named it.
     target = location.resolve()
-    existing = Document(stored.prefix, {})
+    existing, content = Document(stored.prefix, {}), b""
     if target.exists():
-        existing = read_document(target.read_bytes(), str(location))
+        content = target.read_bytes()
+        existing = read_document(content, str(location))
     document = replacing(existing, str(location), stored, prune=prune)
     edits = _edits(find_edits, existing.values, stored, secrets)
     document = with_masks(document, {*secrets, *edits}, existing.values)
@@ -153,7 +167,11 @@ def export_yaml(
     document = document._replace(values={**document.values, **kept}, is_exact=False)
     if not dry_run:
         target.parent.mkdir(parents=True, exist_ok=True)
-        KeyFolder(target.parent).write(target.name, write_document(document))
+        KeyFolder(target.parent).write(
+            target.name,
+            write_document(document),
+            is_private=_is_private(document.values, protected, content),
+        )
     names = [escape_bytes(key) for key in sorted(others)]
     summary = f"written to {printable(str(location))}"
     result = ExportResult(summary, names if prune else [], [] if prune else names)
@@ -168,15 +186,17 @@ def export_document(
     *,
     replace: bool,
     dry_run: bool,
+    has_secret: bool = False,
 ) -> ExportResult:
-    """Write an ordinary YAML file.
+    """Write an ordinary YAML file. With ``has_secret``, it reveals a value that a policy masks.
 
     Raises:
         ConfigError: That would overwrite an edit, or a file that is not an export of this prefix.
     """
     target, name = location.resolve(), printable(str(location))
     exported = _document_values(text, prefix)
-    if target.exists() and (content := target.read_bytes()) not in (b"", text):
+    content = target.read_bytes() if target.exists() else b""
+    if content not in (b"", text):
         baseline = read_baseline(location)
         is_export = baseline is not None and baseline.prefix == prefix
         if not (is_export or replace):
@@ -192,7 +212,8 @@ def export_document(
             )
     if not dry_run:
         target.parent.mkdir(parents=True, exist_ok=True)
-        KeyFolder(target.parent).write(target.name, text)
+        is_private = has_secret or _is_private(exported, (), content)
+        KeyFolder(target.parent).write(target.name, text, is_private=is_private)
     return ExportResult(f"written to {name}", [], [], values=exported)
 
 

@@ -17,6 +17,7 @@ from kvstore.tools.programs.files import (
     hidden_sibling,
     read_file,
     replace_file,
+    restrict_file,
     write_file,
 )
 from kvstore.tools.programs.permissions import DiskFile
@@ -104,6 +105,8 @@ class Destination:
         with file_errors(path):
             old, was_pending = _read(path), marker.exists()
             if old is not None and old.content == content and not was_pending:
+                if has_secret:
+                    restrict_file(path, old)
                 return False
             replace_file(
                 path,

@@ -1,4 +1,4 @@
-"""Single files of ``run`` and ``render``: their replacement, locks, errors and warnings."""
+"""Single files of ``run`` and ``render``: their replacement, locks, errors and modes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvstore.file_advice import this_user
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.tools.programs.feed import DiskFull, Rejected, log
 from kvstore.tools.programs.file_tree import open_tree, set_permissions
-from kvstore.tools.programs.permissions import DiskFile, Permissions
+from kvstore.tools.programs.permissions import DiskFile, Permissions, secret_mode
 from kvstore.util.private_keys import contains_private_key
 
 
@@ -72,8 +72,9 @@ def replace_file(
     Args:
         path: The file to replace or create.
         content: The new content.
-        is_private: Make a new file readable only by its owner. An existing file keeps its mode.
-        has_secret: Whether to warn if all users can read the file.
+        is_private: Make a new file readable only by its owner. A private key does that too.
+        has_secret: Whether a policy masks part of the content, which restricts an existing file.
+            Otherwise, that keeps its mode.
         before_replace: Called with the complete temporary file. If it raises, nothing changes.
 
     Raises:
@@ -84,8 +85,10 @@ def replace_file(
         old = tree.read(path.name)
         permissions = tree.new_file_permissions("") if old is None else old.permissions
         file = DiskFile(content, permissions)
-        if old is None and is_private:
+        if old is None and (is_private or has_secret or contains_private_key(content)):
             file = file.private_copy()
+        elif has_secret:
+            file = DiskFile(content, _restricted(permissions))
         tree.replace(
             path.name,
             file,
@@ -93,23 +96,45 @@ def replace_file(
             needs_owner=True,
             before_replace=before_replace,
         )
-    warn_if_exposed(path, file, has_secret=has_secret)
+    if old is not None and old.mode != file.mode:
+        _log_restricted(path, file.mode)
+    log_kept_mode(path, file)
 
 
-def warn_if_exposed(path: Path, file: DiskFile, *, has_secret: bool = False) -> None:
-    """Warn once about a written file that has a secret or a private key, if all can read it."""
-    if is_posix() and file.mode & stat.S_IROTH:
-        if has_secret:
-            _warn_once(path, "a secret")
-        elif contains_private_key(file.content):
-            _warn_once(path, "a private key")
+def restrict_file(path: Path, file: DiskFile) -> None:
+    """Restrict the mode of a file whose content has become secret, without replacing it."""
+    permissions = _restricted(file.permissions)
+    if permissions != file.permissions:
+        with open_tree(path.parent.resolve()) as tree:
+            tree.change_mode(path.name, file, permissions.mode)
+        _log_restricted(path, permissions.mode)
+
+
+def _restricted(permissions: Permissions) -> Permissions:
+    # Windows has no such modes.
+    mode = secret_mode(permissions.mode, is_chosen=True) if is_posix() else permissions.mode
+    return permissions.with_mode(mode)
+
+
+def _log_restricted(path: Path, mode: int) -> None:
+    name = shlex.quote(str(path))
+    log(
+        f"{path} has a secret, so its mode is now {mode:o}; if the program reads it as another "
+        f"user, run: chgrp GROUP {name} && chmod 640 {name}"
+    )
+
+
+def log_kept_mode(path: Path, file: DiskFile) -> None:
+    """Say once that a private key was written to an existing file that all users can read."""
+    if is_posix() and file.mode & stat.S_IROTH and contains_private_key(file.content):
+        _log_kept_mode(path, file.mode)
 
 
 @functools.lru_cache(maxsize=4096)
-def _warn_once(path: Path, subject: str) -> None:
+def _log_kept_mode(path: Path, mode: int) -> None:
     log(
-        f"warning: {path} has {subject}, and all users can read it; if the program allows it, "
-        f"run: chmod o-r {shlex.quote(str(path))}"
+        f"{path} has a private key, and keeps its mode {mode:o}, so all users can read it; "
+        "a secret policy makes it private"
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import stat
 import struct
 from dataclasses import dataclass, field
 from typing import Annotated, Final, NamedTuple, TypeAlias
@@ -21,6 +22,15 @@ _ACL_USER, _ACL_OWNING_GROUP, _ACL_GROUP = 0x02, 0x04, 0x08
 
 Mode: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=0o7777)]
 _Id: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
+
+
+def secret_mode(mode: int, *, is_chosen: bool) -> int:
+    """Return the mode of a file while it has a secret: only its owner has access.
+
+    If a user chose a mode that is closed to others, such as 640, the group can still read it.
+    """
+    is_for_group = is_chosen and not mode & stat.S_IRWXO
+    return mode & (stat.S_IRWXU | stat.S_IRGRP if is_for_group else stat.S_IRWXU)
 
 
 class Permissions(msgspec.Struct, frozen=True, omit_defaults=True):

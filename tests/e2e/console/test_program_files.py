@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Locator, Page, expect
 
 from kvstore import types as t
 from kvstore.client import Client
@@ -71,17 +71,25 @@ def test_service_lists_the_files_of_run_with_their_layers(
         program.stop()
 
 
-def test_private_key_is_named_and_masked(open_page: OpenPage, url: str, member: Client) -> None:
+def replace_revealed(page: Page, text: str) -> Locator:
+    button(page, "Reveal").click()
+    return save(page, text)
+
+
+def test_private_key_is_masked_without_a_policy(
+    open_page: OpenPage, url: str, member: Client
+) -> None:
     member.put("tls/key", private_key())
     page = open_page(url)
     expect(page.get_by_role("region", name="Latest changes")).to_contain_text("tls/key")
     assert BODY not in page.content()
     go(page, "bulk/tls/?do=export")
     export_as(page, "yaml")
-    expect(page.get_by_role("main")).to_contain_text("has secrets or private keys")
+    expect(page.get_by_role("main")).to_contain_text("1 secret is masked")
     go(page, "key/tls/key")
-    dialog = save(page, private_key(2))
-    expect(dialog).to_contain_text("kvstore policy set tls/key --secret")
+    expect(button(page, "Reveal and edit")).to_be_visible()
+    assert BODY not in page.content()
+    dialog = replace_revealed(page, private_key(2))
     expect(dialog).not_to_contain_text(BODY)
     button(dialog, "Reveal").click()
     expect(dialog).to_contain_text(BODY)
@@ -93,7 +101,7 @@ def test_diff_shows_the_settings_beside_private_keys(
 ) -> None:
     member.put("vpn/conf", f"{private_key()}remote old\n{private_key()}")
     page = open_page(url, "#/key/vpn/conf")
-    dialog = save(page, f"{private_key()}remote new\n{private_key(1, last)}")
+    dialog = replace_revealed(page, f"{private_key()}remote new\n{private_key(1, last)}")
     expect(dialog.locator(".line.removed").first).to_contain_text("remote old")
     expect(dialog.locator(".line.added").first).to_contain_text("remote new")
     assert ("changed private key" in dialog.inner_text()) == (last == "BBBB")
@@ -112,7 +120,7 @@ def test_diff_masks_a_damaged_private_key(
     open_page: OpenPage, url: str, member: Client, line: str, note: str
 ) -> None:
     member.put("vpn/key", private_key())
-    dialog = save(open_page(url, "#/key/vpn/key"), private_key().replace(line, ""))
+    dialog = replace_revealed(open_page(url, "#/key/vpn/key"), private_key().replace(line, ""))
     expect(dialog).to_contain_text(note)
     assert BODY not in dialog.inner_html()
 

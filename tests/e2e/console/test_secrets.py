@@ -19,16 +19,16 @@ from tests.e2e.console.support import faults
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
-STORED = {b"host": b"db1", b"secret/password": b"hunter2", b"secret/public/key": b"open"}
+STORED = {b"host": b"db1", b"secret/password": b"hunter2", b"secret/nested/key": b"open"}
 
 
 @pytest.fixture(scope="module")
 def node(new_cluster_of_module: ClusterMaker) -> Cluster:
-    """Start one node, on which app/secret/ is secret except for app/secret/public/."""
+    """Start one node, on which app/secret/ is secret, and has a nested policy that is not."""
     cluster = new_cluster_of_module(size=1)
     with cluster.client() as client:
         client.policy_set(Policy(b"app/secret/", secret=True))
-        client.policy_set(Policy(b"app/secret/public/", keep_versions=1))
+        client.policy_set(Policy(b"app/secret/nested/", keep_versions=1))
     return cluster
 
 
@@ -100,8 +100,8 @@ def test_conflict_with_a_new_secret_is_masked(page: Page, db: Store) -> None:
 def test_list_and_search_are_masked(page: Page) -> None:
     go(page, "keys/app/secret/")
     expect_masked(page)
-    go(page, "key/app/secret/public/key")
-    expect(page.locator(".value .content")).to_have_text("open")
+    go(page, "key/app/secret/nested/key")
+    expect(page.get_by_role("button", name="Reveal and edit")).to_be_visible()
     go(page, "search/app/?text=unter")
     expect(page.get_by_text("No results in")).to_be_visible()
     page.get_by_label("Search and reveal secret values").check()

@@ -1,8 +1,7 @@
-"""No command makes a private key or a private file readable without saying so."""
+"""Private keys are secret without a policy, and the files that hold secrets are private."""
 
 import json
 import os
-import shlex
 from pathlib import Path
 
 import pytest
@@ -29,17 +28,14 @@ def web(tmp_path, monkeypatch, db):
 
 
 @pytest.mark.parametrize("command", [APPLY, ROLLOUT, ("put", "web/tls.key", "--", private_key())])
-def test_private_key_is_named_once_with_a_command_that_works(web, run, command):
+def test_private_key_needs_no_policy_and_is_read_as_it_is(web, db, run, command):
     write(web, {"tls.key": private_key()})
     (web / "tls.key").chmod(0o600)
     code, out, err = run(*command)
     assert code == 0, err
     assert BODY not in out.decode() + err
-    (warning,) = [line for line in err.splitlines() if "--secret" in line]
-    assert "web/tls.key has a private key" in warning
-    assert run(*shlex.split(warning.rpartition(": kvstore ")[2]))[0] == 0
-    write(web, {"tls.key": private_key(2)})
-    assert "--secret" not in run(*command)[2]
+    assert "--secret" not in err
+    assert BODY in run("get", "web/tls.key")[1].decode()
 
 
 @pytest.mark.parametrize(
@@ -62,8 +58,10 @@ def test_file_is_compared_with_its_neighbors(web, run, site, folder, password, i
     assert run(*APPLY)[2] == ""
 
 
-def test_many_private_keys_have_a_bounded_warning(web, run):
-    write(web, {f"{number:02}.key": private_key() for number in range(12)})
+def test_many_private_files_have_a_bounded_warning(web, run):
+    for number in range(12):
+        (web / f"{number:02}.key").touch(0o600)
+        (web / f"{number:02}.key").write_text("x")
     assert run(*APPLY)[2].splitlines()[10:] == [
         "warning: the same applies to web/10.key, web/11.key"
     ]
@@ -79,6 +77,8 @@ def test_text_diffs_mask_a_private_key_and_its_excerpts(web, db, run, lines):
     assert BODY not in run("rollout", "list")[1].decode()
     for command in (
         "diff web",
+        "diff web -w json",
+        "history web/tls.key -w json",
         "history web/tls.key --diff",
         "history --prefix web/ --diff",
         "history --since 2000-01-01",
@@ -88,35 +88,78 @@ def test_text_diffs_mask_a_private_key_and_its_excerpts(web, db, run, lines):
         assert "********" in out, command
         assert BODY[:8] not in out, command
         assert BODY[:8] in run(*command.split(), "--reveal")[1].decode(), command
-    (change,) = json.loads(run("diff", "web", "-w", "json")[1])["changes"]
-    assert change["old_value"] == private_key(lines, "BBBB")
+
+
+def mode(path):
+    return Path(path).stat().st_mode & 0o777
 
 
 @pytest.mark.parametrize("form", ["files", "yaml", "document"])
-def test_export_warns_once_about_public_files(db, run, form):
-    def count_warnings(*arguments):
-        code, _, err = run("export", "app/", "--format", form, *arguments)
+@pytest.mark.parametrize("has_policy", [False, True])
+def test_export_masks_a_secret_or_makes_its_file_private(db, run, form, has_policy):
+    def export(location, *arguments):
+        code, _, err = run("export", "app/", location, "--format", form, *arguments)
         assert code == 0, err
-        return err.count("all users can read")
+        return Path(location, "key") if form == "files" else Path(location)
 
-    set_policy(db, b"app/secret", secret=True)
-    db.put("app/secret", "x")
-    db.put("app/secret.key", private_key())
-    assert count_warnings("masked") == 0
-    assert count_warnings("revealed", "--reveal") == 1
-    db.put("app/tls.key", private_key())
-    assert count_warnings("key", "--dry-run") == 0
-    assert count_warnings("key") == 1
-    os.umask(0o027)
-    assert count_warnings("private", "--reveal") == 0
+    def rotate(last):
+        value = BODY + last if has_policy else private_key(1, last)
+        db.put("app/key", value)
+        return value
+
+    if has_policy:
+        set_policy(db, b"app/key", secret=True)
+    value = rotate("AAAA")
+    db.put("app/port", "80")
+    masked = export("out")
+    assert (BODY in masked.read_text(), mode(masked)) == (False, 0o644)
+    assert (
+        run("apply", "out", "--yes", "--prune", *["--prefix=app/"] * (form == "document"))[0] == 0
+    )
+    assert db.get("app/key").value == value.encode()
+
+    assert mode(export("new", "--reveal")) == 0o600
+    assert (mode(export("out", "--reveal")), BODY in masked.read_text()) == (0o600, True)
+    if form == "files":
+        assert mode("out/port") == 0o644
+    for last, chosen, expected in (
+        ("B", 0o640, 0o640),
+        ("C", 0o644, 0o600 if has_policy else 0o644),
+    ):
+        masked.chmod(chosen)
+        rotate(last * 4)
+        assert mode(export("out", "--reveal")) == expected
 
 
-def test_export_warns_when_it_moves_a_secret_to_a_public_file(web, db, run):
+def test_secret_that_an_export_moves_is_private(web, db, run):
     set_policy(db, b"web/", secret=True)
     write(web, {"password": "x"})
     db.put("web/password", "x")
     db.put("web/password/old", "y")
-    assert "all users can read: web/password/%value;" in run("export", "web/", "web")[2]
+    assert run("export", "web/", "web")[0] == 0
+    assert mode("web/password/%value") == 0o600
+
+
+@pytest.mark.parametrize(
+    ("command", "path"),
+    [
+        ("run --prefix=app/ --dir=conf true", "conf/key"),
+        ("run --prefix=app/ --file=app.json true", "app.json"),
+        ("render --prefix=app/ --once --format=yaml app.yaml", "app.yaml"),
+    ],
+)
+def test_new_file_with_a_private_key_is_private_and_keeps_a_later_mode(db, run, command, path):
+    db.put("app/key", private_key())
+    assert run(*command.split())[0] == 0
+    assert mode(path) == 0o600
+    for last, chosen in (("BBBB", 0o600), ("CCCC", 0o644)):
+        Path(path).chmod(chosen)
+        db.put("app/key", private_key(1, last))
+        assert run(*command.split())[0] == 0
+        assert (last in Path(path).read_text(), mode(path)) == (True, chosen)
+    set_policy(db, b"app/key", secret=True)
+    assert run(*command.split())[0] == 0
+    assert mode(path) == 0o600
 
 
 @pytest.mark.parametrize("last", ["AAAA", "BBBB"])

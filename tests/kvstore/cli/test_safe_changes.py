@@ -282,9 +282,7 @@ def test_export_keeps_the_secrets_that_files_already_have(run, db, secret, tmp_p
     file, folder = tmp_path / "keys.yaml", tmp_path / "folder"
     for location in (file, folder):
         code, _, err = run("export", "app/", str(location), "--reveal")
-        assert code == 0
-        # That warning depends on the umask.
-        assert [line for line in err.splitlines() if "all users can read" not in line] == []
+        assert (code, err) == (0, "")
     (folder / "password").write_text("edited\n")
     for location in (file, folder):
         assert run("export", "app/", str(location), "--prune", "-y")[0] == 0

@@ -247,7 +247,7 @@ class ConfigViews:
             for each in ([[], rollouts] if rollouts else [[]])
         ]
         layers = (layer for values in variants for layer in values.layers)
-        return list({item.value: 0 for layer in layers for item in layer.items if item.secret})
+        return t.secret_parts((it.value, it.secret) for layer in layers for it in layer.items)
 
     def current(self, prefixes: list[bytes], *, is_refresh: bool = False) -> SharedView:
         """Return a snapshot that includes every change applied so far. It may still be loading.

@@ -128,7 +128,9 @@ class ExplainHandlers:
         )
         for key, version in past.versions.items():
             origin = origins[key] = t.ValueOrigin(key, version.revision, version.time)
-            origin.masked = not request.reveal and access.store.policies.is_secret(key)
+            origin.masked = not request.reveal and t.is_secret_value(
+                access.store.policies, key, version.value
+            )
             origin.user, origin.message = version.user, version.message
             origin.commit = version.commit
         selections = filter(None, (past.layers[:count], past.layers[count:]))
@@ -163,7 +165,7 @@ class ExplainHandlers:
         for count, record in enumerate(snapshot.stored_records(), 1):
             store, key, revision = self._access.store, record.key, record.mod_revision
             origin = origins[key] = t.ValueOrigin(key, revision, store.time_of(revision))
-            origin.masked = not reveal and store.policies.is_secret(key)
+            origin.masked = not reveal and t.is_secret_value(store.policies, key, record.value)
             if (author := store.attribution_of(revision)) is not None:
                 origin.user, origin.message = author.user, author.message
                 origin.commit = author.commit

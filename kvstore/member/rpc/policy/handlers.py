@@ -22,6 +22,7 @@ from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.put_check import PutCheck
 from kvstore.member.rpc.policy.respelled_secrets import respelled_secrets
 from kvstore.member.rpc.policy.secret_files import secret_policy_warnings, secret_write_warnings
+from kvstore.member.rpc.policy.secret_holders import check_secret_policy, exposing_puts
 from kvstore.member.rpc.policy.spanning_rules import (
     SpanningCheck,
     chunks,
@@ -278,6 +279,10 @@ class PolicyHandlers:
         if request.lists_broken:
             respelled = await respelled_secrets(self._backend, puts, may_read)
             response.unmasked += describe_unmasked(respelled, "is another spelling of")
+            store, client = self._backend.machine.store, (identity.user, caller.address)
+            response.unmasked += await exposing_puts(
+                store, self._checker, client, puts, hints, may_read
+            )
         warnings += await secret_write_warnings(self._backend, puts, identity)
         response.warnings = warnings
         return response
@@ -309,6 +314,9 @@ class PolicyHandlers:
         for _ in range(CHANGE_ATTEMPTS_MAX):
             response = await self._proposer.preview(request)
             await self._check_rollout_rules(response.policy, response.previous)
+            if request.policy and _turns_secret(response) and not request.force:
+                store = self._backend.machine.store
+                await check_secret_policy(store, self._checker, client, request.policy.prefix)
             checked = response.policy if _sets_checks(request, response.previous) else None
             scanned = self._backend.machine.store.revision
             violations, warnings = (
@@ -515,6 +523,10 @@ def _sets_checks(request: t.PolicyChangeRequest, previous: t.Policy | None) -> b
     if previous is not None and previous.schema and "schema" in request.rules:
         return True
     return any(getattr(request.policy, name) for name in ("schema", "format", "check_formats"))
+
+
+def _turns_secret(change: t.PolicySetResponse) -> bool:
+    return (change.policy or t.Policy()).secret and not (change.previous or t.Policy()).secret
 
 
 def _covers(access: Access | None, prefix: bytes) -> bool:

@@ -261,7 +261,7 @@ class SpanningCheck:
                 rules = policies.rules(name) or policy
                 is_nested = bool(rules.schema) and len(rules.prefix) > len(policy.prefix)
                 if scope.is_inherited or not is_nested:
-                    is_masked = is_masked or t.is_secret_value(policies, key, value)
+                    is_masked = is_masked or policies.is_secret(key)
                 hints[name] = self._hints.get(key) or hints.get(name, "")
                 scope.add(name, value, rules if is_nested else policy, hints[name])
                 if not position % _CHUNK_KEYS:

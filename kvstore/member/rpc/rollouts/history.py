@@ -10,7 +10,6 @@ from kvstore.member.rpc.records.rollouts import HISTORY, StoredRollout, encode
 from kvstore.member.rpc.rollouts import transactions
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.apply import StateMachine
-from kvstore.util.private_keys import any_private_key
 
 KEYS_BYTES_MAX: Final = 8 * 1024
 VALUES_BYTES_MAX: Final = 8 * 1024
@@ -60,15 +59,12 @@ def _with_excerpts(machine: StateMachine, change: t.RolloutChange, room: int) ->
     if before is None or before.mod_revision != base:
         before = store.get(change.key, base) if base and base >= store.compacted_revision else None
     change = replace(change, old_hint="" if before is None else store.hints.of(before))
-    if machine.policies.is_secret(change.key):
-        return masked_change(change)
     after = None if change.deleted else store.get(t.CANDIDATES_PREFIX + change.key)
     old, new = (b"" if each is None else each.value for each in (before, after))
+    if t.is_secret_value(machine.policies, change.key, old, new):
+        return masked_change(change)
     if max(len(old), len(new)) <= room:
         return replace(change, old_value=old, value=new, truncated=bool(base) and before is None)
-    if any_private_key(old, new):
-        # Clients mask a private key, but cannot recognize an excerpt of one.
-        return masked_change(change)
     old, new = excerpts(old, new, room)
     return replace(change, old_value=old, value=new, truncated=True)
 

@@ -320,10 +320,18 @@ class Reports:
         if request.error:
             report.applied_revision = 0 if previous is None else previous.applied_revision
         if request.error or request.unready:
-            has_secrets = any(policy.secret for policy in self._access.backend.machine.policies)
-            secrets = await self._views.secrets(report.prefixes) if has_secrets else []
+            secrets = await self._secrets(report.prefixes)
             report.error = t.redact(request.error, secrets)
             report.unready = t.redact(request.unready, secrets)
+
+    async def _secrets(self, prefixes: list[bytes]) -> list[bytes]:
+        try:
+            return await self._views.secrets(prefixes)
+        except KvError:
+            if any(policy.secret for policy in self._access.backend.machine.policies):
+                raise
+            # The report may be about these very layers, which cannot be read.
+            return []
 
     def _registration(self, named: str, instance: str, identity: Identity) -> str:
         """Return the key that a report names, unless its health is hidden from the caller."""

@@ -166,7 +166,8 @@ class StatusReader:
         if not values:
             return t.RolloutChange(change.key, change.base_revision, change.deleted)
         # The key may have become secret since.
-        is_secret = self._access.backend.machine.policies.is_secret(change.key)
+        policies = self._access.backend.machine.policies
+        is_secret = t.is_secret_value(policies, change.key, change.old_value, change.value)
         return history.masked_change(change) if is_secret else change
 
     def describe(self, stored: StoredRollout, revision: int = 0) -> t.Rollout:
@@ -183,12 +184,12 @@ class StatusReader:
 
     def _with_value(self, change: t.RolloutChange, revision: int, reveal: bool) -> t.RolloutChange:
         store = self._access.store
-        is_secret = not reveal and self._access.backend.machine.policies.is_secret(change.key)
-        value, old_value = (
-            b"" if record is None else t.MASK if is_secret else record.value
-            for key in (t.CANDIDATES_PREFIX + change.key, change.key)
-            for record in [store.get(key, revision)]
-        )
+        records = [
+            store.get(key, revision) for key in (t.CANDIDATES_PREFIX + change.key, change.key)
+        ]
+        values = [None if each is None else each.value for each in records]
+        is_secret = not reveal and t.is_secret_value(store.policies, change.key, *values)
+        value, old_value = (b"" if it is None else t.MASK if is_secret else it for it in values)
         old_hint = current_hint(store, change.key)
         return replace(
             change, value=value, masked=is_secret, old_value=old_value, old_hint=old_hint

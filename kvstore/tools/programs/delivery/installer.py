@@ -21,7 +21,7 @@ from kvstore.tools.programs.delivery.names import folders_of, manifest_name
 from kvstore.tools.programs.delivery.plan import FolderState, Plan
 from kvstore.tools.programs.feed import log
 from kvstore.tools.programs.file_tree import FileTree, set_permissions
-from kvstore.tools.programs.files import file_errors, warn_if_exposed
+from kvstore.tools.programs.files import file_errors, log_kept_mode
 from kvstore.tools.programs.permissions import ROOT, DiskFile, Permissions
 
 
@@ -85,7 +85,7 @@ class Installer:
         for message in plan.messages:
             log(message)
         for name, file in (plan.writes | plan.modes).items():
-            warn_if_exposed(tree.root / name, file)
+            log_kept_mode(tree.root / name, file)
 
     def rehearse(self, plan: Plan) -> None:
         """Try whatever can make a plan fail, without changing any of the program's files.

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-import stat
 
 import msgspec
 
 from kvstore.tools.programs.delivery.names import is_relative_name
 from kvstore.tools.programs.delivery.version import File
-from kvstore.tools.programs.permissions import DiskFile, Mode, Permissions
+from kvstore.tools.programs.permissions import DiskFile, Mode, Permissions, secret_mode
 
 
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -48,8 +47,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def secret_mode(self) -> int:
         """The mode for content with secrets."""
-        is_for_group = self.is_users_mode and not self.open_mode & stat.S_IRWXO
-        return self.open_mode & (stat.S_IRWXU | stat.S_IRGRP if is_for_group else stat.S_IRWXU)
+        return secret_mode(self.open_mode, is_chosen=self.is_users_mode)
 
     def mode_for(self, file: File) -> int:
         """Return the mode that a version of the file gets."""

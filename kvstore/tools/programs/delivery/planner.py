@@ -33,6 +33,7 @@ from kvstore.tools.programs.delivery.names import (
 from kvstore.tools.programs.delivery.plan import FolderState, Plan
 from kvstore.tools.programs.delivery.version import File, Files, origin_of
 from kvstore.tools.programs.permissions import EXECUTABLE, ROOT, DiskFile, Permissions
+from kvstore.util.private_keys import contains_private_key
 
 REMOVED_MAX: Final = 1_000
 """How many removed files, and how many removed folders, can return with their permissions."""
@@ -139,6 +140,9 @@ class Planner:
         entry, permissions = (
             self._missing(name, digest) if old is None else self._present(name, old)
         )
+        if old is None and name not in self._removed and contains_private_key(file.content):
+            # Without a policy, only a new file is private: a program may rely on an existing mode.
+            entry = entry if file.is_secret else replace(entry, open_mode=entry.secret_mode)
         entry = self._with_history(name, file, entry)
         mode = entry.mode_for(file)
         entry = replace(entry, modes=(mode, permissions.mode))

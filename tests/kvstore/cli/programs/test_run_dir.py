@@ -137,10 +137,11 @@ def test_program_that_leaves_for_the_background_is_explained(run: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    ("key", "mode", "warnings"), [("token", 0o644, 1), ("token", 0o640, 0), ("app.conf", 0o644, 0)]
+    ("key", "mode", "expected"),
+    [("token", 0o644, 0o600), ("token", 0o640, 0o640), ("app.conf", 0o644, 0o644)],
 )
-def test_render_names_a_readable_file_only_if_it_gets_a_secret(
-    db: Store, run: Run, key: str, mode: int, warnings: int
+def test_render_restricts_a_readable_file_only_if_it_gets_a_secret(
+    db: Store, run: Run, key: str, mode: int, expected: int
 ) -> None:
     db.put("a/token", "hunter2")
     Client.of(db.transport).policy_set(Policy(b"a/token", secret=True))
@@ -149,6 +150,6 @@ def test_render_names_a_readable_file_only_if_it_gets_a_secret(
     Path("out").chmod(mode)
     code, _, error = run("render", "--prefix=a/", "--once", "template", "out")
     assert code == 0
-    assert error.count("all users can read") == warnings
-    assert Path("out").stat().st_mode & 0o777 == mode
+    assert ("chgrp GROUP" in error) == (mode != expected)
+    assert Path("out").stat().st_mode & 0o777 == expected
     assert not list(Path().glob(".*kvstore-*"))

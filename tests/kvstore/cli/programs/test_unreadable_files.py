@@ -41,9 +41,9 @@ def findings(db: Store) -> list[Problem]:
 
 @pytest.mark.parametrize("prefix", ["dns/keys", "dns/", "d"])
 def test_policy_names_the_files_that_it_makes_unreadable(db: Store, run: Run, prefix: str) -> None:
-    for name in ("keys", "shared", "public/zone"):
+    for name in ("keys", "shared"):
         db.put(f"dns/{name}", "1")
-    run("policy", "set", "dns/public/")
+    run("policy", "set", "dns/keys", "--quota=1MB")
     report(db, readable_secrets=["shared"])
     error = run("policy", "set", prefix, "--secret", "--dry-run")[2]
     assert "ns1: only its owner can read a secret file" in error
@@ -175,10 +175,3 @@ def test_hosts_with_their_own_layers_do_not_each_scan_all_secret_keys() -> None:
     unreadable = names[t.ACCESS_PATHS_MAX : 2 * t.ACCESS_PATHS_MAX]
     assert warning.endswith("chmod 640 " + " ".join(f"/etc/{name}" for name in unreadable))
     assert len(comparisons) <= len(keys)
-
-
-def test_explain_does_not_call_a_private_key_without_a_policy_secret(db: Store, run: Run) -> None:
-    db.put("tls/key", f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}")
-    assert b"******** (string with a private key, under no secret" in run("explain", "tls/")[1]
-    run("policy", "set", "tls/", "--secret")
-    assert b"******** (secret string)" in run("explain", "tls/")[1]

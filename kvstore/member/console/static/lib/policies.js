@@ -3,9 +3,10 @@
 import { bytesOf, equal, fromBase64, startsWith, toBase64 } from "./bytes.js";
 import { batched } from "./batch.js";
 import { fetchJson } from "./http.js";
+import { MASK, anyPrivateKey } from "./private_keys.js";
 import { can } from "./session.js";
 
-export const MASK = "********";
+export { MASK };
 const MASK_BYTES = bytesOf(MASK);
 export const RESERVED = bytesOf("__kvstore/");
 const CANDIDATES = bytesOf("__kvstore/candidates/");
@@ -59,7 +60,9 @@ export class Policies {
     return this.covering(key)[0];
   }
 
-  isSecret(key) {
+  /** Check whether to mask a key's values: a policy says so, or one of them has a PEM private key. */
+  isSecret(key, ...values) {
+    if (anyPrivateKey(...values)) return true;
     // The policy of a key that the user cannot read is not listed.
     if (startsWith(key, CANDIDATES) && !can("read", realKey(key))) return true;
     return this.covering(key).some((policy) => policy.secret);

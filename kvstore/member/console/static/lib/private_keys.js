@@ -1,7 +1,8 @@
 // Detection and masking of PEM private keys, with the patterns of kvstore/util/private_keys.py.
 
 import { bytesOf, textOf } from "./bytes.js";
-import { MASK } from "./policies.js";
+
+export const MASK = "********";
 
 const PRIVATE_KEY = /-----BEGIN [A-Z0-9 ]{0,32}PRIVATE KEY(?: BLOCK)?-----(?:[\t-\r ]|\\[rn]?){0,256}(?:[A-Za-z0-9+/]{16}|Proc-Type:|Version:|Comment:)/;
 const WHOLE_KEY = new RegExp(`(${PRIVATE_KEY.source}.*?(?:-----END [A-Z0-9 ]{0,32}PRIVATE KEY(?: BLOCK)?-----|$))`, "s");

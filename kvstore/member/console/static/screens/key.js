@@ -55,7 +55,7 @@ class KeyScreen {
     this.history = new KeyHistory(this.key, {
       signal,
       current: () => this.item,
-      isMasked: () => this.#isMasked(),
+      isMasked: (...values) => this.#isMasked(values),
       restore: this.mayWrite ? (version, latest) => this.#restore(version, latest) : null,
     });
     this.below = h("div", {}, this.history.element);
@@ -132,8 +132,9 @@ class KeyScreen {
     fill(this.content, item ? this.#value() : this.#missing());
   }
 
-  #isMasked() {
-    return !this.isRevealed && this.policies.isSecret(this.key);
+  /** Check whether to mask some of the key's values, by default the current one. */
+  #isMasked(values = [this.item?.value]) {
+    return !this.isRevealed && this.policies.isSecret(this.key, ...values);
   }
 
   #toggleSecret() {
@@ -145,7 +146,7 @@ class KeyScreen {
   }
 
   #diff(before, after) {
-    return this.#isMasked() ? revealable(() => valueDiff(before, after)) : valueDiff(before, after);
+    return this.#isMasked([]) ? revealable(() => valueDiff(before, after)) : valueDiff(before, after);
   }
 
   #value() {
@@ -162,7 +163,7 @@ class KeyScreen {
     const button = (text, run, kind = "") => h(`button${kind}`, { type: "button", on: { click: run } }, text);
     return [
       this.mayWrite ? button(isMasked ? "Reveal and edit" : "Edit", () => this.edit(), ".primary") : null,
-      this.policies.isSecret(this.key) ? button(isMasked ? "Reveal" : "Hide", () => this.#toggleSecret(), ".reveal") : null,
+      this.policies.isSecret(this.key, this.item.value) ? button(isMasked ? "Reveal" : "Hide", () => this.#toggleSecret(), ".reveal") : null,
       copyAs(snippets(this.item, this.revision)),
       isMasked ? null : button("Download", () => download(new Blob([this.item.value]), name)),
       this.mayWrite ? button("Delete", () => this.#remove(), ".danger") : null,

@@ -276,7 +276,7 @@ export class Editor {
     this.item = this.newest;
     fill(this.banner);
     // The user asked to create this key, not to reveal another client's secret.
-    const isMasked = !previous && this.newest && this.policies.isSecret(this.key);
+    const isMasked = !previous && this.newest && this.policies.isSecret(this.key, this.newest.value);
     fill(this.input, isMasked ? [h("p", {}, "Another client created this secret. Reveal it to compare."), revealable(() => both.element)] : both.element, h("div.buttons", {}, edit, this.#button("Back to your edits", back)));
     decided();
     (this.input.querySelector("input") ?? this.save).focus();

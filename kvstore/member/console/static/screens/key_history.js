@@ -131,7 +131,7 @@ export class KeyHistory {
     const before = this.versions[index + 1];
     const views = { before: ["Diff", () => this.#change(before, value)] };
     if (now?.modRevision !== revision) views.now = ["Compare with current", () => valueDiff(value, now?.value ?? null)];
-    if (value) views.value = [this.isMasked() ? "Value" : `Value (${size(value.length)})`, () => showValue(value, { label: `Value at revision ${revision}` })];
+    if (value) views.value = [this.isMasked(value) ? "Value" : `Value (${size(value.length)})`, () => showValue(value, { label: `Value at revision ${revision}` })];
     const content = h("div");
     const buttons = Object.entries(views).map(([name, [text]]) =>
       h("button.small", { type: "button", data: { view: name }, on: { click: () => choose(name) } }, text),
@@ -139,7 +139,8 @@ export class KeyHistory {
     const choose = (name) => {
       for (const button of buttons) button.setAttribute("aria-pressed", String(button.dataset.view === name));
       const [, view] = views[name];
-      fill(content, this.isMasked() ? revealable(view) : view());
+      // A diff masks private keys itself, and shows the changes beside them.
+      fill(content, this.isMasked(name === "value" ? value : null) ? revealable(view) : view());
     };
     const latest = now && this.versions[0];
     const canRestore = this.restore && value && !(now && equal(now.value, value) && latest.hint === version.hint);

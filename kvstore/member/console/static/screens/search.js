@@ -120,6 +120,8 @@ function results(search, signal) {
       fill(state, `${resultCount(hits.items.length)} in ${plural(reached.searched, "key")}`);
       if (reached.more) fill(end, more(search, hits.items.length));
       else if (!hits.items.length) fill(end, suggestions(search));
+      // A private key is secret without a policy.
+      if (reached.skipped?.includes("secret")) revealField.hidden = false;
       end.append(...(reached.skipped ?? []).map((reason) => h("p.quiet.notes", {}, SKIPPED[reason])));
     } catch (error) {
       if (signal.aborted || running !== mine) return;
@@ -140,7 +142,7 @@ function results(search, signal) {
 async function showIfSecrets(element, prefix, signal) {
   // The search itself reports a failure.
   const policies = await readPolicies(prefix, signal).catch(() => null);
-  element.hidden = !policies?.list.some(({ secret }) => secret);
+  if (policies?.list.some(({ secret }) => secret)) element.hidden = false;
 }
 
 const resultCount = (number) => (number ? plural(number, "result") : "No results");

@@ -126,7 +126,7 @@ def test_concurrent_patches_on_all_members_are_all_applied() -> None:
 def test_secrets_are_masked_and_a_mask_keeps_them() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        await client("PUT", "/v1/policies/shop/db/", b'{"secret": true}')
+        await client("PUT", "/v1/policies/shop/db/?force", b'{"secret": true}')
         for name in ("json", "yaml", "properties"):
             text = (await client("GET", target := f"{URL}&format={name}&stored")).body
             assert (b"007" in text, changes(await client("PUT", target, text))) == (False, [])
@@ -149,7 +149,7 @@ def test_policies_apply_and_a_rollout_carries_types_and_order() -> None:
         assert len((await client("PUT", f"{pruning}&dry_run", file)).json["warnings"]) == 2
         client.caller = CallContext(message="why")
         assert "rollout" in (await client("PUT", pruning, file)).json["message"]
-        await set_schema(client, PORT, require_message=True)
+        await set_schema(client, PORT, require_rollout=False)
         started = await client("PUT", f"{pruning}&steps=none", file, X_Kvstore_Message="why")
         assert started.json.get("rollout"), started.body
         await cluster.wait(lambda: all(host.machine.store.get(b"shop/z/y") for host in cluster.up))
@@ -205,7 +205,7 @@ def test_patch_of_a_whole_file_neither_exposes_nor_overwrites_a_secret() -> None
     async def work(cluster: Cluster) -> None:
         client = RestClient(await upgraded(cluster))
         await client("PUT", "/v1/kv/shop/", b"port: 80\ndb: {pin: a}")
-        await client("PUT", "/v1/policies/shop/db/", b'{"secret": true}')
+        await client("PUT", "/v1/policies/shop/db/?force", b'{"secret": true}')
         assert (await client("PATCH", URL, b'{"db": {"pin": "b"}}')).status == 409
         await client("PUT", "/v1/policies/shop/", b'{"secret": true}')
         assert (await client("PATCH", URL, b'{"db": {"pin": "********"}}')).status == 400
@@ -288,7 +288,7 @@ def test_whole_file_is_edited_without_a_warning() -> None:
 def test_mask_that_was_moved_into_a_list_does_not_replace_its_secret() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        await client("PUT", "/v1/policies/shop/db/", b'{"secret": true}')
+        await client("PUT", "/v1/policies/shop/db/?force", b'{"secret": true}')
         for method, target in [("PUT", JSON), ("PUT", f"{JSON}&stored"), ("PATCH", URL)]:
             assert (await client(method, target, b'{"db": [{"pin": "********"}]}')).status == 400
         assert (await client("GET", JSON)).body == MERGED

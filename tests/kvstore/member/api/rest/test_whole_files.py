@@ -79,7 +79,7 @@ def test_secrets_stay_in_their_own_keys() -> None:
             assert (await client("GET", JSON)).json == {"port": 80, "db": {"pin": "007"}}
         await set_schema(client, {"required": ["db"], "properties": {"db": {"required": ["pin"]}}})
         assert (await client("PUT", WHOLE, b'port: 81\ndb: {pin: ""}')).status == 200
-        await client("PUT", "/v1/kv/shop/", b"db: {pin: placeholder}")
+        await client("PUT", "/v1/kv/shop/?force", b"db: {pin: placeholder}")
         assert (await client("PUT", WHOLE, b"db: {pin: placeholder}\nport: 1")).status == 200
         assert (await client("GET", JSON)).json == {"db": {"pin": "007"}, "port": 1}
 

@@ -9,7 +9,6 @@ import { readHints } from "../../lib/hints.js";
 import { ApiError, streamLines } from "../../lib/http.js";
 import { listUserKeys, nameOf } from "../../lib/listing.js";
 import { MASK, isReserved, readPolicies } from "../../lib/policies.js";
-import { anyPrivateKey } from "../../lib/private_keys.js";
 import { command, curl, program, python, shell } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
 import { subjectOf } from "../../lib/type_markers.js";
@@ -39,7 +38,8 @@ export async function exportKeys({ view, prefix, signal, query }) {
   const stored = Array.from(listing.keys.values()).filter(({ key }) => subjectOf(key) === null);
   const secrets = stored.filter(({ key }) => policies.isSecret(key)).length;
   const reveal = h("input", { type: "checkbox", name: "reveal" });
-  const revealField = secrets ? h("label.inline", {}, reveal, `Reveal ${plural(secrets, "secret")}`) : null;
+  // The values are not read yet, so private keys cannot be counted.
+  const revealField = h("label.inline", {}, reveal, secrets ? `Reveal ${plural(secrets, "secret")}` : "Reveal private keys");
   const outcome = h("div", { "aria-live": "polite" });
   const options = Object.entries(FORMATS).map(([value, { title, most = Infinity }]) => {
     const fits = listing.keys.size <= most;
@@ -52,7 +52,7 @@ export async function exportKeys({ view, prefix, signal, query }) {
   const submit = async (event) => {
     event.preventDefault();
     const isRevealed = reveal.checked;
-    const isSecret = (key) => !isRevealed && policies.isSecret(key) && subjectOf(key) === null;
+    const isSecret = (key, value) => !isRevealed && policies.isSecret(key, value) && subjectOf(key) === null;
     await attempt(outcome, async () => {
       await policies.refresh();
       await save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, isSecret, policies, signal });
@@ -103,13 +103,13 @@ async function save(container, { prefix, revision, number, form, isSecret, polic
     });
     const stored = await readHints(prefix, { revision, signal: both });
     const hints = items.map(({ name }) => ({ name, hint: stored.get(nameOf(concat(prefix, name))) })).filter(({ hint }) => hint);
-    const masked = items.filter((item) => isSecret(concat(prefix, item.name)));
+    const masked = items.filter((item) => isSecret(concat(prefix, item.name), item.value));
     for (const item of masked) item.value = bytesOf(MASK);
     const name = `${printable(prefix).replace(/[^A-Za-z0-9._-]+/g, "-").replace(/^[-.]+|-+$/g, "") || "keys"}.${form}`;
     const file = new Blob(await FORMATS[form].make({ prefix, items, hints, hasMasks: masked.length > 0 }, both));
     both.throwIfAborted();
     download(file, name);
-    const isConfidential = (key, value) => !isSecret(key) && (policies.isSecret(key) || anyPrivateKey(value));
+    const isConfidential = (key, value) => !isSecret(key, value) && policies.isSecret(key, value);
     const notes = [
       items.some((item) => isConfidential(concat(prefix, item.name), item.value)) && "This file has secrets or private keys, and other users of this computer may be able to read it.",
       masked.length && `${plural(masked.length, "secret is", "secrets are")} masked. Importing this file keeps the stored values.`,
