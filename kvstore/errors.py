@@ -277,6 +277,11 @@ class ErrorKind(enum.Enum):
     UNMASKS_SECRET = (Code.FAILED_PRECONDITION, "kvstore: the change would unmask a secret")
     PARTIAL_UPDATE = (Code.FAILED_PRECONDITION, "kvstore: readers would see half of the change")
     POLICY_NEEDS_FORCE = (Code.FAILED_PRECONDITION, "kvstore: the policy change needs force")
+    INVALID_GATEWAY_DOCUMENT = (Code.INVALID_ARGUMENT, "kvstore: invalid gateway document")
+    UNINTENDED_ACCESS = (
+        Code.FAILED_PRECONDITION,
+        "kvstore: the change has a side effect on access",
+    )
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")

@@ -20,7 +20,12 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.cycles import drop_frames
 
 _REJECTING_CODES: Final = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
-_FORCEABLE: Final = (ErrorKind.BREAKS_READER, ErrorKind.WRONG_TYPE, ErrorKind.PARTIAL_UPDATE)
+_FORCEABLE: Final = (
+    ErrorKind.BREAKS_READER,
+    ErrorKind.WRONG_TYPE,
+    ErrorKind.PARTIAL_UPDATE,
+    ErrorKind.UNINTENDED_ACCESS,
+)
 
 
 async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:

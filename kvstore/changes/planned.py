@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes import writer
-from kvstore.changes.consequences import KeyChanges, Reader, notices_for
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for, objections_to
 from kvstore.changes.draft import Draft
 from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.errors import ChangeConflictError, contended, keys_changed, some_keys
+from kvstore.changes.gateway_checks import check_gateway
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.readers import check_atomic, check_unbroken, reader_notices
@@ -165,9 +166,11 @@ async def _check(
     """Add the notices, reject a harmful plan, and return the transactions that it needs."""
     plan, is_rollout = draft.plan, request.for_rollout or request.rollout is not None
     writes = KeyChanges.of_plan(plan.value_changes)
+    reader = Reader(host.send)
+    response.notices += await objections_to(reader, writes)
     # The dry run has shown them.
     if plan.changes and (request.dry_run or not request.planned):
-        response.notices += await notices_for(Reader(host.send), writes)
+        response.notices += await notices_for(reader, writes)
     response.notices += await reader_notices(host, writes)
     is_comparison = request.keys is not None and request.keys.compare_only
     if not is_comparison:
@@ -197,6 +200,8 @@ async def _check(
         raise copy_of(draft.objection)
     if not (is_rollout or is_comparison):
         _check_method(host, request, plan, response)
+    if not is_comparison:
+        check_gateway(request, response)
     if not request.force:
         check_unbroken(request, response)
         if len(batches) > 1 and not (request.revert and request.revert.backup):

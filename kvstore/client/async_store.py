@@ -146,7 +146,7 @@ class AsyncStore(AsyncScope):
     ) -> TxnResult:
         """Run a transaction atomically. The result is truthy if all conditions held."""
         if not force:
-            await self._keys.check_deletions([*then, *otherwise])
+            await self._keys.check_txn(when, then, otherwise)
         with attributed(message):
             return await self._keys.txn(when, then, otherwise)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -21,8 +21,10 @@ from kvstore.client.models import (
 from kvstore.client.neighbors import check_neighbors
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.retry import is_unknown_call
 from kvstore.errors import KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import changes_gateway, gateway_part
 
 
 class KeyOperations:
@@ -88,16 +90,30 @@ class KeyOperations:
         """Delete all keys under a prefix."""
         deletion = op.delete_prefix(prefix, all_keys=all_keys)
         if not force:
-            await self.check_deletions([deletion])
+            await self.check_txn([], [deletion], [])
         request = deletion.request_delete_range
         assert request is not None
         return (await self._transport.invoke(calls.DELETE_RANGE, request)).deleted
 
-    async def check_deletions(self, operations: Iterable[t.RequestOp]) -> None:
-        """Reject the deletion of a prefix that also covers its folder's neighbors."""
+    async def check_txn(
+        self,
+        when: Sequence[t.Compare],
+        then: Sequence[t.RequestOp],
+        otherwise: Sequence[t.RequestOp],
+    ) -> None:
+        """Reject a prefix that covers its folder's neighbors, and a harmful change to gateways."""
+        operations = [*then, *otherwise]
         for each in operations:
             if (request := each.request_delete_range) is not None:
                 await check_neighbors(self._transport.invoke, request, force="force=True")
+        if any(map(changes_gateway, operations)):
+            batch = t.BatchRequest(list(when), _gateway_changes(then), _gateway_changes(otherwise))
+            try:
+                preview = t.ChangeRequest(batch=batch, dry_run=True, for_rollout=True)
+                await self._transport.invoke(calls.CHANGE, preview)
+            except KvError as error:
+                if not is_unknown_call(error):
+                    raise
 
     async def update(self, key: Data, change: Callable[[Item | None], Data]) -> Item:
         """Update a value with compare-and-swap, retrying on conflict."""
@@ -151,6 +167,15 @@ class KeyOperations:
         if not result:
             raise ConflictError(key, revision, result.items[0])
         return result.revision
+
+
+def _gateway_changes(operations: Sequence[t.RequestOp]) -> list[t.RequestOp]:
+    """Return the writes and the parts of deletions that are under ``gateway/``."""
+    changes = []
+    for each in filter(changes_gateway, operations):
+        delete = each.request_delete_range
+        changes.append(t.RequestOp(request_delete_range=gateway_part(delete)) if delete else each)
+    return changes
 
 
 def txn_result_of(response: t.TxnResponse) -> TxnResult:

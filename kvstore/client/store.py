@@ -155,7 +155,8 @@ class Store(BlockingScope):
         Args:
             prefix: The literal prefix. End a folder's name with a slash.
             all_keys: Delete all keys. The prefix must then be empty.
-            force: Also delete a folder's neighbors, such as ``shop-admin/`` for ``shop``.
+            force: Also delete a folder's neighbors, such as ``shop-admin/`` for ``shop``, and
+                routes that protect a service.
             message: The reason for the change.
 
         Raises:
@@ -199,7 +200,7 @@ class Store(BlockingScope):
             when: The conditions, such as ``op.at_revision(key, revision)``.
             then: The operations to run if all conditions hold, such as ``op.put(key, value)``.
             otherwise: The operations to run if any condition fails.
-            force: Let ``op.delete_prefix`` delete a folder's neighbors, as in ``delete_prefix``.
+            force: Skip the checks of a folder's neighbors, and of keys under ``gateway/``.
             message: The reason for the change.
 
         Examples:
@@ -207,7 +208,7 @@ class Store(BlockingScope):
             True
         """
         if not force:
-            run(self._keys.check_deletions([*then, *otherwise]))
+            run(self._keys.check_txn(when, then, otherwise))
         with attributed(message):
             return run(self._keys.txn(when, then, otherwise))
 

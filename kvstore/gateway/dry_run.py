@@ -29,6 +29,7 @@ from kvstore.gateway.discovery.instances import SERVICES, read_instance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.gateway.reach.conflicts import route_conflicts
+from kvstore.gateway.reach.inheritance import inherited_rules
 from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
@@ -85,7 +86,7 @@ def document_errors(stored: Stored) -> dict[bytes, str]:
 async def apply_fallbacks(
     db: Versions, stored: Stored, invalid: Mapping[bytes, str], revision: int
 ) -> dict[bytes, str]:
-    """Replace each invalid document with its last valid version, as gateways do.
+    """Replace each invalid route with its last valid version, as gateways do.
 
     Returns:
         Each document's error and whether an earlier version applies. Documents without a valid
@@ -217,7 +218,7 @@ def explain_dry_run(
     policy = table.access_policy(decision)
     consumer: AuthResult = named
     if consumer is None and policy is not None:
-        is_delegated = bool(table.auth_services.to_ask(table.access_rules(decision)))
+        is_delegated = bool(table.to_ask(decision))
         consumer = identify(policy.rules is None, is_delegated)
     if isinstance(consumer, GatewayError):
         explanation = explain(table, head, unhealthy=unhealthy, is_public=is_public)
@@ -246,6 +247,9 @@ def describe_routes(stored: Stored) -> list[dict[str, Any]]:
     for name, route in routes.items():
         if route.policy.rules and (asked := table.auth_services.to_ask([route.policy.rules])):
             described[name]["auth_services"] = [each.name for each in asked]
+    for each in inherited_rules(table):
+        inherited = {"route": each.source, "whole": each.is_whole}
+        described[each.route].setdefault("inherited", []).append(inherited)
     for conflict in route_conflicts(table):
         described[conflict.route].setdefault("warnings", []).append(conflict.message)
     return list(described.values())
@@ -285,6 +289,8 @@ def _described(route: GatewayRoute) -> dict[str, Any]:
     }
     if route.is_by_name:
         fields["by_name"] = True
+    if route.admits_anyone:
+        fields["anyone"] = True
     if rules is not None:
         fields["consumers"], fields["groups"] = sorted(rules.consumers), sorted(rules.groups)
     return fields

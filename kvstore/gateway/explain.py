@@ -13,7 +13,6 @@ import msgspec
 
 from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.auth.auth_service import AuthService, several_services_error
-from kvstore.gateway.auth.authenticator import access_error
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.discovery.instances import (
@@ -28,13 +27,12 @@ from kvstore.gateway.proxy.request_headers import forwarded_request_headers
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.reach.conflicts import route_conflicts
-from kvstore.gateway.reach.report import deletion_warnings, diversion_warnings
 from kvstore.gateway.routing.availability import by_name_advice, unavailable_error
 from kvstore.gateway.routing.cors import preflight_of
 from kvstore.gateway.routing.matchers import host_of, shown
 from kvstore.gateway.routing.policy import Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
+from kvstore.gateway.routing.table import RoutingTable, inherited_by
 from kvstore.shared.http.request_head import RequestHead
 
 LINES_MAX: Final = 20
@@ -106,6 +104,17 @@ class Share(msgspec.Struct, frozen=True, gc=False):
     headers: tuple[str, ...]
 
 
+class InheritedRule(msgspec.Struct, frozen=True, gc=False):
+    """Another route's ``allow`` that the request must pass.
+
+    Attributes:
+        callers: The consumers and groups that it allows.
+    """
+
+    route: str
+    callers: tuple[str, ...]
+
+
 class PlannedCheck(msgspec.Struct, frozen=True, gc=False):
     """The check that the gateway would send to an auth service. The rest assumes that it admits.
 
@@ -134,12 +143,12 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         refusal: The gateway's own response, or None if the request is forwarded.
         routes: All routes, starting with the match and then the closest misses.
-        callers: The consumers and groups that the route allows, or empty if it is open.
+        callers: The consumers and groups that the route allows, or empty if it names none.
         instances: The instances of the relevant services.
         sent: The forwarded request, or None.
-        warnings: The services that deleting the route would expose, a 503 behind a denial, the
-            route's conflicts and guards, a diverted call, and a version that yields its share.
+        warnings: A 503 behind a denial, the route's conflicts, and a version that yields its share.
         auth_service: The check, if the request needs one.
+        inherited: The rules of other routes, if any cover the request.
     """
 
     route: str
@@ -153,6 +162,7 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
     response: ResponseHeaders = ResponseHeaders()
     warnings: tuple[str, ...] = ()
     auth_service: PlannedCheck | msgspec.UnsetType = msgspec.UNSET
+    inherited: tuple[InheritedRule, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 _PER_REQUEST_HEADERS: Final = (
@@ -183,17 +193,11 @@ def explain(
     shares = _shares(table, matched)
     service, rejection, sent = "", None, None
     asked, consumer = _delegation(table, decision, consumer)
-    check_error = _check_error(table, asked)
-    caller, groups = (consumer.name, consumer.groups) if consumer else (None, ())
-    is_denied = rules and table.access_policy(decision) and not rules.allow(caller, groups)
-    warnings = deletion_warnings(table, [matched]) if rules else []
-    warnings += [each.message for each in route_conflicts(table, {matched, decision.route})]
-    if matched and not is_public:
-        warnings += diversion_warnings(table, table.routes.by_name[matched], host_of(head))
+    denial = _check_error(table, asked) or table.denial(decision, consumer, is_public=is_public)
+    warnings = [each.message for each in route_conflicts(table, {matched, decision.route})]
     if isinstance(decision, GatewayError):
-        rejection = decision
-        if check_error or is_denied:
-            rejection = check_error or access_error(consumer)
+        rejection = denial or decision
+        if denial:
             warnings.insert(0, f"allowed clients get 503: {decision.title}. {decision.detail}")
         services = dict.fromkeys(share.service for share in shares) or _called(table, head)
         instances = [
@@ -202,10 +206,10 @@ def explain(
     else:
         service = decision.service
         decision, notes = _with_working_version(decision, unhealthy or {})
-        warnings = [*_guard_notes(table, decision), *notes, *warnings]
+        warnings = [*notes, *warnings]
         instances = list(_instances(table, service, decision, unhealthy or {}, shares))
-        if check_error or is_denied or not table.guards_allow(decision, caller, groups):
-            rejection = check_error or access_error(consumer)
+        if denial:
+            rejection = denial
         else:
             reserved = ReservedHeaders(decision.policy.without, decision.policy.passed)
             lines = forwarded_request_headers(head, decision, consumer, reserved)
@@ -225,6 +229,8 @@ def explain(
         _response_headers(table, decision, head),
         tuple(warnings),
         PlannedCheck.of(asked[0]) if len(asked) == 1 else msgspec.UNSET,
+        tuple(InheritedRule(it, _allowed(table.allow_of(it))) for it in inherited_by(decision))
+        or msgspec.UNSET,
     )
 
 
@@ -236,7 +242,7 @@ def _delegation(
     if consumer is not None and (user := auth_service_user(table, consumer.name)):
         # Such a user has no credential that the gateway knows.
         source, subject, consumer = user[0].name, user[1], None
-    asked = table.auth_services.to_ask(table.access_rules(decision), consumer)
+    asked = table.to_ask(decision, consumer)
     if len(asked) != 1:
         return asked, consumer
     if source not in ("", asked[0].name):
@@ -261,12 +267,6 @@ def _check_error(table: RoutingTable, asked: tuple[AuthService, ...]) -> Gateway
         reason = unavailable_error(table.services, [RouteTarget(asked[0].service)]).detail
         return GatewayError(503, f"Auth service {asked[0].name} is unavailable", reason)
     return None
-
-
-def _guard_notes(table: RoutingTable, decision: Decision) -> Iterator[str]:
-    for name in decision.guards:
-        callers = " or ".join(_allowed(table.routes.by_name[name].policy.rules))
-        yield f"route {name} also restricts this path: it allows only {callers}"
 
 
 def _with_working_version(
@@ -313,10 +313,11 @@ def _routes(
     except PathError:
         return ()
     host = host_of(head)
+    named = "" if is_public else table.called_host(host)
     preflight = preflight_of(head) if head.method == b"OPTIONS" else None
     if preflight and (decided := table.routes.by_name.get(decision.route)):
         announced = table.routes.announced(host, parts, head, preflight)
-        if decided.policy.cors and table.routes.find(host, parts, announced) is decided:
+        if decided.policy.cors and table.routes.find(host, parts, announced, named) is decided:
             head = announced
     matching: list[tuple[tuple[object, ...], str]] = []
     others: list[tuple[int, str, str]] = []
@@ -325,6 +326,10 @@ def _routes(
             continue
         conditions = route.conditions
         passed, why_not = conditions.failing(host, parts, head)
+        if named and not (
+            why_not or conditions.hosts or named.lower() in map(str.lower, route.services)
+        ):
+            why_not = f"it has no host, and {shown(host)} names the service {named}"
         if why_not:
             others.append((-passed, route.name, why_not))
         else:
@@ -482,6 +487,10 @@ def as_text(explanation: Explanation) -> str:
             lines.append("all instances have failed, so gateways try them anyway")
     if explanation.callers:
         lines.append(f"allowed: {' or '.join(explanation.callers)}")
+    lines += [
+        f"inherited from route {rule.route}: only {' or '.join(rule.callers)}"
+        for rule in explanation.inherited or ()
+    ]
     if isinstance(check := explanation.auth_service, PlannedCheck):
         lines += [
             f"auth service: {check.name}, which was not asked; this result assumes that it admits",

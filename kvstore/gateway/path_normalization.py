@@ -12,7 +12,7 @@ from typing import Final
 from urllib.parse import quote
 
 _UNRESERVED: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
-_SEGMENT_PUNCTUATION: Final = "!$&'()*+,;=:@"
+SEGMENT_PUNCTUATION: Final = "!$&'()*+,;=:@"
 _CONTROLS: Final = bytes(range(0x21)) + b"\x7f"
 _SEMICOLON: Final = ord(";")
 _ESCAPE: Final = re.compile(rb"%([0-9A-Fa-f]{2})?|([^%A-Za-z0-9._~!$&'()*+,;=:@/-])")
@@ -66,7 +66,7 @@ def parts_of(path: bytes) -> list[bytes]:
 
 def escaped(name: str) -> bytes:
     """Encode a name as a normalized path segment."""
-    return quote(name, safe=_SEGMENT_PUNCTUATION).encode()
+    return quote(name, safe=SEGMENT_PUNCTUATION).encode()
 
 
 def with_slashes(path: bytes) -> bytes:

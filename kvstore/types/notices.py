@@ -33,6 +33,8 @@ class NoticeKind:
     GATEWAY: Final = "gateway"
     INVALID_DOCUMENT: Final = "invalid_document"
     KEPT_SECRET: Final = "kept_secret"  # noqa: S105 # a name
+    UNINTENDED_ACCESS: Final = "unintended_access"
+    """A gateway would admit or deny callers that the change does not name. It must be forced."""
     LAST_INSTANCE: Final = "last_instance"
     LOCK: Final = "lock"
     LOST_RULE: Final = "lost_rule"

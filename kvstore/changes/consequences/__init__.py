@@ -12,63 +12,38 @@ from typing import Final, TypeAlias
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
-from kvstore.changes.consequences.keys import key_warnings, lease_warnings, leased_keys
+from kvstore.changes.consequences.keys import key_warnings, lease_warnings, subsystem_objections
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
-from kvstore.util.quoting import escape_text
 
 __all__ = [
     "Action",
     "KeyChanges",
     "Reader",
-    "notes_for",
     "notices_for",
+    "objections_to",
     "summary_of",
-    "warnings_for",
 ]
 
 Action: TypeAlias = KeyChanges | t.Record
 
 WARNINGS_MAX: Final = 100
 """The maximum number of warnings about one action."""
-_ROUTES: Final = b"gateway/routes/"
-_GATEWAY_ACCESS: Final = (_ROUTES, b"gateway/issuers/")
+_GATEWAY_ACCESS: Final = (b"gateway/routes/", b"gateway/issuers/")
 
 
 async def notices_for(reader: Reader, action: Action) -> list[t.Notice]:
-    """Return an action's warnings, then its notes.
-
-    Raises:
-        KvError: No member is reachable, or the caller is not authenticated.
-    """
-    warnings = await warnings_for(reader, action)
-    return warnings + await notes_for(reader, action)
-
-
-async def notes_for(reader: Reader, action: Action) -> list[t.Notice]:
-    """Describe what an action exposes that may be intended.
-
-    Pipelines stop at a warning, so these are not warnings.
-    """
-    lines: list[str] = []
-    # The warnings need the same reads, and say why one fails.
-    with suppress(KvError):
-        if isinstance(action, t.LeaseRevokeRequest):
-            action = KeyChanges.of((key, None) for key in await leased_keys(reader, action.ID))
-        if isinstance(action, KeyChanges) and action.touches(_ROUTES):
-            from kvstore.changes.consequences.gateway import route_notes
-
-            lines = await route_notes(reader, action)
-    return _first([t.Notice.note(t.NoticeKind.GATEWAY, escape_text(line)) for line in lines])
-
-
-async def warnings_for(reader: Reader, action: Action) -> list[t.Notice]:
     """Describe what an action breaks or exposes.
 
     Raises:
         KvError: No member is reachable, or the caller is not authenticated.
     """
     return _first(await _warnings(reader, action))
+
+
+async def objections_to(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
+    """Return the notices for which the engine rejects a change. Raises as ``notices_for`` does."""
+    return _first(await subsystem_objections(reader, changes))
 
 
 def _first(notices: list[t.Notice]) -> list[t.Notice]:
@@ -107,7 +82,7 @@ async def summary_of(reader: Reader, action: Action) -> list[str]:
     if isinstance(action, KeyChanges) and any(map(action.touches, _GATEWAY_ACCESS)):
         from kvstore.changes.consequences.gateway import route_plan
 
-        summary = [f"would change access: {note.text}" for note in await notes_for(reader, action)]
+        summary = []
         # The warnings say why the routes cannot be read.
         with suppress(KvError):
             lines = [line async for line in route_plan(reader, action)]

@@ -6,9 +6,6 @@ from collections.abc import Iterator
 
 from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, AuthService
 from kvstore.gateway.auth.headers import normalized
-from kvstore.gateway.reach.access import Prober
-from kvstore.gateway.reach.conflicts import ambiguous_routes
-from kvstore.gateway.reach.report import conflict_messages
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.util.quoting import noun_with_names
@@ -29,8 +26,6 @@ def auth_service_warnings(before: RoutingTable, after: RoutingTable) -> Iterator
     """Yield the new problems of the routes that ask auth services."""
     if not (before.auth_services.by_name or after.auth_services.by_name):
         return
-    conflicts = ambiguous_routes(Prober(after), Prober(before))
-    yield from conflict_messages(conflicts, "may need several auth services")
     for name, old in before.auth_services.by_name.items():
         if after.auth_services.by_name.get(name) != old:
             yield from _lost_routes(before, after, old)
@@ -71,21 +66,24 @@ def _routes_of(table: RoutingTable, auth_service: str) -> list[str]:
 def _never_asked(table: RoutingTable) -> set[tuple[str, str]]:
     """Return (route, auth service) for each ``allow`` that lists users whom no check identifies."""
     pairs = set()
-    asking = {source: set(_routes_of(table, source)) for source in table.auth_services.by_name}
+    asking = {
+        source: {it for name in _routes_of(table, source) for it in _inheriting(table, name)}
+        for source in table.auth_services.by_name
+    }
     for name, route in table.routes.by_name.items():
         consumers = route.policy.rules.consumers if route.policy.rules else ()
         sources = {each.partition(":")[0] for each in consumers if ":" in each}
         for source in sources & table.auth_services.by_name.keys():
-            # A call by name must pass its own route and its guards, and either may cause the check.
-            related = {name} | {
-                other.name
-                for service in route.services
-                for other in table.routes.by_service.get(service, ())
-                if route.is_by_name or other.is_by_name
-            }
-            if related.isdisjoint(asking[source]):
+            # Another route to the service may ask, and inherit this rule.
+            if asking[source].isdisjoint(route.services):
                 pairs.add((name, source))
     return pairs
+
+
+def _inheriting(table: RoutingTable, name: str) -> frozenset[str]:
+    """Return a route's services if it may inherit a rule."""
+    route = table.routes.by_name[name]
+    return route.services if table.access.of_route(route) else frozenset()
 
 
 def _lost_routes(before: RoutingTable, after: RoutingTable, old: AuthService) -> Iterator[str]:

@@ -14,7 +14,7 @@ from kvstore.documents.keys import is_lock_key
 from kvstore.types import NoticeKind
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
-_GATEWAY: Final = b"gateway/"
+_GATEWAY_DOCUMENTS: Final = (b"gateway/routes/", b"gateway/consumers/", b"gateway/issuers/")
 _SERVICES: Final = b"services/"
 _PRESENCE_RULES: Final = ("required", "dependentRequired", "minProperties")
 _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
@@ -42,23 +42,35 @@ async def lease_warnings(reader: Reader, lease_id: int) -> list[t.Notice]:
 
 
 async def _revoked(reader: Reader, lease_id: int) -> AsyncIterator[str | t.Notice]:
-    keys = await leased_keys(reader, lease_id)
-    for notice in await _subsystem_warnings(reader, KeyChanges.of((key, None) for key in keys)):
+    keys = await _leased_keys(reader, lease_id)
+    changes = KeyChanges.of((key, None) for key in keys)
+    # Revoking a lease is etcd's call, which nothing rejects.
+    objections = await subsystem_objections(reader, changes)
+    for notice in objections + await _subsystem_warnings(reader, changes):
         yield notice
     for warning in _released([key for key in keys if _is_lock(key, lease_id)]):
         yield warning
 
 
-async def leased_keys(reader: Reader, lease_id: int) -> list[bytes]:
+async def _leased_keys(reader: Reader, lease_id: int) -> list[bytes]:
     """Return the keys that revoking a lease deletes."""
     request = t.LeaseTimeToLiveRequest(lease_id, keys=True)
     return sorted((await reader.read(request, t.LeaseTimeToLiveResponse)).keys)
 
 
+async def subsystem_objections(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
+    """Return the objections to changing the gateway's documents."""
+    if not any(map(changes.touches, _GATEWAY_DOCUMENTS)):
+        return []
+    from kvstore.changes.consequences.gateway_objections import document_objections
+
+    return await document_objections(reader, changes)
+
+
 async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
     notices = []
     # The gateway's parsers are slow to import.
-    if changes.touches(_GATEWAY):
+    if any(map(changes.touches, _GATEWAY_DOCUMENTS)):
         from kvstore.changes.consequences.gateway import document_warnings
 
         notices += await document_warnings(reader, changes)

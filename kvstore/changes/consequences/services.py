@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Mapping
 
 from kvstore.changes.consequences.changes import KeyChanges
-from kvstore.changes.consequences.gateway import routing_table
+from kvstore.changes.consequences.gateway_documents import routing_table
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import prefix_end
 from kvstore.gateway.config.route_parser import ROUTES

@@ -12,9 +12,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.consequences import KeyChanges, Reader, notices_for
+from kvstore.changes.consequences import KeyChanges, Reader, notices_for, objections_to
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.empty_layers import emptied_layers, mark_notice
+from kvstore.changes.gateway_checks import check_gateway
 from kvstore.changes.host import Host
 from kvstore.changes.readers import check_types, check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
@@ -25,7 +26,12 @@ from kvstore.errors import ErrorKind
 from kvstore.types import NoticeKind, calls
 from kvstore.types.prefixes import check_all_keys
 
-_HARMS: Final = (NoticeKind.WRONG_TYPE, NoticeKind.BROKEN_READER)
+_HARMS: Final = (
+    NoticeKind.WRONG_TYPE,
+    NoticeKind.BROKEN_READER,
+    NoticeKind.INVALID_DOCUMENT,
+    NoticeKind.UNINTENDED_ACCESS,
+)
 
 
 async def run_batch(
@@ -41,7 +47,8 @@ async def run_batch(
     # Deleting the key that equals a layer's prefix is how its mark is removed.
     emptied = await emptied_layers(host, writes) if holds else []
     marks = [t.PutRequest(it) for it in emptied if t.DeleteRangeRequest(it) not in writes.deletes]
-    response.notices = await notices_for(Reader(host.send), writes)
+    reader = Reader(host.send)
+    response.notices = await objections_to(reader, writes) + await notices_for(reader, writes)
     response.notices += [mark_notice(each.key) for each in marks]
     writes.puts.extend(marks)
     hints: list[t.KeyHint] = []
@@ -58,6 +65,7 @@ async def run_batch(
         check_unbroken(request, response)
         check_types(request, response)
     check_masked(request, response)
+    check_gateway(request, response)
     response.transactions = 1
     if not request.dry_run:
         success = [*batch.success, *map(_put_if_new, marks)]

@@ -40,6 +40,8 @@ _CORRECTABLE: Final = (
     ErrorKind.BREAKS_READER,
     ErrorKind.WRONG_TYPE,
     ErrorKind.UNMASKS_SECRET,
+    ErrorKind.INVALID_GATEWAY_DOCUMENT,
+    ErrorKind.UNINTENDED_ACCESS,
 )
 
 

@@ -40,6 +40,8 @@ _CORRECTABLE: Final = (
     ErrorKind.POLICY_VIOLATION,
     ErrorKind.BREAKS_READER,
     ErrorKind.UNMASKS_SECRET,
+    ErrorKind.INVALID_GATEWAY_DOCUMENT,
+    ErrorKind.UNINTENDED_ACCESS,
 )
 
 

@@ -13,7 +13,7 @@ therefore grants those groups to nobody, and the routes stay closed. ``proxy/aut
 the call.
 
 The services behind those routes still trust the passed headers, and may have other routes. A
-document with no valid version is therefore scanned for the headers that it may have meant.
+document that is invalid is therefore scanned for the headers that it may have meant.
 """
 
 from __future__ import annotations
@@ -63,9 +63,6 @@ class AccessRules(Protocol):
     def groups(self) -> frozenset[str]:
         """The allowed groups."""
 
-    def allow(self, consumer: str | None, groups: Collection[str] = ()) -> bool:
-        """Return whether a consumer is allowed."""
-
 
 class AuthService(msgspec.Struct, frozen=True, gc=False):
     """A parsed auth service document.
@@ -110,7 +107,7 @@ class AuthService(msgspec.Struct, frozen=True, gc=False):
 
 
 class InvalidAuthService(msgspec.Struct, frozen=True, gc=False):
-    """The readable parts of an auth service document that has no valid version.
+    """The readable parts of an invalid auth service document.
 
     Attributes:
         text: The document without comments. It may grant any group that occurs in this text.
@@ -126,7 +123,7 @@ class AuthServices:
 
     Attributes:
         by_name: The auth services by document name.
-        invalid: The documents that have no valid version. They admit nobody.
+        invalid: The invalid documents. They admit nobody.
     """
 
     __slots__ = ("_by_group", "by_name", "invalid")
@@ -152,17 +149,8 @@ class AuthServices:
         invalid = [it.headers for it in self.invalid if any(group in it.text for group in groups)]
         return frozenset[bytes]().union(*valid, *invalid)
 
-    def to_ask(
-        self, all_rules: Collection[AccessRules], consumer: Consumer | None = None
-    ) -> tuple[AuthService, ...]:
-        """Return the auth services that a request needs. With more than one, it gets 503.
-
-        Args:
-            all_rules: The ``allow`` of the request's route and of its guards.
-            consumer: The consumer that the gateway's own credentials identify, if any.
-        """
-        if consumer and all(rules.allow(consumer.name, consumer.groups) for rules in all_rules):
-            return ()
+    def to_ask(self, all_rules: Iterable[AccessRules]) -> tuple[AuthService, ...]:
+        """Return the auth services that the routes with these ``allow`` ask."""
         return self.granting([group for rules in all_rules for group in rules.groups])
 
 
@@ -173,7 +161,7 @@ def several_services_error(services: Iterable[AuthService]) -> GatewayError:
         503,
         "The request needs more than one auth service",
         f"The groups that it must have are granted by {names}, but the gateway asks only one. "
-        "Allow the groups of only one of them on the route and its guards.",
+        "Allow the groups of only one of them on the route.",
     )
 
 
@@ -194,7 +182,10 @@ def read_auth_service(name: str, document: Section) -> AuthService:
     service = document.text("service")
     if not service or "/" in service or not service.isprintable():
         document.reject("service", f"expected the name of a registered service, not {service!r}")
-    path = document.text("path") or "/"
+    path = document.text("path")
+    if not path:
+        # A home page that responds with 200 would admit everyone.
+        document.reject("path", "required; set it to the endpoint that checks credentials")
     if not _TARGET.fullmatch(path):
         document.reject("path", f"expected a percent-encoded path such as /verify, not {path!r}")
     groups = tuple(dict.fromkeys(document.strings("groups")))

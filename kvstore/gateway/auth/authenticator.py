@@ -100,7 +100,7 @@ class Authenticator:
         issuers: The issuer documents.
         keys: The fetched key sets, by issuer name.
         passwords: Cached bcrypt results, shared by successive authenticators.
-        invalid: The invalid documents that have no valid version, by key.
+        invalid: The invalid documents, by key.
 
     Attributes:
         conflicts: Descriptions of contradictions between documents.

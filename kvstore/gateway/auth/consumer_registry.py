@@ -57,8 +57,8 @@ class ConsumerRegistry:
 
     Attributes:
         consumers: The current authenticator, replaced on every change.
-        problems: The errors of invalid documents, by key. Their last valid version stays in effect.
-        invalid_auth_services: The auth services that have no valid version.
+        problems: The errors of invalid documents, by key. Those documents admit nobody.
+        invalid_auth_services: The readable parts of the invalid auth services.
     """
 
     def __init__(
@@ -69,7 +69,6 @@ class ConsumerRegistry:
         self._documents: dict[bytes, ConsumerDocument] = {}
         self._issuers: dict[bytes, Issuer | AuthService] = {}
         self._invalid: dict[bytes, bytes] = {}
-        """Invalid documents that have no valid version."""
         self._passwords = PasswordCache()
         self._gate = PasswordGate()
         self._checks: dict[PasswordCheck, asyncio.Task[None]] = {}
@@ -121,15 +120,15 @@ class ConsumerRegistry:
     ) -> None:
         self.problems.pop(key, None)
         self._invalid.pop(key, None)
+        # An invalid edit may have been meant to revoke a credential, so no old version stays.
+        known.pop(key, None)
         if value is None:
-            known.pop(key, None)
             return
         try:
             known[key] = read(key.decode(errors="replace").removeprefix(prefix), value)
         except ConfigError as error:
             self.problems[key] = str(error)
-            if key not in known:
-                self._invalid[key] = value
+            self._invalid[key] = value
             log.warning("%s", error)
 
     def identify(

@@ -1,8 +1,8 @@
 """The version of each route, consumer and issuer that is in effect in a worker.
 
-An invalid document never replaces a valid one. A worker that did not see the last valid version
-looks for it in the store's history and, once that is compacted, in its own copy and in the memory
-of the gateway's other workers.
+An invalid route never replaces a valid one. A worker that did not see the last valid version looks
+for it in the store's history and, once that is compacted, in its own copy and in the memory of the
+gateway's other workers. An invalid consumer or issuer admits nobody.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kvstore.client import KvError
 from kvstore.client.lowlevel import jittered
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.invalid_routes import scan_route
-from kvstore.gateway.config.last_known_good import search_history
+from kvstore.gateway.config.last_known_good import keeps_last_valid, search_history
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class ActiveDocuments:
     """Applies changed documents to the proxy and the consumer registry.
 
     Attributes:
-        fallbacks: The last valid value of each invalid document that has one.
+        fallbacks: The last valid value of each invalid route that has one.
         is_resolved: Set while no last valid version is being looked up.
     """
 
@@ -88,13 +88,15 @@ class ActiveDocuments:
                 self._valid.pop(key, None)
             elif key in rejected:
                 self._invalid[key] = value
+                if not keeps_last_valid(key):
+                    continue
                 if is_event and was_resolved and key in self._valid:
                     self._keep(key, self._valid[key].value, revision)
                     continue
                 self._unresolved[key] = revision
                 self.is_resolved.clear()
                 self._has_work.set()
-            else:
+            elif keeps_last_valid(key):
                 self._valid[key] = _ValidVersion(value, revision)
         self._publish()
 

@@ -16,6 +16,7 @@ import encodings.idna  # noqa: F401 - its first use may find no free file descri
 import re
 from collections.abc import Iterator
 from functools import lru_cache
+from itertools import islice
 from typing import Final, NamedTuple
 
 from kvstore.gateway.config.condition_parser import HOST
@@ -54,6 +55,7 @@ _PATH_START: Final = re.compile(r"[\w-]*(/|$)")
 """Anything else before the first slash, such as a host or ``^``, is not part of the path."""
 _SCHEME: Final = re.compile(r"^\w+://")
 _CONDITIONS: Final = ("host", "path")
+_ACCESS_WORDS: Final = frozenset({"allow", "consumers", "groups"})
 
 
 class _Value(NamedTuple):
@@ -111,12 +113,25 @@ def scan_route(data: bytes) -> InvalidRoute:
         scopes.append(Conditions(hosts, _EVERY_PATH))
     if hosts and raw_paths and "host" not in certain:
         scopes += [Conditions((), path) for path in paths]
+    words = frozenset(_WORD.findall(text))
+    fields = words.union(map(_closest_field, _field_names(text)))
+    # A rule is about the forwarded paths, which a rewrite may change to any other.
+    is_forwarded = "rewrite" not in fields and ("path" in certain or "path" not in values)
+    protected = paths if is_forwarded and paths else [_EVERY_PATH]
     return InvalidRoute(
-        frozenset(_WORD.findall(text)),
+        words,
         tuple(dict.fromkeys(scopes)),
         is_host_known=bool(hosts) or is_catch_all,
         is_path_known=is_path_known,
+        protected=() if fields.isdisjoint(_ACCESS_WORDS) else tuple(protected),
+        is_protected_known=is_forwarded and is_path_known,
     )
+
+
+def _field_names(text: str) -> set[str]:
+    """Return the names of the first fields, at any depth."""
+    tokens = islice(_TOKEN.finditer(text), FUZZY_FIELDS_MAX)
+    return {token["field"].lower() for token in tokens if token["field"]}
 
 
 def _values(text: str) -> Iterator[_Value]:

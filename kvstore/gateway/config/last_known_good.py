@@ -1,7 +1,7 @@
-"""Lookup of a document's last valid version in the store's history.
+"""Lookup of a route's last valid version in the store's history.
 
 A running gateway keeps that version when an invalid one is stored. A gateway that starts later has
-never seen it and must search for it.
+never seen it and must search for it. An invalid consumer or issuer admits nobody instead.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
 from kvstore.gateway.config.document_types import validation_error
+from kvstore.gateway.config.route_parser import ROUTES
 
 if TYPE_CHECKING:
     from kvstore.client import Item
@@ -30,13 +31,18 @@ class Versions(Protocol):
         """Return a key's item at a revision; 0 means the latest."""
 
 
+def keeps_last_valid(key: bytes) -> bool:
+    """Return whether an earlier version of a document stays in effect while it is invalid."""
+    return key.startswith(ROUTES.encode())
+
+
 async def last_valid_value(db: Versions, key: bytes, revision: int = 0) -> bytes | None:
-    """Return a document's newest valid value, or None if the history has none.
+    """Return a document's newest valid value, or None if no such value can be in effect.
 
     Raises:
         KvError: The history could not be read, so it is unknown whether there is such a value.
     """
-    item = await search_history(db, key, revision)
+    item = await search_history(db, key, revision) if keeps_last_valid(key) else None
     return None if item is None or validation_error(key, item.value) else item.value
 
 

@@ -6,11 +6,12 @@
     path: /api/*
     service: shop
 
-Only ``service`` is required. ``docs/gateway/routes.md`` lists the fields.
+``docs/reference/gateway.md`` lists the fields.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
@@ -43,6 +44,9 @@ from kvstore.util.sizes import size_bytes
 T = TypeVar("T")
 
 ROUTES: Final = "gateway/routes/"
+
+ANYONE: Final = "anyone"
+"""The ``allow`` of a route that needs no credentials."""
 
 TARGETS_MAX: Final = 100
 RETRIES_MAX: Final = 10
@@ -106,6 +110,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
     rewrite, host, headers, without = _rewrite(document, conditions.path)
     keeps_slashes = _keeps_slashes(document, conditions.path, rewrite)
     lines, template = _header_lines(headers, conditions.path)
+    admits_anyone = document.plain("allow") == (ANYONE,)
     policy = Policy(
         host,
         lines,
@@ -114,7 +119,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
         _nested(document, "retry", _retry) or RetryPolicy(),
         _size(document, "body_limit"),
         _nested(document, "rate_limit", _rate_limit),
-        _rules(document),
+        None if admits_anyone else _rules(document),
         read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
         document.boolean("buffer"),
     )
@@ -123,11 +128,42 @@ def _route(name: str, document: Section) -> GatewayRoute:
         document.reject("by_name", "expected true; to restrict calls by name, also add allow")
     document.end()
     route = GatewayRoute(
-        name, conditions, targets, sticky, rewrite, policy, keeps_slashes, is_by_name, template
+        name,
+        conditions,
+        targets,
+        sticky,
+        rewrite,
+        policy,
+        keeps_slashes,
+        is_by_name,
+        template,
+        admits_anyone,
     )
     if is_by_name:
         _check_by_name(document, route)
     return route
+
+
+def lacks_conditions(name: str, data: bytes) -> bool:
+    """Return whether a valid route has none of ``host``, ``path`` and ``by_name``."""
+    with reading(name, data, ROUTES + name) as document:
+        return not any(map(document.has, ("host", "path", "by_name")))
+
+
+def allow_text(rules: Rules) -> str:
+    """Format an ``allow`` as a line of a route document."""
+    lists = {"consumers": rules.consumers, "groups": rules.groups}
+    fields = (
+        f"{field}: [{', '.join(map(_quoted, sorted(names)))}]"
+        for field, names in lists.items()
+        if names
+    )
+    return f"allow: {{{', '.join(fields)}}}"
+
+
+def _quoted(name: str) -> str:
+    is_plain = re.fullmatch(r"\w[\w.-]*", name) and name.lower() != "null"
+    return name if is_plain else json.dumps(name, ensure_ascii=False)
 
 
 def _check_by_name(document: Section, route: GatewayRoute) -> None:
@@ -321,6 +357,9 @@ def _rate_limit(section: Section) -> RateLimit:
 
 
 def _rules(document: Section) -> Rules | None:
+    if any(isinstance(each, str) for each in document.plain("allow")):
+        example = _SECTION_EXAMPLES["allow"]
+        document.reject("allow", f"unless it is {ANYONE}, expected a mapping such as {example}")
     section = _section(document, "allow")
     if section is None:
         return None

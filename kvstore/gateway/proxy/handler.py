@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from kvstore.gateway.auth.auth_service import AuthService, several_services_error
-from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth, access_error
+from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth
 from kvstore.gateway.auth.certificates import names_of_certificate
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry, PasswordWait
@@ -209,8 +209,7 @@ class Proxy:
             self._admit(relay, routed, consumer, is_public)
 
     def _to_ask(self, routed: _Routed, consumer: Consumer | None) -> tuple[AuthService, ...]:
-        table = self._table
-        return table.auth_services.to_ask(table.access_rules(routed.decision), consumer)
+        return self._table.to_ask(routed.decision, consumer)
 
     def _ask(
         self,
@@ -328,14 +327,10 @@ class Proxy:
             consumer = consumer if forged is None else None
         if consumer is not None:
             relay.consumer = consumer.name
-        name, groups = (None, ()) if consumer is None else (consumer.name, consumer.groups)
-        if rules is not None and not rules.allow(name, groups):
-            relay.reject(access_error(consumer))
-            return
-        if isinstance(decision, GatewayError):
+        if rules and (denial := self._table.denial(decision, consumer, is_public=is_public)):
+            relay.reject(denial)
+        elif isinstance(decision, GatewayError):
             relay.reject(decision)
-        elif decision.guards and not self._table.guards_allow(decision, name, groups):
-            relay.reject(access_error(consumer))
         else:
             self._forward(relay, decision, consumer, is_public, admission, is_buffered=is_buffered)
 
@@ -480,7 +475,7 @@ def _similarity(request: Request, decision: Decision) -> _Similarity:
         decision.service,
         decision.prefix,
         decision.base,
-        decision.guards,
+        decision.inherited,
     )
 
 

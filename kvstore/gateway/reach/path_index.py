@@ -2,53 +2,59 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from typing import Generic, TypeVar
+
 from kvstore.gateway.routing.matchers import PathPattern
 
+T = TypeVar("T")
 
-class _Node:
-    """The patterns that begin with the same segments.
+
+class _Node(Generic[T]):
+    """The values whose patterns begin with the same segments.
 
     Attributes:
-        exact: Those that end here.
-        open: Those that end here in ``*``.
-        all: Those that end here or below.
+        exact: The values whose pattern ends here.
+        open: The values whose pattern ends here in ``*``.
+        all: The values whose pattern ends here or below.
     """
 
     def __init__(self) -> None:
-        self.children: dict[bytes | None, _Node] = {}
-        self.exact: list[int] = []
-        self.open: list[int] = []
-        self.all: list[int] = []
+        self.children: dict[bytes | None, _Node[T]] = {}
+        self.exact: list[T] = []
+        self.open: list[T] = []
+        self.all: list[T] = []
 
-    def matching(self, part: bytes | None) -> list[_Node]:
+    def matching(self, part: bytes | None) -> list[_Node[T]]:
         """Return the children that can match a literal segment, or any if it is None."""
         if part is None:
             return list(self.children.values())
         return [self.children[key] for key in (part, None) if key in self.children]
 
 
-class PathIndex:
-    """A tree of numbered patterns, with one level per segment."""
+class PathIndex(Generic[T]):
+    """A tree of values by pattern, with one level per segment."""
 
-    def __init__(self) -> None:
-        self._root = _Node()
+    def __init__(self, entries: Iterable[tuple[PathPattern, T]] = ()) -> None:
+        self._root: _Node[T] = _Node()
+        for pattern, value in entries:
+            self.add(pattern, value)
 
-    def add(self, pattern: PathPattern, number: int) -> None:
-        """Add a pattern."""
+    def add(self, pattern: PathPattern, value: T) -> None:
+        """Add a value."""
         node = self._root
-        node.all.append(number)
+        node.all.append(value)
         for part in pattern.parts:
             node = node.children.setdefault(part, _Node())
-            node.all.append(number)
-        (node.open if pattern.is_open else node.exact).append(number)
+            node.all.append(value)
+        (node.open if pattern.is_open else node.exact).append(value)
 
-    def overlapping(self, pattern: PathPattern) -> set[int]:
-        """Return the numbers of the patterns that match some path which this one matches."""
-        numbers: set[int] = set()
+    def overlapping(self, pattern: PathPattern) -> Iterator[T]:
+        """Yield the values of the patterns that match some path which this one matches."""
         nodes = [self._root]
         for part in pattern.parts:
-            numbers.update(*(node.open for node in nodes))
+            for node in nodes:
+                yield from node.open
             nodes = [child for node in nodes for child in node.matching(part)]
         for node in nodes:
-            numbers.update(node.all if pattern.is_open else node.exact + node.open)
-        return numbers
+            yield from node.all if pattern.is_open else node.exact + node.open

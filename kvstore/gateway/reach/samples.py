@@ -10,10 +10,12 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import product, zip_longest
 from typing import Final, NamedTuple
+from urllib.parse import quote_from_bytes
 
 from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.path_normalization import escaped, parts_of
-from kvstore.gateway.routing.matchers import Conditions, Fields, PathPattern, shown
+from kvstore.gateway.path_normalization import SEGMENT_PUNCTUATION, escaped, parts_of
+from kvstore.gateway.routing.access import Scope
+from kvstore.gateway.routing.matchers import Conditions, Fields, PathPattern, folded, shown
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite
 from kvstore.shared.http.request_head import RequestHead
 
@@ -62,8 +64,8 @@ class Entrance:
 
     @cached_property
     def forwarded(self) -> PathPattern:
-        """The pattern of the forwarded paths, in lowercase because some servers ignore case."""
-        parts = tuple(None if isinstance(it, int) else it.lower() for it in self._template)
+        """The pattern of the forwarded paths, case-folded because some servers ignore case."""
+        parts = tuple(None if isinstance(it, int) else folded(it) for it in self._template)
         keeps_rest = self._rewrite is None or self._rewrite.rest_from is not None
         return PathPattern("", parts, (), self.conditions.path.is_open and keeps_rest)
 
@@ -77,10 +79,17 @@ class Entrance:
             parts += forwarded[len(self._template) :]
         return tuple(parts)
 
-    def requests(self, parts: tuple[bytes, ...], method: bytes) -> Iterator[Sample]:
-        """Yield a request for each of its hosts."""
-        for host in self.conditions.hosts or (ANY,):
-            yield Sample(host, parts, method, self.conditions.headers)
+    def requests_in(self, scope: Scope, depth: int) -> Iterator[Sample]:
+        """Yield the least specific requests that it forwards to a scope, on each of its hosts."""
+        conditions = self.conditions
+        methods = common_methods(conditions.methods, scope.methods)
+        for path in common_paths(self.forwarded, scope.folded().path, depth):
+            # A folded segment is decoded, and a request's is not.
+            parts = self.path_to(
+                [quote_from_bytes(part, SEGMENT_PUNCTUATION).encode() for part in path]
+            )
+            for host, method in product(conditions.hosts or (ANY,), methods):
+                yield Sample(host, parts, method, conditions.headers)
 
 
 def calls_by_name(services: KnownServices, service: str) -> list[Entrance]:
@@ -110,7 +119,7 @@ def common_requests(first: Conditions, second: Conditions, depth: int) -> Iterat
         if first.host_rank(host) and second.host_rank(host)
     ]
     headers = tuple(dict.fromkeys(first.headers + second.headers))
-    for parts, host, method in product(paths, hosts, common_methods(first, second)):
+    for parts, host, method in product(paths, hosts, common_methods(first.methods, second.methods)):
         yield Sample(host, parts, method, headers)
 
 
@@ -126,11 +135,9 @@ def common_paths(first: PathPattern, second: PathPattern, depth: int) -> list[tu
     return [parts] if first.matches(parts) and second.matches(parts) else []
 
 
-def common_methods(first: Conditions, second: Conditions) -> list[bytes]:
-    """Return the methods that both conditions accept."""
-    if first.methods and second.methods:
-        return sorted(first.methods & second.methods)
-    return sorted(first.methods | second.methods) or [ANY]
+def common_methods(first: frozenset[bytes], second: frozenset[bytes]) -> list[bytes]:
+    """Return the methods that two conditions accept. An empty one accepts all."""
+    return sorted(first & second) if first and second else sorted(first | second) or [ANY]
 
 
 def _path(parts: Sequence[bytes]) -> bytes:

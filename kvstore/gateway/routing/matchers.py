@@ -8,6 +8,7 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from kvstore.gateway.auth.headers import CONSUMER, normalized
 from kvstore.gateway.path_normalization import normal_path
 from kvstore.shared.http.request_head import RequestHead
 
@@ -38,10 +39,16 @@ def host_of(head: RequestHead) -> bytes:
     return host.lower().removesuffix(b".") if len(host) <= HOST_CHARACTERS_MAX else b""
 
 
+def is_identity_header(name: bytes) -> bool:
+    """Return whether a header is named like those in which the gateway identifies a consumer."""
+    return normalized(name).startswith(CONSUMER)
+
+
 def has_fields(head: RequestHead, fields: Fields) -> bool:
-    """Return whether a request has all of these headers."""
+    """Return whether a request has all of these headers. It cannot have an identity header."""
     return all(
-        (name, value) in head.headers or (value == ANY_VALUE and head.first(name) is not None)
+        ((name, value) in head.headers or (value == ANY_VALUE and head.first(name) is not None))
+        and not is_identity_header(name)
         for name, value in fields
     )
 
@@ -83,13 +90,17 @@ class PathPattern(msgspec.Struct, frozen=True, gc=False):
     names: tuple[tuple[str, int], ...]
     is_open: bool
 
-    def matches(self, parts: Sequence[bytes]) -> bool:
+    def matches(self, parts: Sequence[bytes | None]) -> bool:
         """Return whether the pattern matches these path segments."""
         return (
             len(parts) == len(self.parts) or (self.is_open and len(parts) > len(self.parts))
         ) and all(
             known is None or known == part for known, part in zip(self.parts, parts, strict=False)
         )
+
+    def contains(self, other: PathPattern) -> bool:
+        """Return whether the pattern matches every path that another one matches."""
+        return (self.is_open or not other.is_open) and self.matches(other.parts)
 
     def matches_ignoring_case(self, parts: Sequence[bytes]) -> bool:
         """Return whether the pattern matches these segments for a server that ignores case."""
@@ -180,6 +191,8 @@ class Conditions(msgspec.Struct, frozen=True, gc=False):
         if self.methods and head.method not in self.methods:
             return 2, f"it requires {_either(sorted(self.methods))}, not {shown(head.method)}"
         for index, (name, value) in enumerate(self.headers):
+            if is_identity_header(name):
+                return 3 + index, f"it requires {name.decode()}, which only the gateway may set"
             if not has_fields(head, ((name, value),)):
                 given = head.first(name)
                 actual = "which is missing" if given is None else f"not {shown(given)}"

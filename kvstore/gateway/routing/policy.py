@@ -107,7 +107,8 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
         without: The lowercase names of client headers to drop: those in ``headers`` and those that
             the route removes.
         body_bytes_max: The request body limit, or None for no limit.
-        rules: The access rules, or None if the route is open.
+        rules: The route's own ``allow``, or None if it is open. In a decision, a route that only
+            inherits rules has one that admits every consumer.
         response: The changes to responses, or None.
         buffer: Whether to read the whole request body first, or None if the field is absent.
         has_auth_service: Whether a route to the chosen service may ask an auth service. The routing
@@ -147,7 +148,7 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
         affinity: The hash that pins the client to an instance, or None if it is not sticky.
         path_headers: The header lines to add that depend on the path. Requests with different
             paths share their other lines.
-        guards: The other routes whose ``allow`` a call by name must pass (``guards.py``).
+        inherited: The other routes whose ``allow`` the request must pass (``access.py``).
         other_versions: The versions that take the request if all of ``instances`` fail. Empty
             unless the weights chose its version.
     """
@@ -161,5 +162,5 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     base: bytes = b""
     affinity: int | None = None
     path_headers: bytes = b""
-    guards: tuple[str, ...] = ()
+    inherited: tuple[str, ...] = ()
     other_versions: Versions = ()

@@ -8,7 +8,7 @@ import msgspec
 
 from kvstore.gateway.path_normalization import escaped
 from kvstore.gateway.routing.cors import Preflight
-from kvstore.gateway.routing.matchers import PATH_PARTS_MAX, Conditions, Fields, folded
+from kvstore.gateway.routing.matchers import PATH_PARTS_MAX, Conditions, Fields, PathPattern, folded
 from kvstore.gateway.routing.policy import Policy
 from kvstore.shared.http.request_head import RequestHead
 
@@ -44,6 +44,13 @@ class Rewrite(msgspec.Struct, frozen=True, gc=False):
     chunks: tuple[bytes | int, ...]
     rest_from: int | None
 
+    @property
+    def pattern(self) -> PathPattern:
+        """The paths that it produces."""
+        segments = [chunk for chunk in self.chunks if chunk != b"/"]
+        parts = tuple(each if isinstance(each, bytes) else None for each in segments)
+        return PathPattern(self.text, parts, (), self.rest_from is not None)
+
     def path(self, path: bytes) -> bytes:
         """Return the rewritten path."""
         parts = path[1:].split(b"/")
@@ -78,6 +85,7 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
             requests that match its conditions.
         header_template: The lines of ``rewrite.headers`` that contain path parameters, as literal
             bytes and indexes of request path segments.
+        admits_anyone: Whether it has ``allow: anyone``, which replaces rules but is not one.
     """
 
     name: str
@@ -89,6 +97,12 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     keeps_slashes: bool | None = None
     is_by_name: bool = False
     header_template: tuple[bytes | int, ...] = ()
+    admits_anyone: bool = False
+
+    @property
+    def has_allow(self) -> bool:
+        """Whether it states who may call."""
+        return self.admits_anyone or self.policy.rules is not None
 
     @property
     def services(self) -> frozenset[str]:
@@ -101,10 +115,15 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
         return frozenset(each.service for each in self.targets if each.weight or each.headers)
 
     @property
+    def headers_matched(self) -> frozenset[bytes]:
+        """The client's headers that select the route or a target."""
+        conditions = (self.conditions.headers, *(target.headers for target in self.targets))
+        return frozenset(name for fields in conditions for name, _ in fields)
+
+    @property
     def headers_read(self) -> frozenset[bytes]:
         """The client's headers that select the route, a target, an instance or a rate counter."""
-        names = {name for name, _ in self.conditions.headers}
-        names.update(name for target in self.targets for name, _ in target.headers)
+        names = set(self.headers_matched)
         limit = self.policy.rate_limit
         for key in (self.sticky, limit.by if limit else ""):
             kind, _, header = key.partition(":")
@@ -192,6 +211,7 @@ class Routes:
 
     __slots__ = (
         "_any",
+        "_any_by_service",
         "_cors_by_header",
         "_folded",
         "_has_mixed_case",
@@ -203,6 +223,7 @@ class Routes:
         "call_parts",
         "closed",
         "for_calls",
+        "has_hostless",
     )
 
     def __init__(self, routes: Iterable[GatewayRoute] = (), *, is_folded: bool = False) -> None:
@@ -210,6 +231,8 @@ class Routes:
         self._hosts: dict[bytes, _PathNode] = {}
         self._wild: dict[bytes, _PathNode] = {}
         self._any = _PathNode()
+        self._any_by_service: dict[str, _PathNode] = {}
+        """The routes of ``_any``, by the lowercase name of each of their services."""
         self.closed: dict[str, str] = {}
         """Services that have a route with access rules, mapped to that route's name."""
         self.for_calls: dict[str, GatewayRoute] = {}
@@ -244,15 +267,23 @@ class Routes:
                     self._hosts.setdefault(host, _PathNode()).add(route, parts)
             if not route.conditions.hosts:
                 self._any.add(route, parts)
+                for service in route.services:
+                    self._any_by_service.setdefault(service.lower(), _PathNode()).add(route, parts)
             if route.conditions.headers and route.policy.cors:
                 self._cors_by_header.append(route)
+        self.has_hostless = bool(self._any_by_service)
         self.call_hosts = {name.lower().encode(): name for name in sorted(self.for_calls)}
         """The services of ``for_calls``, by their host without the suffix."""
         self.call_parts = {escaped(name): name for name in self.for_calls}
         """The same services, by first path segment."""
 
-    def find(self, host: bytes, parts: Sequence[bytes], head: RequestHead) -> GatewayRoute | None:
-        """Return the route that matches a request, or None."""
+    def find(
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead, called: str = ""
+    ) -> GatewayRoute | None:
+        """Return the route that matches a request, or None.
+
+        If the host names the service ``called``, a route without a host must lead to that service.
+        """
         node = self._hosts.get(host)
         match = node.find(parts, 0, head) if node else None
         if match is None and self._wild:
@@ -261,15 +292,18 @@ class Routes:
                 node = self._wild.get(host[dot:])
                 match = node.find(parts, 0, head) if node else None
                 dot = host.find(b".", dot + 1)
-        return match or self._any.find(parts, 0, head)
+        if match is not None:
+            return match
+        node = self._any_by_service.get(called.lower()) if called else self._any
+        return node.find(parts, 0, head) if node else None
 
     def closing_route(self, service: str) -> str:
         """Return the route that keeps a service from being called by name, or an empty string."""
         own = self.for_calls.get(service)
-        return "" if own and own.policy.rules else self.closed.get(service, "")
+        return "" if own and own.has_allow else self.closed.get(service, "")
 
     def find_ignoring_case(
-        self, host: bytes, parts: Sequence[bytes], head: RequestHead
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead, called: str = ""
     ) -> GatewayRoute | None:
         """Return the best match for a server that ignores case, if it matches only that way."""
         if not self._has_mixed_case and _is_folded(b"/".join(parts)):
@@ -277,7 +311,7 @@ class Routes:
         if self._folded is None:
             self._folded = Routes(self.by_name.values(), is_folded=True)
         keys = [folded(part) for part in parts[: PATH_PARTS_MAX + 1]]
-        route = self._folded.find(host, keys, head)
+        route = self._folded.find(host, keys, head, called)
         return None if route is None or route.conditions.path.matches(parts) else route
 
     def announced(
@@ -310,12 +344,16 @@ class InvalidRoute(msgspec.Struct, frozen=True, gc=False):
         scopes: The route's hosts paired with each of its paths; empty if neither is readable.
         is_host_known: False if the route may have been meant for a host that is not readable.
         is_path_known: False if a path is only partly readable, so the scopes are broader than it.
+        protected: The forwarded paths that its ``allow`` may cover; empty if it mentions none.
+        is_protected_known: False if those may be broader than the paths that were meant.
     """
 
     words: frozenset[str]
     scopes: tuple[Conditions, ...]
     is_host_known: bool
     is_path_known: bool
+    protected: tuple[PathPattern, ...] = ()
+    is_protected_known: bool = False
 
     def blocks(self, host: bytes, parts: Sequence[bytes], match: GatewayRoute | None) -> bool:
         """Return whether this route might take precedence over ``match`` for a request."""

@@ -6,12 +6,12 @@ A table is immutable. Each change creates a new one that shares the unchanged pa
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final, TypeAlias
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from kvstore.gateway.auth.auth_service import (
     CREDENTIAL_HEADERS,
@@ -19,6 +19,8 @@ from kvstore.gateway.auth.auth_service import (
     AuthServices,
     InvalidAuthService,
 )
+from kvstore.gateway.auth.authenticator import access_error
+from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
@@ -31,16 +33,17 @@ from kvstore.gateway.path_normalization import (
     split_target,
     with_slashes,
 )
+from kvstore.gateway.routing.access import NOBODY, AccessIndex
 from kvstore.gateway.routing.availability import unavailable_error
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
-from kvstore.gateway.routing.guards import Guards
 from kvstore.gateway.routing.matchers import cookie_of, has_fields, host_of, shown
-from kvstore.gateway.routing.policy import Decision, Policy, Rules, Versions
+from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Policy, Rules, Versions
 from kvstore.gateway.routing.redirects import is_navigation, slash_redirect
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
 from kvstore.shared.http.request_head import RequestHead
 
 _BY_NAME: Final = Policy()
+_AUTHENTICATED: Final = Rules(frozenset({EVERY_CONSUMER}))
 _NOT_PUBLIC: Final = GatewayError(
     404, "No route matches this request", "This address serves only routes; add one."
 )
@@ -56,6 +59,12 @@ _Instances: TypeAlias = tuple[ServiceInstance, ...]
 _Choice: TypeAlias = tuple[RouteTarget, _Instances]
 
 
+class _InheritingError(GatewayError, frozen=True, gc=False):
+    """An error about a route's instances, which only callers that pass other rules may see."""
+
+    inherited: tuple[str, ...] = ()
+
+
 @dataclass(eq=False, repr=False, slots=True)
 class RoutingTable:
     """Maps requests to routing decisions. ``RoutingTable()`` is empty."""
@@ -64,12 +73,15 @@ class RoutingTable:
     routes: Routes = field(default_factory=Routes)
     invalid: Mapping[str, InvalidRoute] = field(default_factory=dict)
     auth_services: AuthServices = field(default_factory=AuthServices)
-    _guards: dict[str, Guards] = field(default_factory=dict, init=False)
-    """A cache by service, which is valid until the routes change."""
-    _policies: dict[tuple[str, str], Policy] = field(default_factory=dict, init=False)
-    """A cache by route and service, which is valid until the routes or auth services change."""
+    access: AccessIndex = field(init=False)
+    """The rules of ``routes`` and ``invalid``."""
+    _policies: dict[tuple[str, str, bool], Policy] = field(default_factory=dict, init=False)
+    """A cache for ``_policy``, which is valid until the routes or auth services change."""
     _passed: dict[str, frozenset[bytes] | None] = field(default_factory=dict, init=False)
     """Likewise, by service. None means that no route to it may ask an auth service."""
+
+    def __post_init__(self) -> None:
+        self.access = AccessIndex(self.routes, self.invalid)
 
     def with_instances(
         self, changes: Mapping[bytes, ServiceInstance | InvalidInstance | None]
@@ -77,7 +89,7 @@ class RoutingTable:
         """Return a new table with changes under ``services/`` applied."""
         services = self.services.changed(changes)
         table = RoutingTable(services, self.routes, self.invalid, self.auth_services)
-        table._guards, table._policies, table._passed = self._guards, self._policies, self._passed
+        table.access, table._policies, table._passed = self.access, self._policies, self._passed
         return table
 
     def with_routes(self, changes: Mapping[str, GatewayRoute | None]) -> RoutingTable:
@@ -101,8 +113,8 @@ class RoutingTable:
     def with_invalid(self, name: str, route: InvalidRoute) -> RoutingTable:
         """Return the table with an invalid route that has no valid version.
 
-        The route may have had access rules. Requests that it might match get a 503, and so do calls
-        by name to any service that it mentions.
+        The route may have had access rules. Requests that it might match or protect get a 503, and
+        so do calls by name to any service that it mentions.
         """
         invalid = dict(sorted({**self.invalid, name: route}.items()))
         return RoutingTable(self.services, self.routes, invalid, self.auth_services)
@@ -138,25 +150,32 @@ class RoutingTable:
             return GatewayError(400, "Invalid request path", f"{error}.")
         host = host_of(head)
         parts = parts_of(path)
-        route = self.routes.find(host, parts, head)
+        called = self.called_host(host) if self.routes.has_hostless and not is_public else ""
+        route = self.routes.find(host, parts, head, called)
         preflight = None
         if head.method == b"OPTIONS":
-            route, preflight = self._preflight(host, parts, head, route)
+            route, preflight = self._preflight(host, parts, head, route, called)
         if is_public and (route is None or route.is_internal_host(host, self.services.suffix)):
             return self._blocked(host, parts, route) or _NOT_PUBLIC
         if self.invalid and (rejection := self._blocked(host, parts, route)):
             return rejection
         if preflight is not None:
             return preflight
-        if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
+        if self.routes.closed and (rejection := self._check_case(route, host, parts, head, called)):
             return rejection
         if _PERCENT in path:
             for spelling in slash_spellings(path):
-                if rejection := self._check_encoded_slash(route, host, spelling, head, is_public):
+                if rejection := self._check_encoded_slash(
+                    route, host, spelling, head, called, is_public
+                ):
                     return rejection
         if route is not None:
             return self._by_route(route, path, query, head, draw, address, health_of)
         return self._by_name(host, parts, path, query, head, draw, address, health_of)
+
+    def called_host(self, host: bytes) -> str:
+        """Return the service that a host names, or an empty string."""
+        return self.called(host, ())[0]
 
     def called(self, host: bytes, parts: Sequence[bytes]) -> tuple[str, bool]:
         """Return the service that a request names, and whether the host (not the path) names it.
@@ -208,21 +227,11 @@ class RoutingTable:
                 return slash_redirect(path, query, name, route.name if route else "")
             prefix, path = b"/" + part, b"/" + rest
         if route is not None:
-            # Without an allow of its own, the route applies only if no other has one.
-            guards = self._guards_of(name).of(path, head) if route.policy.rules else ()
-            return self._by_route(
-                route, path, query, head, draw, address, health_of, prefix, guards
-            )
+            return self._by_route(route, path, query, head, draw, address, health_of, prefix)
         instances = self.services.instances(name)
         if not instances:
             return unavailable_error(self.services, [RouteTarget(name)])
         return Decision("", name, instances, path + query, _BY_NAME, prefix)
-
-    def _guards_of(self, service: str) -> Guards:
-        if service not in self._guards:
-            routes = self.routes.by_service[service]
-            self._guards[service] = Guards(routes, self.services.hosts_of(service))
-        return self._guards[service]
 
     def _by_route(
         self,
@@ -234,50 +243,57 @@ class RoutingTable:
         address: bytes,
         health_of: Callable[[_Instances], Health],
         prefix: bytes = b"",
-        guards: tuple[str, ...] = (),
     ) -> Decision | GatewayError:
         """Apply a route's targets and rewrites. A call by path has already lost its ``prefix``."""
         affinity = None
         if route.sticky and (digest := _client_digest(route, head, address)) is not None:
             # The high bits pick the target, and the low bits the instance.
             draw, affinity = digest / (1 << 8 * _DIGEST_BYTES), digest % AFFINITIES
+        rewrite = route.rewrite
+        forwarded = rewrite.path(path) if rewrite else path
+        rules = self.access.of_route(route)
+        inherited = rules.inherited(forwarded, head.method) if rules else ()
+        if inherited and self.invalid and (names := self.invalid.keys() & inherited):
+            return _blocked_error(min(names))
         chosen = _choose(route, self.services, head, draw, health_of)
         if chosen is None:
-            return unavailable_error(self.services, route.targets, route.name)
-        base = b""
-        lines = route.path_headers(path) if route.header_template else b""
-        if route.rewrite:
-            prefix, base = route.rewrite.prefixes(path)
-            received, path = path, route.rewrite.path(path)
-            is_prefix = route.rewrite.rest_from is not None and not received.endswith(b"/")
-            if path == b"/" and is_prefix and is_navigation(head):
-                return slash_redirect(received, query, chosen[0].service, route.name)
+            error = unavailable_error(self.services, route.targets, route.name)
+            return _InheritingError(**asdict(error), inherited=inherited) if inherited else error
         target, instances, other_versions = chosen
-        path += query
-        has_auth_services = self.auth_services.by_name or self.auth_services.invalid
+        base = b""
+        if rewrite:
+            prefix, base = rewrite.prefixes(path)
+            is_prefix = rewrite.rest_from is not None and not path.endswith(b"/")
+            if forwarded == b"/" and is_prefix and is_navigation(head):
+                return slash_redirect(path, query, target.service, route.name)
+        policy = route.policy
+        if inherited or self.auth_services.by_name or self.auth_services.invalid:
+            policy = self._policy(route, target.service, bool(inherited))
         return Decision(
             route.name,
             target.service,
             instances,
-            path,
-            self._policy(route, target.service) if has_auth_services else route.policy,
+            forwarded + query,
+            policy,
             prefix,
             base,
             affinity,
-            lines,
-            guards,
+            route.path_headers(path) if route.header_template else b"",
+            inherited,
             other_versions,
         )
 
-    def _policy(self, route: GatewayRoute, service: str) -> Policy:
+    def _policy(self, route: GatewayRoute, service: str, inherits: bool) -> Policy:
         """Return a route's policy for one of its services, including the passed headers."""
-        policy = self._policies.get((route.name, service))
+        policy = self._policies.get((route.name, service, inherits))
         if policy is None:
             policy = route.policy
+            if inherits and policy.rules is None:
+                policy = replace(policy, rules=_AUTHENTICATED)
             if (passed := self._passed_to(service)) is not None:
                 kept = frozenset() if policy.rules else CREDENTIAL_HEADERS
                 policy = replace(policy, has_auth_service=True, passed=passed - kept)
-            self._policies[route.name, service] = policy
+            self._policies[route.name, service, inherits] = policy
         return policy
 
     def passed_headers(self, service: str) -> frozenset[bytes]:
@@ -303,32 +319,60 @@ class RoutingTable:
                 groups |= invalid.words
         return groups
 
-    def access_rules(self, decision: Decision | GatewayError) -> list[Rules]:
-        """Return each ``allow`` that a request must pass: its route's, and those of its guards."""
-        policy = self.access_policy(decision)
-        if policy is None or policy.rules is None:
-            return []
-        guards = decision.guards if isinstance(decision, Decision) else ()
-        guarding = [self.routes.by_name[name].policy.rules for name in guards]
-        return [policy.rules, *filter(None, guarding)]
+    def allow_of(self, route: str) -> Rules | None:
+        """Return a route's own ``allow``. An invalid route admits nobody."""
+        valid = self.routes.by_name.get(route)
+        return valid.policy.rules if valid else NOBODY if route in self.invalid else None
 
     def access_policy(self, decision: Decision | GatewayError) -> Policy | None:
         """Return the policy that admits a request's client, or None if anyone gets the response.
 
-        Only the clients that a protected route allows may learn that it has no instances.
+        Only the clients that may call a route may learn that it has no instances.
         """
         if isinstance(decision, Decision):
             return decision.policy
         lacks_instances = decision.status == HTTPStatus.SERVICE_UNAVAILABLE and decision.service
         route = self.routes.by_name.get(decision.route) if lacks_instances else None
-        return self._policy(route, decision.service) if route and route.policy.rules else None
+        inherits = bool(inherited_by(decision))
+        if route and (inherits or route.policy.rules):
+            return self._policy(route, decision.service, inherits)
+        return None
 
-    def guards_allow(
-        self, decision: Decision, consumer: str | None, groups: Collection[str]
-    ) -> bool:
-        """Return whether all guards of a call by name allow a consumer."""
-        all_rules = (self.routes.by_name[name].policy.rules for name in decision.guards)
-        return all(rules and rules.allow(consumer, groups) for rules in all_rules)
+    def denial(
+        self,
+        decision: Decision | GatewayError,
+        consumer: Consumer | None,
+        *,
+        is_public: bool = False,
+    ) -> GatewayError | None:
+        """Return the error for a caller that fails its route's ``allow`` or an inherited one."""
+        policy = self.access_policy(decision)
+        if policy is None or policy.rules is None:
+            return None
+        name, groups = (consumer.name, consumer.groups) if consumer else (None, ())
+        if policy.rules is not _AUTHENTICATED and not policy.rules.allow(name, groups):
+            return access_error(consumer)
+        for source in inherited_by(decision):
+            if not (self.allow_of(source) or NOBODY).allow(name, groups):
+                error = access_error(consumer)
+                return error if is_public else _inherited_error(error, decision.route, source)
+        return None
+
+    def to_ask(
+        self, decision: Decision | GatewayError, consumer: Consumer | None = None
+    ) -> tuple[AuthService, ...]:
+        """Return the auth services that a request needs. With more than one, it gets 503.
+
+        Only the route's own ``allow`` asks one, because a login works only on its own hosts.
+
+        Args:
+            decision: The routing result.
+            consumer: The consumer that the gateway's own credentials identify, if any.
+        """
+        policy = self.access_policy(decision)
+        if not (policy and policy.rules) or (consumer and not self.denial(decision, consumer)):
+            return ()
+        return self.auth_services.granting(policy.rules.groups)
 
     def has_drawn(self, decision: Decision) -> bool:
         """Return whether the decision depended on more than the request head and this table."""
@@ -338,14 +382,19 @@ class RoutingTable:
         return len(route.targets) > 1 or route.sticky == "address"
 
     def _preflight(
-        self, host: bytes, parts: Sequence[bytes], head: RequestHead, route: GatewayRoute | None
+        self,
+        host: bytes,
+        parts: Sequence[bytes],
+        head: RequestHead,
+        route: GatewayRoute | None,
+        called: str,
     ) -> tuple[GatewayRoute | None, GatewayError | None]:
         """Return the route of an OPTIONS request and, if the gateway responds, the response."""
         preflight = preflight_of(head)
         if preflight is None:
             return route, None
         announced = self.routes.find(
-            host, parts, self.routes.announced(host, parts, head, preflight)
+            host, parts, self.routes.announced(host, parts, head, preflight), called
         )
         if announced and (cors := announced.policy.cors):
             return announced, cors.respond(preflight, announced.name)
@@ -355,10 +404,15 @@ class RoutingTable:
         return route, None
 
     def _check_case(
-        self, route: GatewayRoute | None, host: bytes, parts: Sequence[bytes], head: RequestHead
+        self,
+        route: GatewayRoute | None,
+        host: bytes,
+        parts: Sequence[bytes],
+        head: RequestHead,
+        called: str,
     ) -> GatewayError | None:
         """Return an error if an instance that ignores case would see a protected route's path."""
-        other = self.routes.find_ignoring_case(host, parts, head)
+        other = self.routes.find_ignoring_case(host, parts, head, called)
         if other is None or other.policy.rules in (None, route and route.policy.rules):
             return None
         return GatewayError(
@@ -374,13 +428,7 @@ class RoutingTable:
     ) -> GatewayError | None:
         for name, route in self.invalid.items():
             if route.blocks(host, parts, match):
-                return GatewayError(
-                    503,
-                    f"The route {name} is invalid",
-                    "It may apply to this request and has no valid version. Fix or delete it; "
-                    "'kvstore gateway status' shows the error.",
-                    route=name,
-                )
+                return _blocked_error(name)
         return None
 
     def _check_encoded_slash(
@@ -389,6 +437,7 @@ class RoutingTable:
         host: bytes,
         path: bytes,
         head: RequestHead,
+        called: str,
         is_public: bool,
     ) -> GatewayError | None:
         """Return the error for a path with ``%2F`` or ``%5C``, or None if it may be forwarded.
@@ -398,10 +447,10 @@ class RoutingTable:
         """
         decoded = with_slashes(path)
         parts = parts_of(decoded)
-        other = self.routes.find(host, parts, head)
+        other = self.routes.find(host, parts, head, called)
         if rejection := self._blocked(host, parts, other):
             return rejection
-        if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
+        if self.routes.closed and (rejection := self._check_case(route, host, parts, head, called)):
             return rejection
         name, policy = (route.name, route.policy) if route else ("", _BY_NAME)
         theirs = other.policy if other else policy
@@ -430,6 +479,29 @@ class RoutingTable:
             if service in invalid.words:
                 return _invalid_route_error(service, route)
         return None
+
+
+def inherited_by(decision: Decision | GatewayError) -> tuple[str, ...]:
+    """Return the other routes whose ``allow`` a request must pass."""
+    return decision.inherited if isinstance(decision, (Decision, _InheritingError)) else ()
+
+
+def _inherited_error(error: GatewayError, route: str, source: str) -> GatewayError:
+    origin = f"Route {route} inherits the allow of route {source} for this path."
+    if error.status == HTTPStatus.FORBIDDEN:
+        advice = "Ask the gateway's operator to allow this consumer, or one of its groups, there."
+        return replace(error, detail=f"{origin} {advice}")
+    return replace(error, detail=f"{origin} {error.detail}")
+
+
+def _blocked_error(route: str) -> GatewayError:
+    return GatewayError(
+        503,
+        f"The route {route} is invalid",
+        "It may apply to this request and has no valid version. Fix or delete it; "
+        "'kvstore gateway status' shows the error.",
+        route=route,
+    )
 
 
 def _forwards_alike(route: GatewayRoute, path: bytes, other: GatewayRoute, decoded: bytes) -> bool:

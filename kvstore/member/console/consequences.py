@@ -37,7 +37,7 @@ async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
         KvError: The action is malformed or would fail.
     """
     # Imported on first use, off the event loop.
-    from kvstore.changes.consequences import Reader, summary_of, warnings_for
+    from kvstore.changes.consequences import Reader, notices_for, summary_of
 
     if path not in _REQUESTS:
         message = f"unknown action; expected one of {', '.join(_REQUESTS)}"
@@ -48,7 +48,7 @@ async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
     reader = Reader(send)
     return {
         "summary": await summary_of(reader, action),
-        "warnings": [each.text for each in await warnings_for(reader, action)],
+        "warnings": [each.text for each in await notices_for(reader, action)],
     }
 
 

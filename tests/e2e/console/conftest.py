@@ -100,7 +100,7 @@ def db(shared_cluster: Cluster) -> Iterator[Store]:
 
         def clear() -> None:
             for prefix in PREFIXES:
-                db.delete_prefix(prefix)
+                db.delete_prefix(prefix, force=True)
 
         clear()  # The previous test's page may have written after its cleanup.
         yield db

@@ -61,22 +61,34 @@ def test_key_actions_give_the_same_warnings(
     url = shared_cluster.urls[0]
     db.put(ROUTE, PROTECTED)
     db.put("gateway/consumers/ada", f"groups: [staff]\nkeys: [{{sha256: {'a' * 64}}}]")
-    deletion = cli(url, "gateway delete invoices --dry-run")
-    click(page, f"key/{ROUTE}", "Delete")
+    deletion = cli(url, "gateway delete consumers/ada --dry-run")
+    click(page, "key/gateway/consumers/ada", "Delete")
     expect_warnings(page, deletion)
-    click(page, "bulk/gateway/routes/?do=rename&to=copy/", "Rename 1 key…")
+    click(page, "bulk/gateway/consumers/?do=rename&to=copy/", "Rename 1 key…")
     expect_warnings(page, deletion)
     click(page, "bulk/gateway/?do=delete", "Delete 2 keys…")
     expect_warnings(page, cli(url, "del gateway/ --prefix --dry-run"))
 
-    edit = cli(url, f"put {ROUTE} {shlex.quote(OPEN)}")
-    protected = db.put(ROUTE, PROTECTED)
-    click(page, f"past/gateway/routes/?revision={protected - 1}", "Restore 1 key…")
-    expect_warnings(page, edit)
+
+def test_key_actions_that_expose_a_service_must_be_forced(page: Page, db: Store) -> None:
+    def expect_rejection() -> None:
+        dialog = page.get_by_role("dialog")
+        expect(dialog).to_contain_text("exposes service billing")
+        expect(dialog.get_by_label("Force this change")).to_be_visible()
+        dialog.get_by_role("button", name="Cancel").click()
+        expect(dialog).to_be_hidden()
+
+    db.put("services/billing/1", "127.0.0.1:80")
+    opened = db.put(ROUTE, OPEN)
+    db.put(ROUTE, PROTECTED)
+    click(page, f"key/{ROUTE}", "Delete")
+    expect_rejection()
+    click(page, f"past/gateway/routes/?revision={opened}", "Restore 1 key…")
+    expect_rejection()
     click(page, f"key/{ROUTE}", "Edit")
     page.locator("textarea").fill(OPEN)
     page.keyboard.press("Control+Enter")
-    expect_warnings(page, edit)
+    expect_rejection()
     assert [item.text for item in db.items(ROUTE)] == [PROTECTED]
 
 

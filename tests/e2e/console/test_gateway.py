@@ -62,13 +62,21 @@ def test_link_restores_the_explanation(page: Page, db: Store) -> None:
 
 
 def test_routes_are_listed_and_invalid_ones_flagged(page: Page, db: Store) -> None:
-    db.put(f"gateway/routes/{MARKUP}", f"servce: {MARKUP}")
+    db.put(f"gateway/routes/{MARKUP}", f"servce: {MARKUP}", force=True)
     show(page)
     routes = page.get_by_role("table", name="Routes")
     right = routes.get_by_role("row", name=re.compile("shop.test"))
     expect(right).to_contain_text("group staff")
     expect(routes.get_by_role("link", name=MARKUP)).to_be_visible()
     expect(routes.get_by_text("Invalid route", exact=True)).to_be_visible()
+
+
+def test_inherited_rule_names_its_route(page: Page, db: Store) -> None:
+    db.put("gateway/routes/www", "host: www.test\nservice: shop")
+    show(page, "?url=http%3A%2F%2Fwww.test%2Fapi%2Fx")
+    routes = page.get_by_role("table", name="Routes")
+    expect(routes).to_contain_text("in part, inherits the rule of shop")
+    expect(page.locator(".verdict")).to_contain_text("It inherits the rule of route shop")
 
 
 def test_route_that_never_applies_is_flagged(page: Page, db: Store) -> None:
@@ -99,7 +107,7 @@ def test_running_gateway_reports_its_status(
 
 def test_public_listener_is_explained(page: Page, db: Store) -> None:
     show(page, "?url=http%3A%2F%2Fshop.test%2Fapi%2Fx&consumer=ada")
-    expect(page.locator(".explanation > .warning")).to_contain_text("shop")
+    expect(page.locator(".verdict")).to_contain_text("Routed to shop")
     page.get_by_label("Public listener").check()
     with page.expect_request("**/v1/gateway/explain") as sent:
         page.get_by_role("button", name="Explain").click()

@@ -90,7 +90,6 @@ def test_verifier_decides_who_is_admitted(new_cluster: ClusterMaker, tmp_path: P
         db.put("services/api/1", f"{HOST}:{backend}")
         db.put("services/verifier/1", f"{HOST}:{verifier_port}")
         db.put("gateway/routes/api", "{host: api.test, service: api}")
-        db.put("gateway/routes/status", "{host: api.test, path: /status, service: api}")
         for port in (old, new):
             expect(port, "/", 200)
 
@@ -109,6 +108,9 @@ def test_verifier_decides_who_is_admitted(new_cluster: ClusterMaker, tmp_path: P
         for port in (old, new):
             assert get(port, "/api/", {"Host": "gateway"}) == (403, "")
             assert get(port, "/", {"Host": "api.internal"}) == (403, "")
+        status = "{host: api.test, path: /status, service: api, allow: anyone}"
+        db.put("gateway/routes/status", status)
+        expect(new, "/status", 200)
         assert get(new, "/status", forged) == (200, "")
 
         verifier.kill()

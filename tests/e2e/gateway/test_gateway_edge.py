@@ -84,7 +84,7 @@ def site(shared_cluster: Cluster) -> Iterator[str]:
             db.put(key, value)
         yield url
         for key in documents:
-            db.delete(key)
+            db.delete(key, force=True)
         server.shutdown()
 
 

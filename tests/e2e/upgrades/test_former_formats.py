@@ -273,7 +273,7 @@ def test_gateway_serves_from_its_copy(record: Record, start: Start) -> None:
     with contents.backend():
         start("gateway", "run", f"--listen={address}", *options)
         wait_for(
-            "the gateway", lambda: request(url, "/", {"Host": "open.test"})[0] == 200, READY_SECONDS
+            "the gateway", lambda: request(url, "/", {"Host": "open.test"})[0] == 401, READY_SECONDS
         )
         assert contents.gateway_responses(url, record.api_key) == contents.GATEWAY_RESPONSES
 

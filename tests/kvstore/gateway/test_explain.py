@@ -83,8 +83,8 @@ def test_explanation_agrees_with_the_table(seed: int) -> None:
         matched = [reason.name for reason in explanation.routes if not reason.why_not]
         assert matched == [explanation.route] * bool(explanation.route)
         if isinstance(decision, GatewayError):
-            is_hidden = decision.status == 503 and explanation.callers
-            expected = access_error(None) if is_hidden else decision
+            is_hidden = decision.status == 503 and (explanation.callers or explanation.inherited)
+            expected = table.denial(decision, None, is_public=is_public) if is_hidden else decision
             assert (explanation.refusal, explanation.sent) == (expected, None)
             if decision.status == 503:
                 assert all(reason.why_not for reason in explanation.instances)
@@ -93,7 +93,8 @@ def test_explanation_agrees_with_the_table(seed: int) -> None:
         assert (explanation.route, explanation.service) == (decision.route, decision.service)
         assert eligible == {instance.name for instance in decision.instances}
         if decision.policy.rules:
-            assert explanation.refusal == access_error(None)
+            assert explanation.refusal is not None
+            assert explanation.refusal.title == access_error(None).title
         else:
             assert explanation.sent is not None
             assert explanation.sent.target.encode() == decision.target

@@ -87,8 +87,8 @@ class Gateways:
         return running
 
     async def put(self, key: str, *values: str, compact: bool = False) -> None:
-        """Write each value and wait until all workers have it, then optionally compact."""
-        revision = max([await self.db.put(key, value) for value in values])
+        """Write each value unchecked, and wait until all workers have it; optionally compact."""
+        revision = max([await self.db.put(key, value, force=True) for value in values])
         running = [worker for worker in self.workers if not worker.task.done()]
         await until(lambda: all(worker.has_applied(key, revision) for worker in running))
         if compact:

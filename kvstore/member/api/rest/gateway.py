@@ -69,6 +69,11 @@ class _Target(msgspec.Struct):
     weight: int
 
 
+class _Inheritance(msgspec.Struct):
+    route: str
+    whole: bool
+
+
 class _GatewayRoute(msgspec.Struct):
     name: str
     problem: Maybe[str] = UNSET
@@ -82,6 +87,8 @@ class _GatewayRoute(msgspec.Struct):
     by_name: Maybe[bool] = UNSET
     warnings: Maybe[list[str]] = UNSET
     auth_services: Maybe[list[str]] = UNSET
+    anyone: Maybe[bool] = UNSET
+    inherited: Maybe[list[_Inheritance]] = UNSET
 
 
 class _GatewayIssuer(msgspec.Struct):
@@ -108,6 +115,11 @@ class _Reason(msgspec.Struct):
     address: str
 
 
+class _InheritedRule(msgspec.Struct):
+    route: str
+    callers: list[str]
+
+
 class GatewayExplanation(msgspec.Struct):
     """How the gateways would handle a request."""
 
@@ -125,6 +137,7 @@ class GatewayExplanation(msgspec.Struct):
     warnings: list[str]
     problems: list[str]
     auth_service: Maybe[dict[str, Any]] = UNSET
+    inherited: Maybe[list[_InheritedRule]] = UNSET
 
 
 class RestGateway(Handlers):

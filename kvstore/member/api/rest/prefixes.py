@@ -10,6 +10,7 @@ from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall
+from kvstore.member.api.rest.checked_keys import check_readers
 from kvstore.member.api.rest.errors import JSON_HEAD, NO_SNIFF, READ_HEAD, error_fields
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.preconditions import Tags, parse_tags, precondition_error
@@ -20,6 +21,7 @@ from kvstore.member.api.rest.watch import Streaming
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import (
+    BatchRequest,
     Compare,
     CompareResult,
     CompareTarget,
@@ -31,7 +33,7 @@ from kvstore.types import (
     TxnRequest,
     TxnResponse,
 )
-from kvstore.types.prefixes import check_all_keys
+from kvstore.types.prefixes import check_all_keys, gateway_part
 
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + READ_HEAD
@@ -91,6 +93,9 @@ async def delete_below(
         query = msgspec.structs.replace(query, all_=True)
     delete = DeleteRangeRequest(*below(prefix))
     await check_deletions(service, [delete], query, caller)
+    if documents := gateway_part(delete):
+        batch = BatchRequest(success=[RequestOp(request_delete_range=documents)])
+        await check_readers(service, batch, caller, force=query.force)
     if tags is None:
         return PendingCall(partial(service.delete_range, delete, caller), _deleted)
     condition = _unless_changed(delete, tags)

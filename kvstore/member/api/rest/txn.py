@@ -34,6 +34,7 @@ from kvstore.types import (
     TxnResponse,
     calls,
 )
+from kvstore.types.prefixes import changes_gateway
 from kvstore.util.text_encoding import decode_text
 
 
@@ -143,7 +144,7 @@ class RestTxn(Handlers):
             for each in writes
             if each
         )
-        if is_checked:
+        if is_checked or any(map(changes_gateway, (*txn.success, *txn.failure))):
             added = await check_readers(
                 service, batch, caller, all_keys=query.all_, force=query.force
             )

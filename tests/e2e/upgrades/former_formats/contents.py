@@ -118,17 +118,16 @@ def backend() -> Iterator[None]:
 
 def gateway_responses(url: str, api_key: str) -> dict[str, object]:
     """Send the requests whose results are in ``GATEWAY_RESPONSES``."""
-    served = {name: request(url, "/", {"Host": f"{name}.test"}) for name in ROUTES}
+    # The routes without allow lead to the same paths as the closed one, so they inherit its rule.
+    served = {it: request(url, "/", {"Host": f"{it}.test", "X-API-Key": api_key}) for it in ROUTES}
     return served | {
-        "closed": served["closed"][0],
-        "closed, with the key": request(url, "/", {"Host": "closed.test", "X-API-Key": api_key}),
+        "without the key": request(url, "/", {"Host": "closed.test"})[0],
         "encoded slash": request(url, "/a%2Fb", {"Host": "spelling.test"})[0],
     }
 
 
 GATEWAY_RESPONSES: Final = {
-    **dict.fromkeys(("open", "spelling", "claims"), (200, b"anonymous")),
-    "closed": 401,
-    "closed, with the key": (200, b"ci"),
+    **dict.fromkeys(ROUTES, (200, b"ci")),
+    "without the key": 401,
     "encoded slash": 400,
 }

@@ -24,15 +24,12 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 OPEN = "path: /invoices/*\nservice: billing\n"
 PROTECTED = OPEN + "allow: {groups: [staff], consumers: [bob, 'id:eve']}\n"
 ROUTE = "gateway/routes/invoices"
-EXPOSED = "route invoices exposes service billing: any client can then "
-BY_NAME = f"{EXPOSED}call it by name, except on --listen-public"
+EXPOSED = "route invoices exposes service billing"
 CLOSED = (
-    "changing route invoices blocks calls by name to service billing: any internal client loses "
-    "access to service billing at /* through billing.internal/*; to admit callers, add a route "
-    "with by_name: true and its own allow"
+    "route invoices blocks calls by name to service billing; to admit callers, add a route with "
+    "by_name: true and its own allow"
 )
 LAST = "service web loses its last available instance: gateways respond to its requests with 503"
-STREAMS = "WebSockets and streams that are already open stay open"
 ISSUER = "issuer: https://id.test\naudience: shop\nkeys: []\n"
 
 
@@ -54,7 +51,7 @@ def warned(run):
 
 
 def warnings_for(reader, action):
-    return [each.text for each in lowlevel.run(consequences.warnings_for(reader, action))]
+    return [each.text for each in lowlevel.run(consequences.notices_for(reader, action))]
 
 
 def responding(response):
@@ -72,58 +69,41 @@ def rename(db, old, new):
 @pytest.mark.parametrize(
     "command",
     [
-        "gateway delete invoices",
-        f"del {ROUTE}",
         "del gateway/ --prefix",
         "del g h",
         "del a --from-key",
         "del --all",
-        "lease revoke 7",
-        "revert 2",
-        "apply {empty} --prefix gateway/routes/ --prune --yes",
+        "revert 3",
+        "apply {files} --prefix gateway/routes/ --prune --yes",
     ],
 )
-def test_every_way_to_delete_a_protected_route_warns(warned, db, tmp_path, command):
-    lease = "--lease 7" if command.startswith("lease") else ""
-    (tmp_path / "routes.yaml").write_text("other: 'service: web'")
-    command = command.format(empty=tmp_path / "routes.yaml")
-    if command.startswith("apply"):
-        db.put("services/web/1", "10.0.0.7:80")
-    warned("lease grant 60 --id 7")
-    warned(f"put {ROUTE} {shlex.quote(PROTECTED)} {lease}")
-    assert warned(f"{command} --dry-run") == [f"deleting {BY_NAME}"]
+def test_every_way_to_delete_a_protected_route_must_be_forced(run, warned, db, tmp_path, command):
+    (files := tmp_path / "routes.yaml").write_text("other: '{service: billing, path: /other}'")
+    command = command.format(files=files)
+    db.put("services/billing/1", "10.0.0.7:80")
+    db.put(ROUTE, PROTECTED)
+    for line in (f"{command} --dry-run", command):
+        code, _, err = run(*shlex.split(line))
+        assert code
+        assert f"deleting {EXPOSED}" in err
     assert db.get(ROUTE) is not None
-    assert warned(command) == [f"deleting {BY_NAME}"]
+    assert warned(f"{command} --force")[0].startswith(f"deleting {EXPOSED}")
     assert db.get(ROUTE) is None
 
 
-def test_transaction_warns_only_about_the_branch_that_runs(warned, db, monkeypatch):
+def test_transaction_is_rejected_only_for_the_branch_that_runs(run, db, monkeypatch):
+    db.put("services/billing/1", "10.0.0.7:80")
     db.put(ROUTE, PROTECTED)
-    for version, expected in ((1, []), (0, [f"deleting {BY_NAME}"])):
+    for version, is_rejected in ((1, False), (0, True)):
         typed = f'ver("absent") = "{version}"\n\ndel {ROUTE}\n\nput a b\n\n'
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(typed.encode())))
-        assert warned("txn") == expected
+        code, _, err = run("txn")
+        assert (bool(code), EXPOSED in err) == (is_rejected, is_rejected)
 
 
-def test_restoring_an_open_version_of_a_route_warns(warned, db):
+def test_first_rule_of_a_service_warns_that_it_blocks_calls_by_name(warned, db):
     db.put("services/billing/1", "10.0.0.7:80")
-    opened, protected = db.put(ROUTE, OPEN), db.put(ROUTE, PROTECTED)
-    assert f"changing {BY_NAME}" in warned(f"history {ROUTE} --restore {opened}")
-    assert db.get(ROUTE).text == OPEN
-    assert warned(f"history {ROUTE} --restore {protected}") == [CLOSED]
-
-
-def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
-    db.put("services/billing/1", "10.0.0.7:80")
-    expected = [
-        f"changing {BY_NAME}",
-        f"changing {EXPOSED}reach it through route invoices, which has no allow",
-    ]
-    (file := tmp_path / "invoices.yaml").write_text(OPEN)
-    for command in (f"put {ROUTE} {shlex.quote(OPEN)}", f"gateway apply -f {file}"):
-        db.put(ROUTE, PROTECTED)
-        assert run("gateway", "diff", "-f", str(file))[2].count("warning: changing") == 2
-        assert warned(command) == expected
+    db.put(ROUTE, OPEN)
     assert warned(f"put {ROUTE} {shlex.quote(PROTECTED)}") == [CLOSED]
     assert warned(f"put {ROUTE} {shlex.quote(PROTECTED + '# a comment')}") == []
 
@@ -141,21 +121,20 @@ def test_commands_and_the_console_share_the_plan(db, run):
     ]
 
 
-def test_renaming_a_route_warns_only_if_it_stops_being_one(db):
+def test_renaming_a_protected_route_is_harmless(warned, db):
     db.put("services/billing/1", "10.0.0.7:80")
     db.put(ROUTE, PROTECTED)
-    assert rename(db, ROUTE, "gateway/routes/bills") == []
-    assert rename(db, ROUTE, "archive/invoices") == [f"deleting {BY_NAME}"]
+    assert warned(f"mv {ROUTE} gateway/routes/bills") == []
 
 
 def test_route_change_warns_only_if_it_leaves_no_instance(warned, db):
     db.put("services/web/1", '{"address": "10.0.0.7:80", "version": "1"}')
     one, two = "{service: web, version: 1}", "{service: web, version: 2}"
-    assert warned(f"put {ROUTE} 'targets: [{one}, {two}]'") == []
-    [warning] = warned(f"put {ROUTE} 'targets: [{two}]'")
+    assert warned(f"put {ROUTE} 'path: /*\ntargets: [{one}, {two}]'") == []
+    [warning] = warned(f"put {ROUTE} 'path: /*\ntargets: [{two}]'")
     assert warning.startswith("route invoices has no instance, so gateways respond with 503")
     assert "has version 2; they have 1" in warning
-    assert warned(f"put {ROUTE} 'targets: [{two}] # unchanged'") == []
+    assert warned(f"put {ROUTE} 'path: /*\ntargets: [{two}] # unchanged'") == []
     together = [
         t.PutRequest(ROUTE.encode(), b"service: new"),
         t.PutRequest(b"services/new/1", b"10.0.0.8:80"),
@@ -214,23 +193,12 @@ def test_consumer_changes_name_the_lost_credentials_and_routes(warned, db):
     db.put("gateway/consumers/bob", api_keys(4))
     assert warned("gateway consumer add-key bob") == []
     assert warned(f"put gateway/consumers/ada {shlex.quote(api_keys(1, 2))}") == [
-        f"changing consumer ada revokes 1 API key; {STREAMS}",
+        "changing consumer ada revokes 1 API key",
         "consumer ada loses access to route invoices",
     ]
-    assert warned("gateway delete consumers/ada") == [
-        f"deleting consumer ada revokes 2 API keys; {STREAMS}"
-    ]
+    assert warned("gateway delete consumers/ada") == ["deleting consumer ada revokes 2 API keys"]
     assert rename(db, "gateway/consumers/bob", "gateway/consumers/rob") == [
         "consumer bob loses access to route invoices"
-    ]
-
-
-def test_invalid_edit_warns_that_it_revokes_nothing(warned, db):
-    db.put("gateway/consumers/ada", api_keys(1))
-    (warning,) = warned("put gateway/consumers/ada 'kees: []'")
-    assert warning.startswith("gateways keep the last valid version, if any, of an invalid doc")
-    assert warned("del gateway/consumers/ada") == [
-        f"deleting consumer ada revokes 1 API key; {STREAMS}"
     ]
 
 
@@ -244,7 +212,7 @@ def test_issuer_changes_name_the_tokens_consumers_and_routes(warned, db):
     ]
     assert rename(db, "gateway/issuers/id", "gateway/issuers/new") == references
     assert warned("gateway delete issuers/id --dry-run") == [
-        f"deleting issuer id revokes the tokens that it accepts from https://id.test; {STREAMS}",
+        "deleting issuer id revokes the tokens that it accepts from https://id.test",
         *references,
     ]
     (warning,) = warned("gateway delete consumers/ada")
@@ -254,7 +222,7 @@ def test_issuer_changes_name_the_tokens_consumers_and_routes(warned, db):
 def test_compaction_warns_if_it_discards_a_last_valid_version(warned, db):
     db.put(ROUTE, PROTECTED)
     still_valid = db.put("other", "")
-    invalid = db.put(ROUTE, "servce: billing")
+    invalid = db.put(ROUTE, "servce: billing", force=True)
     assert warned(f"compaction {still_valid}") == []
     (warning,) = warned(f"compaction {invalid}")
     assert warning.startswith(f"this discards the last valid version of {ROUTE}")
@@ -444,11 +412,11 @@ def test_checks_reveal_nothing_that_the_user_cannot_read(warned, log_in):
         "all its instances under services/"
     ]
     assert warned("del gateway/consumers/bob") == [
-        f"deleting consumer bob revokes 1 API key; {STREAMS}",
+        "deleting consumer bob revokes 1 API key",
         "cannot check which routes allow consumer bob without permission to read gateway/routes/",
     ]
-    assert warned(f"del {ROUTE}") == [
-        "cannot check whether this exposes a service without permission to read gateway/routes/"
+    assert warned(f"del {ROUTE} --force") == [
+        "deleting routes may expose a service, and the check needs permission to read them"
     ]
 
 

@@ -15,7 +15,7 @@ from kvstore.types import ServiceHealth, ServiceHealthResponse
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 SSO = "{service: auth, path: /verify, groups: [staff], user_header: X-User, headers: [X-User]}"
-PARTNERS = "{service: auth, groups: [partners]}"
+PARTNERS = "{service: auth, path: /key, groups: [partners]}"
 SITE = "{service: web, host: a.test, allow: {groups: [%s]}}"
 SSO_KEY, SITE_KEY = "gateway/issuers/sso", "gateway/routes/site"
 
@@ -68,26 +68,22 @@ def test_explain_reports_an_auth_service_without_instances(run, db):
     assert explained(run)["refusal"]["title"] == "Auth service sso is unavailable"
 
 
-def test_route_with_two_auth_services_warns_once(run, db):
+def test_route_with_two_auth_services_must_be_forced_once(run, db):
     assert warnings(run, "put", "gateway/issuers/partners", PARTNERS) == []
-    assert warnings(run, "put", SITE_KEY, SITE % "staff, partners") == [
-        "route site needs auth services partners, sso for a.test/*, so gateways respond with 503; "
-        "allow the groups of only one of them there"
-    ]
+    code, _, err = run("put", SITE_KEY, SITE % "staff, partners")
+    assert code == 1
+    assert "route site needs auth services partners, sso, so gateways respond with 503" in err
+    assert len(warnings(run, "put", SITE_KEY, SITE % "staff, partners", "--force")) == 1
     assert explained(run)["refusal"]["status"] == 503
     assert warnings(run, "put", SITE_KEY, SITE % "staff, partners, others") == []
 
 
-@pytest.mark.parametrize(
-    ("hosts", "url"), [("web", "web.internal/admin"), ("[web, web.internal]", "/web/admin")]
-)
-def test_issuer_that_a_guard_needs_beside_another_warns(run, db, hosts, url):
+def test_inherited_rule_asks_no_second_auth_service(run, db):
     db.put("gateway/routes/calls", "{service: web, by_name: true, allow: {groups: [partners]}}")
-    db.put(SITE_KEY, f"service: web\nhost: {hosts}\npath: /admin/*\nallow: {{groups: [staff]}}")
-    [warning] = warnings(run, "put", "gateway/issuers/partners", PARTNERS)
-    assert warning.startswith(f"route calls needs auth services partners, sso for {url}/*")
-    assert explained(run, url="http://gateway/web/admin/x")["refusal"]["status"] == 503
-    assert explained(run, url="http://web.internal/x")["auth_service"]["name"] == "partners"
+    db.put(SITE_KEY, "service: web\nhost: a.test\npath: /admin/*\nallow: {groups: [staff]}")
+    assert warnings(run, "put", "gateway/issuers/partners", PARTNERS) == []
+    result = explained(run, url="http://web.internal/admin/x")
+    assert (result["auth_service"]["name"], result["refusal"]["status"]) == ("partners", 403)
 
 
 def test_plan_names_the_auth_service(db):
@@ -111,8 +107,8 @@ def test_deleting_an_auth_service_names_the_routes_and_headers(run):
 
 
 def test_deleting_an_invalid_auth_service_warns_about_its_headers(run, db):
-    db.put("gateway/issuers/broken", SSO.replace("path", "pth"))
-    db.put("gateway/issuers/jwt", "{issuer: a, audence: b}")
+    db.put("gateway/issuers/broken", SSO.replace("path", "pth"), force=True)
+    db.put("gateway/issuers/jwt", "{issuer: a, audence: b}", force=True)
     assert warnings(run, "gateway", "delete", "issuers/broken", "issuers/jwt") == [
         "auth service broken is invalid, but gateways still remove the headers that it lists; "
         "deleting it may let clients send them, so make sure that no service trusts them"
@@ -127,7 +123,7 @@ def test_route_that_lists_users_but_never_asks_warns_once(run):
     assert warnings(run, "put", key, admin.replace("b.test", "c.test")) == []
 
 
-def test_guard_may_list_users_whom_the_call_by_name_identifies(run, db):
+def test_inherited_rule_may_list_users_whom_the_call_by_name_identifies(run, db):
     db.put("gateway/routes/calls", "{service: web, by_name: true, allow: {groups: [staff]}}")
     guard = "service: web\nhost: web.internal\npath: /admin/*\nallow: {consumers: ['sso:ada']}"
     assert "lists users" not in "".join(warnings(run, "put", "gateway/routes/admin", guard))
@@ -149,8 +145,8 @@ def test_guard_may_list_users_whom_the_call_by_name_identifies(run, db):
     ],
 )
 def test_invalid_auth_service_strips_the_headers_that_it_mentions(run, db, document, is_stripped):
-    db.put("gateway/issuers/broken", document)
-    db.put("gateway/routes/open", "{service: web, host: open.test}")
+    db.put("gateway/issuers/broken", document, force=True)
+    db.put("gateway/routes/open", "{service: web, host: open.test, allow: anyone}")
     headers = "-H", "X-Role: admin", "-H", "Content-Type: text/plain"
     sent = explained(run, *headers, url="http://open.test/")["sent"]["headers"]
     assert ("x-role: admin" not in sent) == is_stripped
@@ -196,6 +192,6 @@ def test_only_harmful_edits_warn(run):
     ],
 )
 def test_doctor_reports_an_auth_service_that_is_asked_and_down(db, health, is_reported):
-    db.put("gateway/issuers/unused", "{service: other, groups: [nobody]}")
+    db.put("gateway/issuers/unused", "{service: other, path: /, groups: [nobody]}")
     titles = [problem.title for problem in check_auth_services(db, health)]
     assert titles == ["No instance is serving for auth service sso (service auth)"] * is_reported

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from io import BytesIO
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -118,9 +116,9 @@ def test_transaction_limit_counts_only_changed_documents(run, db, tmp_path, monk
     assert (code, "129 documents exceed the transaction limit" in err) == (1, True)
     assert run("gateway", "apply", "-f", str(tmp_path / "r0.yaml"))[0] == 0
     assert run("gateway", "apply", "-f", str(tmp_path))[0] == 0
-    (tmp_path / "r0.yaml").write_text("service: web\n")
+    (tmp_path / "r0.yaml").write_text("service: web\npath: /*")
     assert run("gateway", "apply", "-f", str(tmp_path))[0] == 0
-    assert db.get("gateway/routes/r0").text == "service: web\n"
+    assert db.get("gateway/routes/r0").text == "service: web\npath: /*"
 
 
 def test_wait_names_the_gateways_that_are_behind(run, db, folder):
@@ -162,7 +160,7 @@ def test_gateway_confirms_only_when_all_of_its_workers_have(run, db):
 @pytest.mark.parametrize(("header", "warns"), [("X-Consumer-Claim-A", True), ("X-Claim-A", False)])
 def test_route_that_reads_a_claim_header_is_stored_with_a_warning(run, tmp_path, header, warns):
     file = tmp_path / "shop.yaml"
-    file.write_text(f"service: shop\nsticky: header:{header}")
+    file.write_text(f"host: a.test\nservice: shop\nsticky: header:{header}")
     code, _, err = run("gateway", "apply", "-f", str(file))
     assert (code, "route shop reads the client's own" in err) == (0, warns)
 
@@ -193,36 +191,22 @@ def test_consumer_keys_are_printed_once_and_stored_as_hashes(run, db, monkeypatc
     assert read_consumer("bob", db.get("gateway/consumers/bob").value).password
 
 
-def test_deleting_a_protected_route_warns_even_if_only_its_last_valid_version_is(run, db):
-    db.put("gateway/routes/shop", "service: web\nallow: {groups: [staff]}")
-    db.put("gateway/routes/shop", "servce: web")
-    for options in (["--dry-run"], []):
+def test_deleting_a_route_is_rejected_even_if_only_its_last_valid_version_has_allow(run, db):
+    db.put("gateway/routes/shop", "host: a.test\nservice: shop\nallow: {groups: [staff]}")
+    db.put("gateway/routes/shop", "servce: shop", force=True)
+    for options, expected in ((["--dry-run"], 1), ([], 1), (["--force"], 0)):
         code, _, err = run("gateway", "delete", "shop", *options)
-        assert (code, err.startswith("warning: deleting route shop exposes service web")) == (
-            0,
-            True,
-        )
+        assert (code, "deleting route shop exposes service shop" in err) == (expected, True)
     assert db.get("gateway/routes/shop") is None
 
 
-@pytest.mark.parametrize("order", ["ab", "ba"])
-@pytest.mark.parametrize(
-    ("field", "warning"),
-    [
-        ("by_name: true", "route b can never apply: route a "),
-        ("path: /a/health", "route b has no allow and takes requests from route a,"),
-    ],
-)
-def test_conflicting_route_is_stored_with_one_warning(
-    run: Callable[..., tuple[int, bytes, str]], tmp_path: Path, order: str, field: str, warning: str
-) -> None:
+def test_route_that_never_applies_is_stored_with_one_warning(run, tmp_path):
     (tmp_path / "a.yaml").write_text("service: shop\npath: /a/*\nallow: {groups: [staff]}")
-    (tmp_path / "b.yaml").write_text(f"service: shop\n{field}")
+    (tmp_path / "b.yaml").write_text("service: shop\nby_name: true")
     (tmp_path / "c.yaml").write_text("service: api\npath: /c")
-    for name, warns in zip(f"{order}bc", (False, True, False, False), strict=True):
+    for name, warns in zip("abbc", (False, True, False, False), strict=True):
         code, _, err = run("gateway", "apply", "-f", str(tmp_path / f"{name}.yaml"))
-        assert code == 0
-        assert (warning in err) == warns
+        assert (code, "route b can never apply: route a " in err) == (0, warns)
 
 
 @pytest.mark.parametrize("guess", ["route add", "gateway route add --path /a", "gateway routes -h"])

@@ -98,7 +98,7 @@ def test_sticky_route_names_the_instance_of_the_client(gateway, db):
 
 def test_revision_explains_a_past_configuration(gateway, db):
     before = db.get("gateway/routes/shop").revision
-    db.delete("gateway/routes/shop")
+    db.delete("gateway/routes/shop", force=True)
     now, then = (
         json.loads(gateway("GET", "http://x/shop/a", "-w=json", "--consumer=ada", *more)[1])
         for more in ((), (f"--revision={before}",))
@@ -109,21 +109,25 @@ def test_revision_explains_a_past_configuration(gateway, db):
 
 def test_invalid_document_falls_back_to_its_last_valid_version(gateway, db):
     key = "X-API-Key: secret"
-    invalid = db.put("gateway/routes/shop", "path: /shop/*\nservce: web\n")
-    db.put("gateway/consumers/ada", "grups: [staff]")
+    invalid = db.put("gateway/routes/shop", "path: /shop/*\nservce: web\n", force=True)
     code, out, err = gateway("GET", "http://x/shop/a", "-H", key)
     assert (code, b"by route shop" in out) == (0, True)
     assert 'gateway/routes/shop, line 2: unknown field "servce"' in err
-    assert err.count("its last valid version is in effect") == 2
+    assert err.count("its last valid version is in effect") == 1
     # A later valid version is not used as the fallback.
-    db.put("gateway/routes/shop", "path: /store/*\nservice: web\n")
+    db.put("gateway/routes/shop", "path: /store/*\nservice: web\n", force=True)
     assert gateway("GET", "http://x/shop/a", "-H", key, f"--revision={invalid}")[0] == 0
+    db.put("gateway/routes/shop", "path: /shop/*\nservice: web\nallow: {groups: [staff]}")
+    db.put("gateway/consumers/ada", "grups: [staff]", force=True)
+    _, out, err = gateway("GET", "http://x/shop/a", "-H", key)
+    assert out.startswith(b"401")
+    assert "no version is in effect" in err
 
 
 def test_route_without_a_valid_version_blocks_its_service(gateway, db):
     db.put("services/store/1", "10.0.0.9:80")
     assert gateway("GET", "http://store/")[0] == 0
-    db.put("gateway/routes/new", "servce: store")
+    db.put("gateway/routes/new", "servce: store", force=True)
     code, out, err = gateway("GET", "http://store/")
     assert (code, b"503: Service store cannot be called by name right now" in out) == (1, True)
     assert "no version is in effect" in err
@@ -134,7 +138,9 @@ def test_explain_and_status_agree_on_the_version_in_effect(gateway, run, db):
         (row,) = json.loads(run("gateway", "status", "-w=json")[1])["wrong_documents"]
         return row["in_effect"]
 
-    revision = db.put("gateway/routes/shop", '{"path": "/shop/*", "service": "web", "allow')
+    revision = db.put(
+        "gateway/routes/shop", '{"path": "/shop/*", "service": "web", "allow', force=True
+    )
     assert in_effect() == "last valid version"
     assert gateway("GET", "http://x/shop/a")[1].startswith(b"401")
     assert run("compaction", str(revision))[0] == 0
@@ -144,11 +150,6 @@ def test_explain_and_status_agree_on_the_version_in_effect(gateway, run, db):
     db.put("gateway/members/g/1", json.dumps(member))
     assert in_effect().startswith("last valid version in 1 of 1 processes")
     assert "1 of 1 gateway processes still use its last valid" in gateway("GET", "http://x/")[2]
-
-
-def test_protected_route_warns_about_its_deletion(gateway):
-    out = gateway("GET", "http://x/shop/a", "--consumer=ada")[1]
-    assert b"\nwarning: deleting route shop exposes service web" in out
 
 
 def test_public_address_has_no_service_names_and_a_redirect_is_no_error(gateway, db):

@@ -43,7 +43,7 @@ def test_team_manages_its_routes_and_learns_which_checks_were_skipped(run: Run) 
     files = "-f", "shop.yaml", "-f", "shop-api.yaml"
     code, out, err = run("gateway", "apply", *files)
     assert (code, out) == (0, b"routes/shop created\nroutes/shop-api created\n")
-    assert "conflict with others without permission to read gateway/routes/" in err
+    assert "exposes a service without permission to read gateway/routes/" in err
     assert "have instances without permission to read services/" in err
     assert "a service public without permission to read gateway/routes/" in err
     assert "consumers" not in err
@@ -60,21 +60,17 @@ def test_team_is_warned_about_conflicts_among_the_routes_that_it_applies(run: Ru
     code, _, err = run("gateway", "apply", *files)
     assert code == 0
     assert "route shop can never apply: route shop-api restricts access" in err
-    assert "conflict with others without permission to read gateway/routes/" in err
+    assert "exposes a service without permission to read gateway/routes/" in err
 
     Path("shop.yaml").write_text("service: shop\nby_name: true\nallow: {groups: [services]}\n")
     assert "can never apply" not in run("gateway", "apply", *files)[2]
 
 
-def test_team_gets_the_note_about_calls_to_its_protected_path(run: Run) -> None:
-    Path("shop-api.yaml").write_text(
-        "path: /admin/*\nhost: a.test\nservice: shop\nallow: {groups: [a]}"
-    )
-    Path("shop.yaml").write_text("service: shop\nby_name: true\nallow: {groups: [services]}\n")
-    arguments = "gateway", "apply", "-f", "shop.yaml", "-f", "shop-api.yaml"
-    note = "note: route shop admits other callers to the paths of route shop-api"
-    assert note in run(*arguments)[2]
-    assert note not in run(*arguments)[2]
+def test_team_cannot_delete_its_own_rule_unforced(run: Run) -> None:
+    Path("shop.yaml").write_text("host: a.test\nservice: shop\nallow: {groups: [a]}")
+    assert run("gateway", "apply", "-f", "shop.yaml")[0] == 0
+    code, _, err = run("gateway", "delete", "shop")
+    assert (code, "deleting route shop exposes service shop" in err) == (1, True)
 
 
 def test_permission_errors_name_the_keys(run: Run) -> None:

@@ -52,9 +52,9 @@ def test_status_shows_instance_states_and_lagging_gateways(run, db, monkeypatch)
 
 
 def test_status_shows_invalid_documents(run, db):
-    db.put("gateway/routes/right", "service: web")
-    db.put("gateway/routes/wrong", "host: x\nservce: web")
-    db.put(b"gateway/consumers/\xff", "?")
+    db.put("gateway/routes/right", "service: web", force=True)
+    db.put("gateway/routes/wrong", "host: x\nservce: web", force=True)
+    db.put(b"gateway/consumers/\xff", "?", force=True)
     rows = json.loads(run("gateway", "status", "-w=json")[1])["wrong_documents"]
     assert [row["document"] for row in rows] == ["routes/wrong", "consumers/\ufffd"]
     assert 'line 2: unknown field "servce"' in rows[0]["problem"]

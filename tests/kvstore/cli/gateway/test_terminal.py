@@ -45,11 +45,11 @@ def test_control_characters_are_escaped(terminal, db, command, monkeypatch, tmp_
     monkeypatch.chdir(tmp_path)
     Path("broken.yaml").write_text("host: b.test\nservice: web\n")
     db.put(f"services/web/{CLEAR}", "10.0.0.7:80")
-    db.put("gateway/routes/broken", f"service: web # {CLEAR}")
-    db.put(f"gateway/routes/{CLEAR}", "host: a.test\nservice: web")
-    db.put(f"gateway/issuers/{CLEAR}", json.dumps({CLEAR: CLEAR}))
-    db.put("gateway/consumers/ada", json.dumps({"groups": [CLEAR]}))
-    db.put("gateway/consumers/bob", json.dumps({CLEAR: CLEAR}))
+    db.put("gateway/routes/broken", f"service: web # {CLEAR}", force=True)
+    db.put(f"gateway/routes/{CLEAR}", "host: a.test\nservice: web", force=True)
+    db.put(f"gateway/issuers/{CLEAR}", json.dumps({CLEAR: CLEAR}), force=True)
+    db.put("gateway/consumers/ada", json.dumps({"groups": [CLEAR]}), force=True)
+    db.put("gateway/consumers/bob", json.dumps({CLEAR: CLEAR}), force=True)
     db.put(f"gateway/members/{CLEAR}/1", json.dumps({"address": CLEAR, "stale": CLEAR}))
     _, out, err = terminal(*command.split())
     text = out.decode() + err + caplog.text
@@ -59,12 +59,12 @@ def test_control_characters_are_escaped(terminal, db, command, monkeypatch, tmp_
 
 def test_get_shows_escapes_only_at_a_terminal(run, terminal, db):
     document = b"service: web # \x1b[2J\r\xff\n"
-    db.put("gateway/routes/web", document)
+    db.put("gateway/routes/web", document, force=True)
     assert terminal("get", "web")[1] == rb"service: web # \x1b[2J\x0d\xff" + b"\n"
     assert run("gateway", "get", "web")[1] == document
 
 
 def test_ordinary_document_looks_the_same_at_a_terminal(terminal, db):
     document = '# Zoë\t"a\\b"\r\nservice: web\n'.encode()
-    db.put("gateway/routes/web", document)
+    db.put("gateway/routes/web", document, force=True)
     assert terminal("get", "web")[1] == document

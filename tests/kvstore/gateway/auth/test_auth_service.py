@@ -8,12 +8,11 @@ import pytest
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.auth_service import PASSED_HEADERS_MAX, AuthService, AuthServices
-from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.issuers import read_issuer
 from kvstore.gateway.routing.policy import Rules
 from tests.kvstore.gateway.workers import running_gateways
 
-VALID = {"service": "verifier", "groups": ["staff"]}
+VALID = {"service": "verifier", "path": "/", "groups": ["staff"]}
 SSO = AuthService("sso", "verifier", b"/", ("staff", "admins"))
 KEYS = AuthService("keys", "verifier", b"/", ("partners",))
 
@@ -49,6 +48,7 @@ def test_document_is_parsed() -> None:
         ({"service": "http://auth/"}, "service: expected the name of a registered service"),
         ({"issuer": "https://id.test/"}, "either issuer .* or service"),
         ({"groups": []}, "groups: required"),
+        ({"path": None}, "path: required"),
         ({"path": "verify"}, "path: expected"),
         ({"path": "/a b"}, "path: expected"),
         ({"user_header": "X User"}, "user_header: expected a header name"),
@@ -78,23 +78,19 @@ def test_reserved_and_framing_headers_cannot_be_passed(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("all_rules", "consumer", "expected"),
+    ("all_rules", "expected"),
     [
-        ([], None, ()),
-        ([groups("others")], None, ()),
-        ([Rules(consumers=frozenset({"*", "sso:ada"}))], None, ()),
-        ([groups("staff", "admins")], None, (SSO,)),
-        ([groups("others"), groups("admins")], None, (SSO,)),
-        ([groups("staff", "partners")], None, (KEYS, SSO)),
-        ([groups("staff"), groups("partners")], None, (KEYS, SSO)),
-        ([groups("staff", "partners")], Consumer("ci", ("staff",)), ()),
-        ([groups("staff"), groups("admins")], Consumer("ci", ("staff",)), (SSO,)),
+        ([], ()),
+        ([groups("others")], ()),
+        ([Rules(consumers=frozenset({"*", "sso:ada"}))], ()),
+        ([groups("staff", "admins")], (SSO,)),
+        ([groups("others"), groups("admins")], (SSO,)),
+        ([groups("staff", "partners")], (KEYS, SSO)),
+        ([groups("staff"), groups("partners")], (KEYS, SSO)),
     ],
 )
-def test_only_named_groups_ask(
-    all_rules: list[Rules], consumer: Consumer | None, expected: tuple[AuthService, ...]
-) -> None:
-    assert AuthServices([SSO, KEYS]).to_ask(all_rules, consumer) == expected
+def test_only_named_groups_ask(all_rules: list[Rules], expected: tuple[AuthService, ...]) -> None:
+    assert AuthServices([SSO, KEYS]).to_ask(all_rules) == expected
 
 
 async def test_worker_follows_the_document_and_counts_checks(
@@ -111,8 +107,8 @@ async def test_worker_follows_the_document_and_counts_checks(
         labels = 'route="issuers/sso",service="verifier",method="GET",code="503"'
         assert metrics[f"kvstore_gateway_requests_total{{{labels}}}"] == 1
 
-        # The instance of web admits everyone. An invalid edit keeps that version in effect.
-        await gateways.put("gateway/issuers/sso", "{service: web, groups: [staff]}", "service: [")
+        # The instance of web admits everyone.
+        await gateways.put("gateway/issuers/sso", "{service: web, path: /, groups: [staff]}")
         assert await worker.status("http://app.test/") == 200
-        await gateways.put("gateway/issuers/sso", "{service: web, groups: [others]}")
+        await gateways.put("gateway/issuers/sso", "{service: web, path: /, groups: [others]}")
         assert await worker.status("http://app.test/") == 401

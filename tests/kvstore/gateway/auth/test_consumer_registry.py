@@ -235,7 +235,7 @@ async def test_keys_are_prefetched(world: World) -> None:
     assert "staff" in world.registry.keys.published
 
 
-async def test_invalid_document_keeps_the_last_valid_version(
+async def test_invalid_document_admits_nobody(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
     valid = consumer("ada", password=hash_of_password("right", 4))
@@ -244,7 +244,7 @@ async def test_invalid_document_keeps_the_last_valid_version(
         {**valid, b"services/shop/1": b"10.0.0.7:80", b"gateway/consumers/\xff": b""}
     )
     world.registry.apply({key: b"password: right"})
-    assert await world.authenticate(basic("ada", "right")) == Consumer("ada")
+    assert await world.authenticate(basic("ada", "right")) is None
     assert sorted(world.registry.problems) == [key, b"gateway/consumers/\xff"]
     assert "ada, line 1: password: expected a bcrypt hash" in caplog.text
     world.registry.apply({key: None, b"gateway/consumers/\xff": None})

@@ -9,9 +9,13 @@ import pytest
 
 from kvstore.client import AsyncStore, Item
 from kvstore.errors import Code, KvError
+from kvstore.gateway.auth.api_keys import hash_of_key
+from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.config import active_documents
 from kvstore.gateway.config.last_known_good import VERSIONS_MAX
+from kvstore.gateway.dry_run import build_request_head
 from kvstore.gateway.shared_memory import SharedBuffers
+from kvstore.gateway.worker import Worker
 from tests.kvstore.gateway.workers import Gateways, running_gateways
 
 KEY = "gateway/routes/admin"
@@ -80,7 +84,7 @@ async def test_outdated_version_in_the_copy_does_not_open_the_path(
     await (await gateways.start(copy=tmp_path / "copy")).stop()
     await gateways.put(KEY, PROTECTED)
     if is_recreated:
-        await gateways.db.delete(KEY)
+        await gateways.db.delete(KEY, force=True)
     await gateways.put(KEY, INVALID, compact=compact)
     assert await (await gateways.start(copy=tmp_path / "copy")).status(ADMIN) == expected
 
@@ -95,11 +99,11 @@ async def test_copy_is_used_if_no_version_can_have_been_missed(
     assert await (await gateways.start(copy=tmp_path / "copy")).status(ADMIN) == 401
 
 
-async def test_auth_service_without_a_valid_version_still_protects_its_headers(
+async def test_invalid_auth_service_still_protects_its_headers(
     gateways: Gateways,
 ) -> None:
     key = "gateway/issuers/sso"
-    valid = "service: auth\ngroups: [staff]\nheaders: [X-User]\n"
+    valid = "service: auth\npath: /verify\ngroups: [staff]\nheaders: [X-User]\n"
     await gateways.put(KEY, PROTECTED)
     await gateways.put(key, valid, valid + "timeut: 1s", compact=True)
     worker = await gateways.start()
@@ -108,6 +112,36 @@ async def test_auth_service_without_a_valid_version_still_protects_its_headers(
     await gateways.put(key, valid.replace("X-User", "X-Id"))
     assert await worker.status(ADMIN) == 503
     assert worker.worker.proxy.table.passed_headers("web") == {b"x-id"}
+
+
+@pytest.mark.parametrize(
+    ("key", "valid", "invalid"),
+    [
+        ("consumers/ada", f"groups: [staff]\nkeys: [{{sha256: {hash_of_key('k')}}}]", "kees: []"),
+        (
+            "issuers/sso",
+            "{service: web, path: /, groups: [staff]}",
+            "{service: web, groups: [staff]}",
+        ),
+    ],
+)
+async def test_invalid_consumer_or_issuer_admits_nobody(
+    gateways: Gateways, key: str, valid: str, invalid: str
+) -> None:
+    await gateways.put(KEY, PROTECTED)
+    await gateways.put(f"gateway/{key}", valid)
+    running = await gateways.start()
+    head = build_request_head("GET", ADMIN, ["X-API-Key: k"])
+
+    def may_pass(worker: Worker) -> bool:
+        table, consumer = worker.proxy.table, worker._registry.consumers.identify(head, (), 0)
+        return isinstance(consumer, Consumer) or bool(table.to_ask(table.decide(head, 0)))
+
+    assert may_pass(running.worker)
+    await gateways.put(f"gateway/{key}", invalid)
+    for each in (running, await gateways.start()):
+        assert not may_pass(each.worker)
+        assert (await each.metrics())[METRIC.format(key.partition("/")[0], "none")] == 1
 
 
 async def test_running_worker_needs_no_history(gateways: Gateways) -> None:

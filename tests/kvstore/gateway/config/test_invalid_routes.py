@@ -12,6 +12,7 @@ from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.invalid_routes import PATHS_MAX, scan_route
 from kvstore.gateway.dry_run import build_request_head, build_table
 from kvstore.gateway.explain import explain
+from kvstore.gateway.sections import lenient_text
 
 KEY = b"gateway/routes/admin"
 VALID = {
@@ -88,7 +89,10 @@ def blocked(document: str | bytes) -> set[str]:
     ids=lambda document: ascii(document)[-50:],
 )
 def test_readable_host_and_path_are_blocked(document: str | bytes) -> None:
-    assert blocked(document) == ADMIN
+    text = lenient_text(document.encode() if isinstance(document, str) else document)
+    # Its allow is also a rule for the paths that it forwards to, which a rewrite hides.
+    protected = set(URLS) - {"other by name"} if "rewrite" in text else {"blog admin", "public"}
+    assert blocked(document) == ADMIN | (protected if "allow" in text else set())
 
 
 @pytest.mark.parametrize("path", ["/admin/", "admin/*", "/admin/**", "/admin/*/edit", "//admin"])

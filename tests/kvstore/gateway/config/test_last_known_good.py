@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import pytest
-
 from kvstore.client import AsyncStore
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.testing import MemoryServer
 
-DOCUMENTS = [
-    ("gateway/routes/shop", "path: /a\nservice: shop", "path: /a\nservce: shop"),
-    ("gateway/consumers/ada", "groups: [staff]", "grups: [staff]"),
-]
-
 
 async def write(db: AsyncStore, key: str, *values: str) -> None:
     for value in values:
-        await db.put(key, value)
+        await db.put(key, value, force=True)
 
 
-@pytest.mark.parametrize(("key", "valid", "invalid"), DOCUMENTS)
-async def test_last_valid_version_is_found_in_the_history(key: str, valid: str, invalid: str):
+async def test_last_valid_version_is_found_in_the_history() -> None:
+    key, valid, invalid = "gateway/routes/shop", "path: /a\nservice: shop", "path: /a\nservce: shop"
     with MemoryServer() as server:
         async with server.aconnect() as db:
             await write(db, key, invalid, valid + " ", valid, invalid, invalid)

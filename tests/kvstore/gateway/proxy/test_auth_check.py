@@ -319,7 +319,7 @@ async def test_identical_and_similar_requests_are_each_checked() -> None:
 async def test_new_auth_service_applies_to_a_cached_head() -> None:
     backend = RecordingInstance()
     async with delegated(verifier(), backend=backend) as front:
-        route(front, public="service: web\npath: /public")
+        route(front, public="service: web\npath: /public\nallow: anyone")
         apply(front, {"issuers/sso": None})
         await get(front, (b"x-user", b"root"), path=b"/public")
         apply(front, {"issuers/sso": SSO})
@@ -333,7 +333,11 @@ async def test_passed_headers_are_stripped_only_for_services_that_trust_them() -
     passed = ["X-User", "Authorization", "Cookie"]
     async with delegated(auth, backend=web, headers=passed) as front:
         register(front, "other", other)
-        route(front, public="service: web\npath: /public", other="service: other\npath: /other")
+        route(
+            front,
+            public="service: web\npath: /public\nallow: anyone",
+            other="host: web\nservice: other\npath: /other",
+        )
         for path in (b"/", b"/public", b"/other"):
             await get(front, *sent, path=path)
         front.proxy.table = front.proxy.table.with_invalid(
@@ -506,7 +510,7 @@ async def test_two_auth_services_get_503_unless_a_key_passes() -> None:
 async def test_only_admitted_clients_learn_that_the_service_has_no_instances() -> None:
     for response, status in ((Message(b"401", [EMPTY]), b"401"), (ADMITS, b"503")):
         async with delegated(verifier(response)) as front:
-            route(front, app="service: absent\nallow: {groups: [staff]}")
+            route(front, app="host: [web, '*.test']\nservice: absent\nallow: {groups: [staff]}")
             assert (await get(front)).start == status
 
 

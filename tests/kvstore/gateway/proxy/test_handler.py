@@ -55,7 +55,10 @@ async def test_similar_request_has_its_own_prefix(
 async def test_similar_request_obeys_its_own_current_route() -> None:
     async with gateway(await FakeInstance(echo_request).start()) as front:
         set_routes(
-            front, site="", admin=f"path: /admin/*\n{ALLOW}", debug=f"headers: {{b3: d}}\n{ALLOW}"
+            front,
+            site="allow: anyone",
+            admin=f"path: /admin/*\n{ALLOW}",
+            debug=f"headers: {{b3: d}}\n{ALLOW}",
         )
         assert await status(front, "/1", "b3: 0") == 200
         assert await status(front, "/2", "b3: d") == 401

@@ -1,4 +1,4 @@
-"""Warnings about routes that never apply, or that replace another's ``allow``."""
+"""Warnings about routes that never apply."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import pytest
 
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import explain
-from kvstore.gateway.reach import bypasses, conflicts
+from kvstore.gateway.reach import conflicts
 from tests.kvstore.gateway.routing.support import ALLOW, table_of
 
-NEVER, OPENS = "route b can never apply", "route b has no allow"
+NEVER = "route b can never apply"
 
 
 def messages(**fields: str) -> list[str]:
@@ -19,24 +19,19 @@ def messages(**fields: str) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("a", "b", "start"),
+    ("a", "b"),
     [
-        (f"host: a.test, {ALLOW}", "by_name: true", NEVER),
-        ("by_name: true", "by_name: true", NEVER),
-        ("path: /*", "by_name: true", NEVER),
-        ("host: [a.test, b.test]", "host: b.test", NEVER),
-        ("path: '/{x}', methods: [GET, PUT]", "path: '/{y}', methods: PUT", NEVER),
-        ("headers: {x: '*'}", "headers: {x: y}", NEVER),
-        (f"by_name: true, {ALLOW}", "host: [web, web.internal]", OPENS),
-        (f"by_name: true, {ALLOW}", "path: /api/*", OPENS),
-        (f"host: a.test, {ALLOW}", "host: a.test, path: /checkout/*", OPENS),
-        (f"path: /admin/*, {ALLOW}", "host: '*.test'", OPENS),
-        (f"by_name: true, {ALLOW}", "host: site.test", "route b bypasses the allow"),
+        (f"host: a.test, {ALLOW}", "by_name: true"),
+        ("by_name: true", "by_name: true"),
+        ("path: /*", "by_name: true"),
+        ("host: [a.test, b.test]", "host: b.test"),
+        ("path: '/{x}', methods: [GET, PUT]", "path: '/{y}', methods: PUT"),
+        ("headers: {x: '*'}", "headers: {x: y}"),
     ],
 )
-def test_conflict_names_both_routes(a: str, b: str, start: str) -> None:
+def test_conflict_names_both_routes(a: str, b: str) -> None:
     (message,) = messages(a=a, b=b)
-    assert message.startswith(start)
+    assert message.startswith(NEVER)
     assert "route a" in message
 
 
@@ -61,18 +56,11 @@ def test_several_routes_shadow_another_only_if_they_cover_every_depth() -> None:
     assert "go to routes a, c" in messages(a="path: /", b="path: /*", c="path: '/{x}/*'")[0]
 
 
-def test_routes_beyond_the_limit_are_reported_as_unchecked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bypasses, "PAIRS_MAX", 1)
-    routes = {"a": f"path: /a, {ALLOW}", "b": "path: /*", "c": "path: '/{x}'"}
-    skipped = "route c may replace an allow: service web has too many routes to check"
-    assert messages(**routes) == [skipped]
-    assert messages(**routes, d="path: '/{x}/*'") == [f"{skipped}; the check also skipped route d"]
-
-
-def test_routes_without_a_common_path_do_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bypasses, "PAIRS_MAX", 0)
-    routes = {name: f"path: /v1/{name}/*, allow: {{groups: [{name}]}}" for name in "abc"}
-    assert messages(**routes, health="path: /health") == []
+def test_many_conflicts_are_summarized() -> None:
+    table = table_of(**{f"r{n:02}": "service: web" for n in range(conflicts.CONFLICTS_MAX + 3)})
+    *details, summary = conflicts.unused_messages(conflicts.route_conflicts(table))
+    assert len(details) == conflicts.CONFLICTS_MAX
+    assert summary.startswith("likewise, routes r21, r22 can never apply")
 
 
 def test_explain_and_the_route_list_give_the_same_warning() -> None:

@@ -7,9 +7,11 @@ from itertools import product
 from pathlib import Path
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.reach.access import Prober
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.closings import closed_routes
 from kvstore.gateway.reach.conflicts import route_conflicts
-from kvstore.gateway.reach.report import ReachReport
+from kvstore.gateway.reach.openings import find_openings
+from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import Sample
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
@@ -33,16 +35,15 @@ def routes_of(text: str) -> list[GatewayRoute]:
     return routes
 
 
-def test_examples_leave_no_protected_path_open_and_explain_their_warnings() -> None:
+def test_examples_can_be_applied_in_order_and_leave_no_protected_path_open() -> None:
     table = RoutingTable()
     for page in PAGES:
         text = page.read_text("utf-8")
-        quoted = re.findall(r"`([a-z]+(?: [a-z]+){2,})`", text)
         for route in routes_of(text):
-            for warning in ReachReport(table, {route.name: route}).warnings([route.name]):
-                is_explained = any(phrase in warning for phrase in quoted)
-                assert is_explained, f"{page.name}: {warning}"
-            if f"gateway delete {route.name.partition('-')[0]}`" not in text:
+            change = RouteChange(table, {route.name: route})
+            assert find_openings(change) == ([], True), page.name
+            assert list(closed_routes(change)) == [], page.name
+            if f"gateway delete {route.name.partition('-')[0]} --force`" not in text:
                 table = table.with_routes({route.name: route})
     assert len(table.routes.by_name) >= 10
     assert route_conflicts(table) == []
@@ -55,7 +56,5 @@ def test_examples_leave_no_protected_path_open_and_explain_their_warnings() -> N
         if host == b"cart.internal":
             assert access is not None
             assert access.services == {"cart"}
-        if access and not access.services.isdisjoint(table.routes.closed):
-            assert access.rules
         if access and access.destination == "service orders at /admin/refund":
             assert "group admins" in access.callers

@@ -17,8 +17,6 @@ PATTERNS = st.builds(PathPattern, st.just(""), PARTS, st.just(()), st.booleans()
 def test_index_finds_patterns_with_a_common_path(
     patterns: list[PathPattern], query: PathPattern
 ) -> None:
-    index = PathIndex()
-    for number, pattern in enumerate(patterns):
-        index.add(pattern, number)
+    index = PathIndex((pattern, number) for number, pattern in enumerate(patterns))
     expected = {number for number, each in enumerate(patterns) if common_paths(each, query, 1)}
-    assert index.overlapping(query) == expected
+    assert sorted(index.overlapping(query)) == sorted(expected)

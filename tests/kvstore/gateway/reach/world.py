@@ -7,11 +7,13 @@ import random
 from itertools import product
 from typing import NamedTuple
 
+from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
+from tests.kvstore.gateway.routing.support import table_of
 
 HOSTS = (b"a.test", b"z.test", b"web", b"web.internal", b"shop.internal", b"other")
 PATHS = [b"/" + b"/".join(it) for n in range(4) for it in product((b"a", b"z"), repeat=n)]
@@ -37,7 +39,7 @@ class Outcome(NamedTuple):
 def random_route(rng: random.Random, name: str) -> GatewayRoute:
     fields: dict[str, object] = {
         "service": rng.choice(["web", "web", "web", "shop"]),
-        "allow": rng.choice([None, None, {"groups": ["g"]}, {"groups": ["h"]}]),
+        "allow": rng.choice([None, None, "anyone", *[{"groups": [it]} for it in "ggh"]]),
         "by_name": rng.random() < 0.2,
     }
     if not fields["by_name"]:
@@ -52,15 +54,18 @@ def random_route(rng: random.Random, name: str) -> GatewayRoute:
     return read_route(name, json.dumps({key: it for key, it in fields.items() if it}).encode())
 
 
+def table_with(routes: list[GatewayRoute]) -> RoutingTable:
+    return table_of().with_routes({route.name: route for route in routes})
+
+
 def outcome(table: RoutingTable, head: RequestHead) -> Outcome | None:
     decision = table.decide(head, 0)
     if not isinstance(decision, Decision):
         return None
-    rules = decision.policy.rules
     callers = frozenset(
         name
         for name, groups in CALLERS
-        if (not rules or rules.allow(name, groups)) and table.guards_allow(decision, name, groups)
+        if not table.denial(decision, Consumer(name, tuple(groups)) if name else None)
     )
     is_public = isinstance(table.decide(head, 0, is_public=True), Decision)
     return Outcome(decision.route, decision.service, decision.target, callers, is_public)

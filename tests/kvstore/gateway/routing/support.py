@@ -7,6 +7,38 @@ from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.routing.table import RoutingTable
 
 ALLOW = "allow: {groups: [staff]}"
+_ADMINS, _PARTNERS = "allow: {groups: [admins]}", "allow: {groups: [partners]}"
+_A, _B = "service: web, host: a.test", "service: web, host: b.test"
+ROUTES = {
+    "site": _A,
+    "other": _B,
+    "staff": f"{_A}, {ALLOW}",
+    "partners": f"{_B}, {_PARTNERS}",
+    "wildcard": f"service: web, host: '*.test', {_PARTNERS}",
+    "public": f"{_B}, allow: anyone",
+    "admin": f"{_A}, path: /admin/*, {_ADMINS}",
+    "open-admin": f"{_A}, path: /admin/*, allow: anyone",
+    "tenant": f"service: web, host: c.test, path: /admin/*, headers: {{x: y}}, {_ADMINS}",
+    "moved": f"{_B}, path: /staff/*, rewrite: {{path: /admin/*}}, {_ADMINS}",
+    "deletes": f"{_B}, methods: DELETE, {_ADMINS}",
+    "export": f"{_A}, path: /admin/export, timeouts: {{response: 5m}}",
+    "help": f"{_A}, path: /admin/help",
+    "status": f"{_A}, path: /admin/status, allow: {{groups: [monitoring]}}",
+    "health": f"{_A}, path: /health, allow: anyone",
+    "files": f"{_A}, path: '/files/{{name}}', allow: anyone, encoded_slashes: keep",
+    "prefix": f"{_B}, path: /web/*, rewrite: {{path: /*}}",
+    "template": f"{_B}, path: '/f/{{x}}/{{y}}', rewrite: {{path: '/{{y}}/{{x}}'}}",
+    "internal": "service: web, host: [web, web.internal]",
+    "calls": "service: web, by_name: true, allow: {groups: [services]}",
+    "any-calls": "service: web, by_name: true, allow: anyone",
+    "open-calls": "service: web, by_name: true",
+    "preview": "host: b.test, targets: [{service: web, version: 2}], allow: {groups: [testers]}",
+    "split": "host: b.test, targets: [{service: shop, weight: 99}, {service: web}]",
+    "drained": "host: b.test, targets: [{service: shop}, {service: web, weight: 0}]",
+    "login": "service: shop, host: a.test, path: /login/*",
+    "shop-staff": f"service: shop, host: a.test, {ALLOW}",
+}
+"""The fields of routes that tests combine."""
 
 
 def table_of(**routes: str) -> RoutingTable:
@@ -20,3 +52,10 @@ def status_of(table: RoutingTable, request: str, *headers: str, is_public: bool 
     method, url = request.split()
     decision = table.decide(build_request_head(method, url, headers), 0, is_public=is_public)
     return decision.status if isinstance(decision, GatewayError) else 200
+
+
+def named_table(names: str) -> RoutingTable:
+    """Return a table with some of ``ROUTES``."""
+    table = table_of(**{name: f"{{{ROUTES[name]}}}" for name in names.split()})
+    assert not table.invalid
+    return table

@@ -12,7 +12,8 @@ from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
-from kvstore.gateway.reach.report import ReachReport, deletion_warnings
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.plan import plan_lines
 from kvstore.gateway.routing.availability import timeout_error
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
@@ -116,11 +117,6 @@ def test_contradictory_fields_are_rejected(document: str) -> None:
         read_route("calls", document.encode())
 
 
-def test_deleting_its_allow_warns_only_if_that_opens_the_service() -> None:
-    assert "call it by name" in deletion_warnings(table_of(calls=CALLS + ALLOW), ["calls"])[0]
-    assert not deletion_warnings(table_of(calls=CALLS + ALLOW, admin=ADMIN), ["calls"])
-
-
 def test_route_list_marks_it() -> None:
     assert describe_routes({b"gateway/routes/calls": CALLS.encode()})[0]["by_name"]
 
@@ -137,9 +133,9 @@ def test_route_list_marks_it() -> None:
 )
 def test_only_the_first_public_route_of_a_service_is_noted(fields: str, is_public: bool) -> None:
     change = {"new": read_route("new", f"service: web\n{fields}".encode())}
-    first = ReachReport(table_of(new=CALLS, all=OTHERS["all"]), change).plan()
+    first = plan_lines(RouteChange(table_of(new=CALLS, all=OTHERS["all"]), change))
     assert "".join(first).count("makes service web public") == is_public
-    assert "public" not in "".join(ReachReport(table_of(site=OTHERS["site"]), change).plan())
+    assert "public" not in "".join(plan_lines(RouteChange(table_of(site=OTHERS["site"]), change)))
 
 
 @pytest.mark.parametrize("service", ["cart", "Cart", "cart.v2"])

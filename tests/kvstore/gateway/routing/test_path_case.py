@@ -73,6 +73,7 @@ def test_forwarded_path_has_the_rules_of_its_lowercase_form(
     sent, seen = (table.decide(RequestHead(b"GET", each), 0) for each in (path, path.lower()))
     if isinstance(sent, Decision):
         assert isinstance(seen, Decision)
-        assert seen.policy.rules in (None, sent.policy.rules)
+        required = [set(map(table.allow_of, (it.route, *it.inherited))) for it in (seen, sent)]
+        assert required[0] - {None} <= required[1]
     elif isinstance(seen, Decision):
-        assert sent.status == (400 if seen.policy.rules else 404)
+        assert sent.status == (400 if table.allow_of(seen.route) else 404)

@@ -200,7 +200,7 @@ const warningsOf = ({ warnings = [] }) => warnings.map((text) => h("div.warning"
 const invalid = (kind, { problem }) => [
   h("strong.bad", {}, `Invalid ${kind}`),
   h("div", {}, problem),
-  h("div.quiet", {}, "The last valid version, if any, stays in effect."),
+  h("div.quiet", {}, kind === "route" ? "The last valid version, if any, stays in effect." : "It admits nobody until it is corrected."),
 ];
 
 function matchers(route) {
@@ -219,10 +219,12 @@ function targetOf({ service, version, weight }, targets) {
 }
 
 function callersOf(route) {
-  if (!route.consumers) return h("span.quiet", {}, "all");
+  const inherited = route.inherited ?? [];
+  const sources = inherited.map(({ route: source, whole }) => h("div.quiet", {}, whole ? "inherits the rule of " : "in part, inherits the rule of ", routeLink(source)));
+  if (!route.consumers) return [inherited.some(({ whole }) => whole) ? null : h("span.quiet", {}, route.anyone ? "anyone" : "all"), sources];
   const names = route.consumers.map((name) => (name === "*" ? "any consumer" : name));
   const asked = (route.auth_services ?? []).map((name) => h("div.quiet", {}, "via auth service ", issuerLink(name)));
-  return [[...names, ...route.groups.map((group) => `group ${group}`)].join(", "), asked];
+  return [[...names, ...route.groups.map((group) => `group ${group}`)].join(", "), asked, sources];
 }
 
 function noRoute() {

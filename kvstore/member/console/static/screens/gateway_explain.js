@@ -33,7 +33,10 @@ export function renderExplanation(explanation) {
 function verdict(explanation) {
   const caller = explanation.consumer ? h("p", {}, "The caller is ", h("strong", {}, explanation.consumer), ".") : null;
   const check = explanation.auth_service ? h("p", {}, `This assumes that auth service ${printable(explanation.auth_service.name)} admits the request. It was not asked.`) : null;
-  const callers = explanation.callers.length ? h("p.quiet", {}, `The route allows ${explanation.callers.join(" or ")}.`) : null;
+  const callers = [
+    explanation.callers.length ? h("p.quiet", {}, `The route allows ${explanation.callers.join(" or ")}.`) : null,
+    (explanation.inherited ?? []).map((rule) => h("p.quiet", {}, "It inherits the rule of route ", routeLink(rule.route), `, which allows only ${rule.callers.join(" or ")}.`)),
+  ];
   if (explanation.refusal) {
     const { status, title, detail } = explanation.refusal;
     // Preflight responses and redirects are not errors.

@@ -115,7 +115,7 @@ def test_invalid_explain_request_is_rejected(ask: Ask) -> None:
 
 
 def test_invalid_documents_are_treated_as_gateways_treat_them(ask: Ask, db: Store) -> None:
-    db.put("gateway/routes/shop", "path: /shop/*\nservce: web\n")
+    db.put("gateway/routes/shop", "path: /shop/*\nservce: web\n", force=True)
     result = ask("http://x/shop/a", consumer="ada")[1]
     assert result["route"] == "shop"
     (problem,) = result["problems"]
@@ -134,6 +134,19 @@ def test_routes_are_described(ask: Ask) -> None:
     assert faults(result, schema, document("3.7.1")) == []
 
 
+def test_inherited_rule_is_listed_and_explained(ask: Ask, db: Store) -> None:
+    db.put("gateway/routes/slow", "path: /shop/export\nservice: web")
+    db.put("gateway/routes/up", "path: /shop/up\nservice: web\nallow: anyone")
+    listing = ask(path="/v1/gateway/routes")[1]
+    _, slow, up = listing["routes"]
+    assert slow["inherited"] == [{"route": "shop", "whole": True}]
+    assert (up["anyone"], "inherited" in up) == (True, False)
+    assert faults(listing, {"$ref": "#/components/schemas/GatewayRoutes"}, document("3.7.1")) == []
+    result = ask("http://x/shop/export")[1]
+    assert result["inherited"] == [{"route": "shop", "callers": ["the group staff"]}]
+    assert result["refusal"]["status"] == 401
+
+
 def test_oversized_configuration_points_to_the_cli(
     ask: Ask, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -143,7 +156,7 @@ def test_oversized_configuration_points_to_the_cli(
 
 
 def test_auth_service_is_listed_and_explained(ask: Ask, db: Store) -> None:
-    db.put("gateway/issuers/sso", "{service: web, groups: [staff], headers: [X-User]}")
+    db.put("gateway/issuers/sso", "{service: web, path: /, groups: [staff], headers: [X-User]}")
     check = {
         "name": "sso",
         "service": "web",

@@ -1,4 +1,4 @@
-"""No spelling of a call by name skips an access rule, and ``explain`` agrees with the proxy."""
+"""No spelling of a request skips an access rule, and ``explain`` agrees with the proxy."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import re
 from itertools import product
 from random import Random
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -20,7 +19,6 @@ from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute
 from tests.kvstore.gateway.auth.delegated import EMPTY, apply, register
 from tests.kvstore.gateway.messages import Message, encode
-from tests.kvstore.gateway.routing.support import ALLOW, table_of
 from tests.kvstore.gateway.support import (
     FakeInstance,
     Gateway,
@@ -44,8 +42,10 @@ FIELDS: dict[str, list[object]] = {
     "host": [None, "web", "web.internal", ["web", "web.internal"], "*.internal", "site.test"],
     "path": [None, "/a/*", "/a/*", "/a/b", "/{id}/b", "/web/a/*"],
     "methods": [None, None, "GET", "DELETE"],
-    "allow": [None, {"groups": ["x"]}, {"groups": ["y"]}, {"consumers": ["xy"]}],
+    "allow": [None, "anyone", {"groups": ["x"]}, {"groups": ["y"]}, {"consumers": ["xy"]}],
 }
+NARROWER = {("/a/b", "/a/*"), ("/a/b", "/{id}/b")}
+"""The paths in ``FIELDS`` that another one contains."""
 
 
 def random_routes(rng: Random) -> list[GatewayRoute]:
@@ -70,21 +70,41 @@ def best(routes: list[GatewayRoute], method: str, host: str, path: str) -> Gatew
         return conditions.host_rank(host.encode()), conditions.path.rank(), conditions.rest_rank()
 
     matches = [it for it in routes if not it.is_by_name and not it.conditions.failing(*request)[1]]
+    if host != "gateway":
+        matches = [it for it in matches if it.conditions.hosts or "web" in it.services]
     return min(matches, key=rank, default=None)
 
 
 def required_rules(
     routes: list[GatewayRoute], method: str, host: str, prefix: str, path: str
-) -> list[Rules] | None:
-    """State each ``allow`` between a request and ``web``, or None if nobody gets there."""
-    if route := best(routes, method, host, prefix + path):
-        return list(filter(None, [route.policy.rules])) if "web" in route.services else None
-    own = [each for each in routes if "web" in each.services]
-    calls = next((each for each in own if each.is_by_name and each.policy.rules), None)
-    if calls is None:
-        return None if any(each.policy.rules for each in own) else []
-    guards = [best(own, method, host, path) for host in ("web", "web.internal")]
-    return [each.policy.rules for each in (calls, *guards) if each and each.policy.rules]
+) -> list[Rules | None] | None:
+    """State a request's own ``allow`` and the inherited ones, or None if it never reaches web."""
+    protected = [each for each in routes if "web" in each.services and each.policy.rules]
+    route = best(routes, method, host, prefix + path)
+    if route is None:
+        route = next((each for each in routes if each.is_by_name), None)
+        if protected and not (route and route.has_allow):
+            return None
+    elif "web" not in route.services:
+        return None
+    else:
+        path = prefix + path
+
+    def is_inherited(other: GatewayRoute) -> bool:
+        methods, parts = other.conditions.methods, path.encode().split(b"/")[1:]
+        if not other.conditions.path.matches(parts) or (methods and method.encode() not in methods):
+            return False
+        if route is None or not route.has_allow:
+            return True
+        own, theirs = route.conditions.path.text, other.conditions.path.text
+        if own == theirs:
+            return bool(methods) and methods != route.conditions.methods
+        return theirs != "/*" and (own, theirs) not in NARROWER
+
+    return [
+        route.policy.rules if route else None,
+        *(it.policy.rules for it in protected if is_inherited(it)),
+    ]
 
 
 async def status_of(front: Gateway, caller: str, method: str, host: str, path: str) -> int:
@@ -112,7 +132,7 @@ async def check_calls(rng: Random) -> None:
         for caller, (host, prefix), path in product(callers, SPELLINGS, paths):
             all_rules = required_rules(routes, method, host, prefix, path)
             expected = all_rules is not None and all(
-                rules.allow(caller or None, list(caller)) for rules in all_rules
+                rules.allow(caller or None, list(caller)) for rules in all_rules if rules
             )
             status = await status_of(front, caller, method, host, prefix + path)
             assert (status == 200) == expected, (caller, method, host, path, routes)
@@ -120,7 +140,7 @@ async def check_calls(rng: Random) -> None:
 
 @settings(max_examples=60)
 @given(st.integers(0, 2**32))
-def test_every_spelling_obeys_the_rules_of_both_hosts(seed: int) -> None:
+def test_every_spelling_obeys_the_rules_of_all_hosts(seed: int) -> None:
     asyncio.run(check_calls(Random(seed)))
 
 
@@ -167,13 +187,17 @@ async def check_delegated_calls(rng: Random) -> None:
             if all_rules is None:
                 assert status != 200, case
                 continue
-            is_admitted = all(rules.allow(caller or None, list(caller)) for rules in all_rules)
-            named = {group for rules in all_rules for group in rules.groups} & granted
+            is_admitted = all(
+                rules.allow(caller or None, list(caller)) for rules in all_rules if rules
+            )
+            named = granted.intersection(all_rules[0].groups if all_rules[0] else ())
             asked = set() if is_admitted or len(named) > 1 else named
             assert [head.split()[1][1:].decode() for head in auth.heads] == list(asked), case
             assert (status == 503) == (not is_admitted and len(named) > 1), case
             if cookie in asked:
-                is_admitted = all(rules.allow(f"{cookie}:ada", [cookie]) for rules in all_rules)
+                is_admitted = all(
+                    rules.allow(f"{cookie}:ada", [cookie]) for rules in all_rules if rules
+                )
             assert (status == 200) == is_admitted, case
             assert b"kvg_" not in b"".join([*auth.heads, response]), case
             if is_admitted:
@@ -189,30 +213,18 @@ def test_no_spelling_skips_an_auth_service_or_sets_its_header(seed: int) -> None
     asyncio.run(check_delegated_calls(Random(seed)))
 
 
-async def test_neither_an_unusual_path_nor_an_admitted_request_skips_a_guard() -> None:
+async def test_neither_an_unusual_path_nor_an_admitted_request_skips_a_rule() -> None:
     sources = {
-        "admin": "host: web\npath: /admin/*\nrewrite: {path: /v1/*}\nallow: {groups: [y]}",
+        "admin": "host: a.test\npath: /v1/*\nrewrite: {path: /admin/*}\nallow: {groups: [y]}",
         "calls": "by_name: true\nallow: {groups: [x]}",
     }
     routes = {it: read_route(it, f"service: web\n{sources[it]}".encode()) for it in sources}
     spellings = ("WEB.internal.:80", ""), ("gateway", "/web"), ("gateway", "//%77eb;v")
     paths = "/admin /Admin/a /%61dmin/a //admin/ /a/../admin /admin;v/a /admin%2Fa /ADMIN%5Ca"
-    instance = await FakeInstance(echo_request).start()
-    async with gateway(instance) as front:
+    async with gateway(await FakeInstance(echo_request).start()) as front:
         front.registry.apply(CONSUMERS)
         front.proxy.table = front.proxy.table.with_routes(routes)
         for (host, prefix), path in product(spellings, paths.split()):
             assert await status_of(front, "x", "GET", host, f"{prefix}/a%2Fb") == 200
             statuses = {it: await status_of(front, it, "GET", host, prefix + path) for it in KEYS}
             assert statuses == {"x": 403, "y": 403, "xy": 200}, (host, prefix, path)
-    assert not any(b"/v1" in head for head in instance.heads)
-
-
-@pytest.mark.parametrize("url", ["http://web/admin", "http://gateway/web/admin"])
-def test_explain_names_a_guard_that_was_added_later(url: str) -> None:
-    head = build_request_head("GET", url, ())
-    table = table_of(calls=f"service: web\nby_name: true\n{ALLOW}")
-    table.decide(head, 0)
-    admin = read_route("admin", f"service: web\nhost: web.internal\n{ALLOW}".encode())
-    warnings = explain(table.with_routes({"admin": admin}), head).warnings
-    assert warnings == ("route admin also restricts this path: it allows only the group staff",)

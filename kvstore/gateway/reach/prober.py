@@ -11,7 +11,7 @@ from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance
 from kvstore.gateway.reach.samples import Sample
 from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Rules
-from kvstore.gateway.routing.routes import RouteTarget
+from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.util.quoting import noun_with_names
 
@@ -23,7 +23,8 @@ class Access(NamedTuple):
         route: The route's name, or empty for a call by name without one.
         services: The services that may receive it.
         path: The forwarded path.
-        rules: The ``allow`` of the route and of its guards. A caller must pass all of them.
+        rules: The route's own ``allow`` and the inherited ones, each with its route's name. A
+            caller must pass all of them.
         is_public: Whether public addresses serve it.
         auth_services: The names of the auth services that a caller without credentials needs.
     """
@@ -31,21 +32,22 @@ class Access(NamedTuple):
     route: str
     services: frozenset[str]
     path: bytes
-    rules: frozenset[Rules]
+    rules: tuple[tuple[str, Rules], ...]
     is_public: bool
     auth_services: tuple[str, ...] = ()
 
     def exceeds(self, rules: Rules) -> bool:
         """Return whether it admits a caller whom these rules reject."""
-        return not any(is_within(own, rules) for own in self.rules)
+        return not any(is_within(own, rules) for _, own in self.rules)
 
     @property
     def callers(self) -> str:
         """A description of the clients that it admits."""
         if not self.rules:
             return "any client" if self.is_public else "any internal client"
-        allowed = " as well as ".join(sorted(map(_allowed, self.rules)))
-        if len(self.rules) > 1:
+        distinct = sorted({_allowed(rules) for _, rules in self.rules})
+        allowed = " as well as ".join(distinct)
+        if len(distinct) > 1:
             allowed = f"a caller that matches {allowed}"
         if self.auth_services:
             # It may grant only some of these groups, and identifies none of these consumers.
@@ -84,6 +86,11 @@ class Prober:
         paths = (route.conditions.path for route in self.routes.values())
         return 1 + max((path.parts.count(None) for path in paths if not path.is_open), default=0)
 
+    def match(self, sample: Sample) -> GatewayRoute | None:
+        """Return the route whose conditions win on an internal address."""
+        called = self.table.called_host(sample.host)
+        return self.table.routes.find(sample.host, sample.parts, sample.head, called)
+
     def access(self, sample: Sample) -> Access | None:
         """Return where a request goes, or None if the gateway rejects it for every caller."""
         if sample not in self._results:
@@ -91,16 +98,22 @@ class Prober:
         return self._results[sample]
 
     def _decide(self, sample: Sample) -> Access | None:
-        decision = self.table.decide(sample.head, 0, is_public=True)
-        is_public = isinstance(decision, Decision)
+        head = sample.head
+        decision = self.table.decide(head, 0, is_public=True)
+        # On a service's own host, a sample stands for a call to that service.
+        is_public = isinstance(decision, Decision) and not (
+            self.table.called_host(sample.host)
+            and self.match(sample) is not self.routes[decision.route]
+        )
         if not is_public:
-            decision = self.table.decide(sample.head, 0)
+            decision = self.table.decide(head, 0)
         if not isinstance(decision, Decision):
             return None
         route = self.routes.get(decision.route)
         services = route.used_services if route else frozenset([decision.service])
-        rules = frozenset(self.table.access_rules(decision))
-        asked = tuple(each.name for each in self.table.auth_services.to_ask(rules))
+        names = decision.route, *decision.inherited
+        rules = tuple((name, allow) for name in names if (allow := self.table.allow_of(name)))
+        asked = tuple(each.name for each in self.table.to_ask(decision))
         return Access(decision.route, services, decision.target, rules, is_public, asked)
 
 

@@ -1,0 +1,164 @@
+"""The gateway's documents before and after a change. Each is read and parsed once per action."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+from kvstore import types as t
+from kvstore.changes.consequences.changes import KeyChanges
+from kvstore.changes.consequences.reader import Reader
+from kvstore.client import Item, KvError, prefix_end
+from kvstore.client.models import item_of
+from kvstore.errors import ConfigError, ErrorKind
+from kvstore.gateway.auth.auth_service import AuthService
+from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
+from kvstore.gateway.config.invalid_routes import scan_route
+from kvstore.gateway.config.last_known_good import last_valid_value
+from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.gateway.discovery.instances import SERVICES
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.routing.routes import Routes
+from kvstore.gateway.routing.table import RoutingTable
+
+D = TypeVar("D")
+
+
+class History:
+    """Earlier versions of documents."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+
+    async def get(self, key: bytes, *, revision: int) -> Item | None:
+        """Return a key's item at a revision; 0 means the latest."""
+        request = t.RangeRequest(key, revision=revision)
+        pairs = (await self._reader.read(request, t.RangeResponse)).kvs
+        return item_of(pairs[0]) if pairs else None
+
+
+def document_name(key: bytes, prefix: str) -> str:
+    """Return a document's name."""
+    return key.decode(errors="replace").removeprefix(prefix)
+
+
+async def _new_cache(_: Reader) -> dict[object, Any]:
+    return {}
+
+
+async def parsed(
+    reader: Reader, parse: Callable[[str, bytes], D], name: str, value: bytes
+) -> D | None:
+    """Return a document, or None if it is invalid."""
+    cache = await reader.once(_new_cache)
+    if (parse, name, value) not in cache:
+        try:
+            cache[parse, name, value] = parse(name, value)
+        except ConfigError:
+            cache[parse, name, value] = None
+    document: D | None = cache[parse, name, value]
+    return document
+
+
+async def _in_effect(
+    reader: Reader, prefix: str, parse: Callable[[str, bytes], D], stored: Mapping[bytes, bytes]
+) -> dict[str, D]:
+    documents = {}
+    for key, value in stored.items():
+        name = document_name(key, prefix)
+        document = await parsed(reader, parse, name, value)
+        if document is None and (valid := await last_valid_value(History(reader), key)):
+            document = await parsed(reader, parse, name, valid)
+        if document is not None:
+            documents[name] = document
+    return documents
+
+
+async def stored_documents(
+    reader: Reader, prefix: str, parse: Callable[[str, bytes], D]
+) -> dict[str, D]:
+    """Return the documents of one type that are in effect, by name."""
+    return await _in_effect(reader, prefix, parse, await reader.under(prefix.encode()))
+
+
+async def changed_documents(
+    reader: Reader, changes: KeyChanges, prefix: str, parse: Callable[[str, bytes], D]
+) -> tuple[dict[str, D], dict[str, D | None]]:
+    """Return the documents that stop being in effect, and the new ones (None if deleted)."""
+    replaced: dict[bytes, bytes] = {}
+    after: dict[str, D | None] = {}
+    for key, (old, new) in (await changes.under(reader, prefix.encode())).items():
+        name = document_name(key, prefix)
+        document = None if new is None else await parsed(reader, parse, name, new)
+        if new is None or document is not None:
+            after[name] = document
+            if old is not None:
+                replaced[key] = old
+    return await _in_effect(reader, prefix, parse, replaced), after
+
+
+async def routing_table(reader: Reader) -> RoutingTable:
+    """Return the routes that gateways have in effect."""
+    return await reader.once(_stored_table)
+
+
+async def _stored_table(reader: Reader) -> RoutingTable:
+    return await _table_of(reader, await reader.under(ROUTES.encode()))
+
+
+async def _table_of(reader: Reader, stored: Mapping[bytes, bytes]) -> RoutingTable:
+    routes = await _in_effect(reader, ROUTES, read_route, stored)
+    values = {document_name(key, ROUTES): value for key, value in sorted(stored.items())}
+    invalid = {name: scan_route(value) for name, value in values.items() if name not in routes}
+    return RoutingTable(routes=Routes(routes.values()), invalid=invalid)
+
+
+async def auth_services(
+    reader: Reader, changes: KeyChanges
+) -> tuple[list[AuthService], list[AuthService]]:
+    """Return all auth services before and after a change."""
+    before = await stored_documents(reader, ISSUERS, read_issuer)
+    after = before | (await changed_documents(reader, changes, ISSUERS, read_issuer))[1]
+    return (
+        [each for each in before.values() if isinstance(each, AuthService)],
+        [each for each in after.values() if isinstance(each, AuthService)],
+    )
+
+
+async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
+    """Return the change to the routes, with the auth services that exist after it.
+
+    For a team that may not read all routes, the tables have only the routes that it changes.
+    """
+    changed = await changes.under(reader, ROUTES.encode())
+    cache, key = await reader.once(_new_cache), tuple(changed.items())
+    if key not in cache:
+        try:
+            table = await routing_table(reader)
+        except KvError as error:
+            if not ErrorKind.PERMISSION_DENIED.matches(error):
+                raise
+            own = changes.written(ROUTES.encode()) | {it: old for it, (old, _) in changed.items()}
+            table = await _table_of(reader, {it: old for it, old in own.items() if old is not None})
+        try:
+            table = table.with_auth_services((await auth_services(reader, changes))[1])
+        except KvError as error:
+            # The routes are still right without the names of auth services.
+            if not ErrorKind.PERMISSION_DENIED.matches(error):
+                raise
+        routes = (await changed_documents(reader, changes, ROUTES, read_route))[1]
+        cache[key] = RouteChange(table, routes)
+    change: RouteChange = cache[key]
+    return change
+
+
+async def is_registered(reader: Reader, service: str) -> bool:
+    """Return whether a service has instances, or may have some that the caller cannot read."""
+    prefix = b"%b%b/" % (SERVICES, service.encode())
+    request = t.RangeRequest(prefix, prefix_end(prefix), count_only=True)
+    try:
+        return (await reader.read(request, t.RangeResponse)).count > 0
+    except KvError as error:
+        if ErrorKind.PERMISSION_DENIED.matches(error):
+            return True
+        raise

@@ -1,0 +1,215 @@
+"""The reasons for which the engine rejects a change to the gateway's documents.
+
+A notice of the kind ``INVALID_DOCUMENT`` is about a document that must be corrected. One of the
+kind ``UNINTENDED_ACCESS`` is about an effect that the change does not state, which can be forced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import Final
+
+from kvstore import types as t
+from kvstore.changes.consequences.changes import KeyChanges
+from kvstore.changes.consequences.gateway_documents import (
+    auth_services,
+    changed_documents,
+    document_name,
+    is_registered,
+    parsed,
+    route_change,
+    routing_table,
+    stored_documents,
+)
+from kvstore.changes.consequences.reader import Reader
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
+from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
+from kvstore.gateway.config.document_types import validation_error
+from kvstore.gateway.config.route_parser import ROUTES, lacks_conditions, read_route
+from kvstore.gateway.reach.closings import closed_routes, routes_without_login
+from kvstore.gateway.reach.conflicts import ambiguous_routes
+from kvstore.gateway.reach.openings import find_openings
+from kvstore.gateway.routing.matchers import is_identity_header
+from kvstore.gateway.sections import lenient_text
+from kvstore.shared.issuers.issuer import Issuer
+from kvstore.util.quoting import escape_text, noun_with_names
+
+_INVALID: Final = t.NoticeKind.INVALID_DOCUMENT
+_UNINTENDED: Final = t.NoticeKind.UNINTENDED_ACCESS
+
+
+async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
+    """Return the objections to changing keys under ``gateway/``, and the checks that failed."""
+    notices = []
+    for kind, question, check, needs in (
+        (_INVALID, "whether the documents are valid", _invalid_documents, ""),
+        (_INVALID, "whether the routes need an auth service", _missing_logins, ""),
+        (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES),
+        (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
+        (
+            _UNINTENDED,
+            "whether tokens gain groups",
+            _unclaimed_tokens,
+            f"{CONSUMERS} and {ISSUERS}",
+        ),
+    ):
+        try:
+            async for text in check(reader, changes):
+                notices.append(t.Notice.warning(kind, escape_text(text)))  # noqa: PERF401 - it may fail later
+        except KvError as error:
+            # Only a missing permission lets a change pass unchecked.
+            if error.code is Code.RESOURCE_EXHAUSTED:
+                text = f"cannot check {question}: {escape_text(error.message)}"
+                notices.append(t.Notice.warning(_UNINTENDED, text))
+            elif not ErrorKind.PERMISSION_DENIED.matches(error):
+                raise
+            elif needs:
+                text = f"cannot check {question} without permission to read {needs}"
+                notices.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
+    return notices
+
+
+async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    parsers: dict[str, Callable[[str, bytes], object]] = {
+        ROUTES: read_route,
+        CONSUMERS: read_consumer,
+        ISSUERS: read_issuer,
+    }
+    for prefix, parse in parsers.items():
+        for key, value in changes.written(prefix.encode()).items():
+            name = document_name(key, prefix)
+            if await parsed(reader, parse, name, value) is None:
+                yield validation_error(key, value)
+    for key, value in changes.written(ROUTES.encode()).items():
+        name = document_name(key, ROUTES)
+        route = await parsed(reader, read_route, name, value)
+        if route is None:
+            continue
+        if headers := sorted(filter(is_identity_header, route.headers_matched)):
+            yield (
+                f"{ROUTES}{name}: any client can send {headers[0].decode()}, so a route cannot "
+                "match on it; use allow instead"
+            )
+        takes_all = not (route.is_by_name or route.conditions.hosts or route.conditions.path.parts)
+        if takes_all and lacks_conditions(name, value) and not await _was_bare(reader, key):
+            yield (
+                f"{ROUTES}{name}: a route needs host, path or by_name; add by_name: true for calls "
+                "between services, a host to publish the service, or path: /* for every request"
+            )
+
+
+async def _was_bare(reader: Reader, key: bytes) -> bool:
+    """Return whether a stored route has no conditions. Such a route can still be edited."""
+    try:
+        stored = (await reader.values(key)).get(key)
+    except KvError as error:
+        if ErrorKind.PERMISSION_DENIED.matches(error):
+            return False
+        raise
+    if stored is None or validation_error(key, stored):
+        return False
+    return lacks_conditions(document_name(key, ROUTES), stored)
+
+
+async def _missing_logins(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    if changes.written(ROUTES.encode()):
+        for problem in routes_without_login(await route_change(reader, changes)):
+            yield problem
+
+
+async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    try:
+        if not await changes.under(reader, ROUTES.encode()):
+            return
+    except KvError as error:
+        if not (
+            ErrorKind.PERMISSION_DENIED.matches(error)
+            and any(changes.deleted_under(ROUTES.encode()))
+        ):
+            raise
+        yield "deleting routes may expose a service, and the check needs permission to read them"
+        return
+    change = await route_change(reader, changes)
+    invalid = filter(None, map(change.before.table.invalid.get, change.names))
+    words = {word for route in invalid if route.protected for word in route.words}
+    named = [it for it in sorted(words) if "/" not in it and await is_registered(reader, it)]
+    openings, is_complete = find_openings(change, named)
+    for opening in openings:
+        if any([await is_registered(reader, it) for it in sorted(opening.access.services)]):
+            yield opening.describe(change)
+    if not is_complete:
+        yield "too many routes overlap to check who gets access; change fewer at a time"
+    for problem in closed_routes(change):
+        yield problem
+    # If the caller may not read all routes, this reports that the check was partial.
+    await routing_table(reader)
+
+
+async def _several_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    if not (changes.written(ROUTES.encode()) or changes.written(ISSUERS.encode())):
+        return
+    before, after = await auth_services(reader, changes)
+    if len(after) > 1:
+        change = await route_change(reader, changes)
+        old = change.before.table.with_auth_services(before)
+        known = {each.route for each in ambiguous_routes(old)}
+        for conflict in ambiguous_routes(change.after.table):
+            if conflict.route not in known:
+                yield conflict.message
+
+
+async def _unclaimed_tokens(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    """Yield the consumers whose tokens get their issuer's groups instead of the consumer's."""
+    old, new = await changed_documents(reader, changes, CONSUMERS, read_consumer)
+    changed = await changes.under(reader, CONSUMERS.encode())
+    # Gateways reject the tokens that an invalid consumer mentions, until it is deleted.
+    invalid = {
+        name: text
+        for key, (stored, written) in changed.items()
+        if stored and written is None and (name := document_name(key, CONSUMERS)) not in old
+        if "subject" in (text := lenient_text(stored))
+    }
+    old_issuers, new_issuers = await changed_documents(reader, changes, ISSUERS, read_issuer)
+    if old_issuers or (new_issuers and await _shadows_issuer(reader, new_issuers)):
+        old = await stored_documents(reader, CONSUMERS, read_consumer)
+    claimed = {token for each in (old | new).values() if each for token in each.tokens}
+    if not (invalid or new_issuers or any(set(it.tokens) - claimed for it in old.values())):
+        return
+    stored_issuers = await stored_documents(reader, ISSUERS, read_issuer)
+    signers = _signers({**stored_issuers, **new_issuers})
+    for document in old.values():
+        for source, subject in document.tokens:
+            former = stored_issuers.get(source)
+            issuer = signers.get(former.issuer) if isinstance(former, Issuer) else None
+            if issuer and (issuer.name, subject) not in claimed and _gains(document, issuer):
+                yield _gain_message(document.consumer.name, issuer)
+    for name, text in invalid.items():
+        for issuer in signers.values():
+            if issuer.name in text and (issuer.groups or issuer.groups_claim):
+                yield _gain_message(name, issuer)
+
+
+async def _shadows_issuer(reader: Reader, written: Mapping[str, object]) -> bool:
+    stored = _signers(await stored_documents(reader, ISSUERS, read_issuer))
+    return not stored.keys().isdisjoint(_signers(written))
+
+
+def _signers(documents: Mapping[str, object]) -> dict[str, Issuer]:
+    """Return the issuer in effect for each 'iss', which is the first by name."""
+    issuers = (documents[name] for name in sorted(documents, reverse=True))
+    return {each.issuer: each for each in issuers if isinstance(each, Issuer)}
+
+
+def _gains(document: ConsumerDocument, issuer: Issuer) -> bool:
+    return bool(issuer.groups_claim or set(issuer.groups) - set(document.consumer.groups))
+
+
+def _gain_message(consumer: str, issuer: Issuer) -> str:
+    groups = (
+        noun_with_names("group", issuer.groups) if issuer.groups else "the groups in its claims"
+    )
+    return (
+        f"the token of consumer {consumer} stays valid, and gains {groups} from issuer "
+        f"{issuer.name}; to revoke its access, keep the consumer and its tokens without groups"
+    )

@@ -1,0 +1,59 @@
+"""The routes without ``allow`` that a change puts wholly under another route's rule."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvstore.gateway.config.route_parser import ANYONE, allow_text
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.inheritance import whole_rules
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.routing.table import RoutingTable
+
+
+def closed_routes(change: RouteChange) -> Iterator[str]:
+    """Describe each stored route without ``allow`` that a new rule closes."""
+    before, after = change.before.table, change.after.table
+    services = {it for route in change.new.values() if route.policy.rules for it in route.services}
+    for name, route in sorted(after.routes.by_name.items()):
+        old = before.routes.by_name.get(name)
+        if old is None or old.has_allow or route.has_allow or services.isdisjoint(route.services):
+            continue
+        source = next((it for it in _closing_routes(after, route) if it in change.new), None)
+        if source and not any(_closing_routes(before, old)):
+            rules = change.new[source].policy.rules
+            assert rules is not None, "only a rule closes a route"
+            yield (
+                f"the allow of route {source} closes all of route {name}, which has none; add "
+                f"'allow: {ANYONE}' to route {name} to keep it open, or '{allow_text(rules)}'"
+            )
+
+
+def routes_without_login(change: RouteChange) -> Iterator[str]:
+    """Describe each written route that needs an auth service's groups, but would never ask it."""
+    for name, route in change.new.items():
+        old = change.old.get(name)
+        if route.has_allow or not (source := _login_rule(change.after.table, route)):
+            continue
+        if old is None or old.has_allow or not _login_rule(change.before.table, old):
+            assert source.policy.rules is not None, "it is a rule"
+            yield (
+                f"route {name} lies under the allow of route {source.name}, but only a route's own "
+                f"allow asks an auth service; add '{allow_text(source.policy.rules)}' to it, or "
+                f"'allow: {ANYONE}' to leave it open"
+            )
+
+
+def _closing_routes(table: RoutingTable, route: GatewayRoute) -> Iterator[str]:
+    if route.is_by_name and (closing := table.routes.closing_route(route.targets[0].service)):
+        yield closing
+    yield from whole_rules(table, route)
+
+
+def _login_rule(table: RoutingTable, route: GatewayRoute) -> GatewayRoute | None:
+    """Return a route that asks an auth service, and whose rule covers all of this one."""
+    for name in whole_rules(table, route) if table.auth_services.by_name else ():
+        rules = table.allow_of(name)
+        if rules and table.auth_services.granting(rules.groups):
+            return table.routes.by_name[name]
+    return None

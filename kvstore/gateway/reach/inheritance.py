@@ -1,0 +1,90 @@
+"""The routes that inherit another route's rule (``routing/access.py``)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from kvstore.gateway.reach.path_index import PathIndex
+from kvstore.gateway.reach.prober import Prober
+from kvstore.gateway.reach.samples import entrances_of
+from kvstore.gateway.routing.access import Rule, Scope
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.routing.table import RoutingTable
+
+SOURCES_MAX: Final = 20
+"""The maximum number of rules to list for one route."""
+
+
+class Inheritance(NamedTuple):
+    """A rule that some of a route's requests must pass.
+
+    Attributes:
+        source: The route whose ``allow`` it is. Of several alike, only the first is named.
+        is_whole: Whether it covers all of the route's requests.
+    """
+
+    route: str
+    source: str
+    is_whole: bool
+
+
+def inherited_rules(table: RoutingTable) -> list[Inheritance]:
+    """Return the rules that each route inherits, sorted by route. It needs no instances."""
+    search = InheritanceSearch(table)
+    return [it for _, route in sorted(table.routes.by_name.items()) for it in search.of(route)]
+
+
+def whole_rules(table: RoutingTable, route: GatewayRoute) -> Iterator[str]:
+    """Yield the routes whose rule covers all requests of a route that has no ``allow``."""
+    scope = Scope.of(route)
+    for service in sorted(route.used_services):
+        for rule in table.access.of_service(service).matching(scope.path.parts):
+            if rule.scope.folded().contains(scope.folded()):
+                yield from rule.routes.values()
+
+
+class InheritanceSearch:
+    """Finds the rules that the routes of one table inherit."""
+
+    def __init__(self, table: RoutingTable) -> None:
+        self._table = table
+        self._prober = Prober(table)
+        self._indexes: dict[str, PathIndex[Rule]] = {}
+
+    def of(self, route: GatewayRoute) -> list[Inheritance]:
+        """Return up to ``SOURCES_MAX`` rules that a route inherits."""
+        by_source = {it.source: it for it in islice(self._search(route), SOURCES_MAX)}
+        return sorted(by_source.values())
+
+    def overlapping(self, service: str, scope: Scope) -> Iterator[Rule]:
+        """Yield a service's rules that have a path in common with a scope."""
+        if service not in self._indexes:
+            rules = self._table.access.of_service(service)
+            self._indexes[service] = PathIndex((it.scope.folded().path, it) for it in rules)
+        return self._indexes[service].overlapping(scope.folded().path)
+
+    def _search(self, route: GatewayRoute) -> Iterator[Inheritance]:
+        rules = self._table.access.of_route(route)
+        if rules is None:
+            return
+        scope = Scope.of(route)
+        for service in sorted(route.used_services):
+            for rule in self.overlapping(service, scope):
+                if not rule.is_replaced_by(rules.own) and self._takes_requests(route, rule.scope):
+                    is_whole = rule.scope.folded().contains(scope.folded())
+                    yield from (
+                        Inheritance(route.name, it, is_whole) for it in rule.routes.values()
+                    )
+
+    def _takes_requests(self, route: GatewayRoute, scope: Scope) -> bool:
+        """Return whether a route gets a request in a scope, or another always takes precedence."""
+        table = self._table
+        if route.is_by_name and table.routes.closing_route(route.targets[0].service):
+            return False
+        for entrance in entrances_of(table.services, route):
+            for sample in entrance.requests_in(scope, self._prober.depth):
+                if self._prober.match(sample) is (None if route.is_by_name else route):
+                    return True
+        return False

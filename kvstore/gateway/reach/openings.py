@@ -1,0 +1,260 @@
+"""The callers that a change to the routes would admit, although they are denied now.
+
+Adding a route opens no protected path (``routing/access.py``), but three things do:
+
+- A rule is deleted, or its scope shrinks. Its paths are then open on every route that inherited it.
+- A service loses its last rule, or gets an open route on its own host. Calls by name then pass.
+- A route is deleted or changed, so its requests pass other rules than before.
+
+The router decides a sample of each kind in both tables. A difference is intended if the caller
+gets in through an ``allow`` that the change writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from kvstore.gateway.path_normalization import parts_of
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.inheritance import InheritanceSearch
+from kvstore.gateway.reach.path_index import PathIndex
+from kvstore.gateway.reach.prober import Access, Prober
+from kvstore.gateway.reach.samples import (
+    ANY,
+    Entrance,
+    Sample,
+    calls_by_name,
+    common_requests,
+    entrances_of,
+)
+from kvstore.gateway.routing.access import NOBODY, Scope
+from kvstore.gateway.routing.matchers import Conditions
+from kvstore.gateway.routing.policy import Rules
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.routing.table import RoutingTable
+
+SAMPLES_MAX: Final = 100_000
+"""The maximum number of requests to compare for one change."""
+
+
+class Opening(NamedTuple):
+    """A request that the rule of the route ``lost`` no longer protects."""
+
+    lost: str
+    sample: Sample
+    access: Access
+
+    def describe(self, change: RouteChange) -> str:
+        """State the effect, and how to avoid or confirm it."""
+        access = self.access
+        way = f"route {access.route}" if access.route else "a call by name"
+        if not access.route:
+            service = min(access.services)
+            advice = f"add a route with service: {service}, by_name: true and an allow"
+        elif change.after.routes[access.route].has_allow:
+            advice = "keep a route with allow for those requests"
+        else:
+            advice = f"add allow to route {access.route}"
+        cause = next((it for it in (self.lost, access.route) if it in change.names), None)
+        return (
+            f"{change.subject(cause) if cause else 'this change'} exposes {access.destination}: "
+            f"{access.callers} can then reach it through {self.sample} ({way}), which the "
+            f"allow of route {self.lost} now prevents; {advice} in the same change"
+        )
+
+
+def find_openings(change: RouteChange, services: Iterable[str] = ()) -> tuple[list[Opening], bool]:
+    """Return an opening for each lost rule and service, and whether all samples were compared.
+
+    Args:
+        change: The change.
+        services: The services that only a changed invalid route may name.
+    """
+    search = _Search(change, services)
+    samples = search.samples()
+    openings: dict[object, Opening] = {}
+    for sample in islice(samples, SAMPLES_MAX):
+        for each in search.openings(sample) if sample else ():
+            known = openings.setdefault((each.lost, each.access.services), each)
+            if each.access.is_public and not known.access.is_public:
+                openings[each.lost, each.access.services] = each
+    return list(openings.values()), not list(islice(samples, 1))
+
+
+class _Search:
+    def __init__(self, change: RouteChange, services: Iterable[str]) -> None:
+        self._change = change
+        self._services = sorted(services)
+        names = {*change.after.table.services.by_name, *self._services}
+        self._before = Prober(change.before.table, names)
+        self._after = Prober(change.after.table, names)
+        self._depth = max(self._before.depth, self._after.depth)
+        self._old_rules = InheritanceSearch(self._before.table)
+        self._entrances: dict[str, _Entrances] = {}
+        self._methods: dict[str, list[bytes]] = {}
+
+    def samples(self) -> Iterator[Sample | None]:
+        """Yield the requests that may have been opened, and None for each pair without any."""
+        for service, scope in dict.fromkeys(self._lost_scopes()):
+            entrances = self._entrances_to(service)
+            for entrance in entrances.forwarding(scope):
+                yield None
+                yield from entrance.requests_in(scope, self._depth)
+        for name in self._change.names:
+            old, new = self._change.old.get(name), self._change.new.get(name)
+            if old:
+                yield from self._former_requests(old, new)
+            if new and not new.has_allow and not new.is_by_name:
+                yield from common_requests(new.conditions, new.conditions, self._depth)
+        old_routes, new_routes = self._before.table.routes, self._after.table.routes
+        for service in sorted(old_routes.closed):
+            if old_routes.closing_route(service) and not new_routes.closing_route(service):
+                for call in calls_by_name(self._after.table.services, service):
+                    yield from common_requests(call.conditions, call.conditions, self._depth)
+
+    def _lost_scopes(self) -> Iterator[tuple[str, Scope]]:
+        for name, old in self._change.old.items():
+            new, scope = self._change.new.get(name), Scope.of(old)
+            is_kept = new and new.policy.rules and Scope.of(new) == scope
+            lost = old.services - new.services if new and is_kept else old.services
+            if old.policy.rules:
+                yield from ((service, scope) for service in sorted(lost))
+        for name in self._change.names:
+            if invalid := self._before.table.invalid.get(name):
+                for service in filter(invalid.words.__contains__, self._services):
+                    yield from ((service, Scope.of_path(path)) for path in invalid.protected)
+
+    def _former_requests(
+        self, old: GatewayRoute, new: GatewayRoute | None
+    ) -> Iterator[Sample | None]:
+        """Yield a route's requests that another route takes over, or that go elsewhere."""
+        if self._before.table.routes.closed.keys().isdisjoint(old.services):
+            return
+        keeps_requests = new and (old.conditions, old.is_by_name) == (
+            new.conditions,
+            new.is_by_name,
+        )
+        keeps_handlers = new and (old.rewrite, old.used_services) == (
+            new.rewrite,
+            new.used_services,
+        )
+        for entrance in entrances_of(self._before.table.services, old):
+            for service in sorted(old.used_services):
+                if not (keeps_requests and keeps_handlers):
+                    for other in self._entrances_to(service).near(entrance.conditions):
+                        yield None
+                        for sample in common_requests(entrance.conditions, other, self._depth):
+                            yield from self._with_methods(sample, service)
+                if new and not keeps_handlers:
+                    for rule in self._old_rules.overlapping(service, Scope.of(old)):
+                        yield None
+                        yield from entrance.requests_in(rule.scope, self._depth)
+
+    def _with_methods(self, sample: Sample, service: str) -> Iterator[Sample]:
+        """Yield a sample, and one for each method that has its own rules."""
+        if service not in self._methods:
+            rules = self._before.table.access.of_service(service)
+            self._methods[service] = sorted({it for rule in rules for it in rule.scope.methods})
+        yield sample
+        if sample.method == ANY:
+            yield from (sample._replace(method=method) for method in self._methods[service])
+
+    def _entrances_to(self, service: str) -> _Entrances:
+        if service not in self._entrances:
+            self._entrances[service] = _Entrances(self._after.table, service)
+        return self._entrances[service]
+
+    def openings(self, sample: Sample) -> Iterator[Opening]:
+        """Yield an opening for each rule that no longer keeps a caller from sending a request."""
+        new = self._after.access(sample)
+        if new is None:
+            return
+        for name, rules in self._former_rules(sample, new):
+            if new.exceeds(rules) and not self._is_intended(name, rules, sample, new):
+                yield Opening(name, sample, new)
+
+    def _former_rules(self, sample: Sample, new: Access) -> Iterator[tuple[str, Rules]]:
+        """Yield the rules that kept callers from the handler that a request now reaches."""
+        table, old = self._before.table, self._before.access(sample)
+        route = self._after.routes.get(new.route)
+        if old and (
+            (old.route and old.route == new.route)
+            or (old.path == new.path and old.services & new.services)
+        ):
+            yield from old.rules
+            return
+        if route is None or route.is_by_name:
+            called = min(new.services)
+        else:
+            called = table.called_host(sample.host) if old is None else ""
+        if called in new.services and (closing := table.routes.closing_route(called)):
+            yield closing, NOBODY
+        # The request is new, so compare it with what the old rules would have required of it.
+        for service in sorted(new.services):
+            for rule in table.access.of_service(service).matching(parts_of(new.path)):
+                own = Scope.of(route) if route and route.has_allow else None
+                if rule.scope.covers(parts_of(new.path), sample.method) and not (
+                    rule.is_replaced_by(own)
+                ):
+                    yield from ((name, rules) for rules, name in rule.routes.items())
+
+    def _is_intended(self, lost: str, rules: Rules, sample: Sample, new: Access) -> bool:
+        """Return whether an ``allow`` that the change writes takes the place of a lost rule."""
+        change = self._change
+        former = self._before.routes.get(lost)
+        for name in (lost, new.route, *(name for name, _ in new.rules)):
+            route = change.new.get(name)
+            if route is None or not route.has_allow:
+                continue
+            scope = Scope.of(route)
+            if name == lost:
+                is_same_service = new.route == name or new.services & route.services
+                is_heir = is_same_service and scope.covers(parts_of(new.path), sample.method)
+                if is_heir and (
+                    route.admits_anyone or not new.exceeds(route.policy.rules or NOBODY)
+                ):
+                    return True
+            # Editing a broader route says nothing about a narrower rule that is lost with it.
+            elif (
+                name not in change.old
+                or rules is NOBODY
+                or (former and scope.replaces(Scope.of(former)))
+            ):
+                return True
+        return False
+
+
+class _Entrances:
+    """The ways to one service, indexed by their requests and by their forwarded paths."""
+
+    def __init__(self, table: RoutingTable, service: str) -> None:
+        routes = table.routes.by_service.get(service, ())
+        entrances = calls_by_name(table.services, service) + [
+            Entrance(route.conditions, route.rewrite)
+            for route in routes
+            if not route.is_by_name and service in route.used_services
+        ]
+        self._by_forwarded = PathIndex((each.forwarded, each) for each in entrances)
+        self._all: PathIndex[Conditions] = PathIndex()
+        self._by_host: dict[bytes, PathIndex[Conditions]] = {}
+        for conditions in dict.fromkeys(each.conditions for each in entrances):
+            self._all.add(conditions.path, conditions)
+            for host in (ANY,) if _is_broad(conditions) else conditions.hosts:
+                self._by_host.setdefault(host, PathIndex()).add(conditions.path, conditions)
+
+    def forwarding(self, scope: Scope) -> Iterator[Entrance]:
+        """Yield the entrances that can forward a path in a scope."""
+        return self._by_forwarded.overlapping(scope.folded().path)
+
+    def near(self, conditions: Conditions) -> Iterator[Conditions]:
+        """Yield the conditions that may have a request in common with these."""
+        hosts = (*conditions.hosts, ANY)
+        by_host = [self._by_host[host] for host in hosts if host in self._by_host]
+        for index in [self._all] if _is_broad(conditions) else by_host:
+            yield from index.overlapping(conditions.path)
+
+
+def _is_broad(conditions: Conditions) -> bool:
+    return not conditions.hosts or any(host.startswith(ANY) for host in conditions.hosts)

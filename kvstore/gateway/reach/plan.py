@@ -1,0 +1,81 @@
+"""The intended effects of a change to the routes, with one line for each route."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.inheritance import InheritanceSearch
+from kvstore.gateway.reach.prober import Access
+from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.util.quoting import noun_with_names
+
+
+def plan_lines(change: RouteChange) -> Iterator[str]:
+    """Yield who can call each changed route, and which routes newly inherit a rule."""
+    suffix = change.before.table.services.suffix
+    routes = change.before.routes.values()
+    public = {it for route in routes if route.is_public(suffix) for it in route.used_services}
+    for name in change.names:
+        old, new = change.old.get(name), change.new.get(name)
+        clauses = list(dict.fromkeys(_effects(change, old, new)))
+        if new and new.is_public(suffix) and (published := sorted(new.used_services - public)):
+            callers = "the consumers that it allows" if new.policy.rules else "any client"
+            clauses += [
+                f"makes service {service} public: {callers} can reach it on --listen-public"
+                for service in published
+            ]
+            clauses[-1] += "; for calls between services only, use by_name: true"
+        if clauses:
+            yield f"{change.subject(name)} {'; it '.join(clauses)}"
+    yield from _new_inheritances(change)
+
+
+def _effects(
+    change: RouteChange, old: GatewayRoute | None, new: GatewayRoute | None
+) -> Iterator[str]:
+    """Describe what happens to one request of the new version, and to one that the route loses."""
+    for route, prober in ((new, change.after), (old, change.before)):
+        if route is None:
+            continue
+        conditions = entrances_of(prober.table.services, route)[0].conditions
+        for sample in common_requests(conditions, conditions, prober.depth):
+            own = prober.access(sample)
+            before, after = change.before.access(sample), change.after.access(sample)
+            if own is None or own.route != route.name or _is_same(before, after):
+                continue
+            if route is new or after is None or after.route != route.name:
+                methods = b",".join(sorted(conditions.methods)) or sample.method
+                yield _effect(sample._replace(method=methods), before, after)
+            break
+
+
+def _is_same(old: Access | None, new: Access | None) -> bool:
+    if old is None or new is None:
+        return old is new
+    return (old.callers, old.destination) == (new.callers, new.destination)
+
+
+def _effect(sample: Sample, old: Access | None, new: Access | None) -> str:
+    """Describe a difference, to follow the name of its route."""
+    if new is None:
+        assert old is not None, "the two differ"
+        return f"no longer lets {old.callers} reach {old.destination} through {sample}"
+    effect = f"lets {new.callers} reach {new.destination} through {sample}"
+    if old is None:
+        return effect
+    pairs = (old.callers, new.callers), (old.destination, new.destination)
+    return f"{effect} (before: {', '.join(before for before, after in pairs if before != after)})"
+
+
+def _new_inheritances(change: RouteChange) -> Iterator[str]:
+    before, after = InheritanceSearch(change.before.table), InheritanceSearch(change.after.table)
+    services = {service for route in change.new.values() for service in route.services}
+    for name, route in sorted(change.after.routes.items()):
+        if services.isdisjoint(route.services) or not (inherited := after.of(route)):
+            continue
+        old = change.before.routes.get(name)
+        known = {each.source for each in before.of(old)} if old else set()
+        if sources := [each.source for each in inherited if each.source not in known]:
+            yield f"route {name} inherits the allow of {noun_with_names('route', sources)}"

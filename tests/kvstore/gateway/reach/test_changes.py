@@ -1,0 +1,195 @@
+"""Accidents that open or close routes are found, and the changes that resemble them are not."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvstore.gateway.auth.auth_service import AuthService
+from kvstore.gateway.config.route_parser import read_route
+from kvstore.gateway.reach import openings
+from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.closings import closed_routes, routes_without_login
+from kvstore.gateway.reach.openings import find_openings
+from kvstore.gateway.reach.plan import plan_lines
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.routing.table import RoutingTable
+from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
+from tests.kvstore.gateway.routing.support import ROUTES, named_table, table_of
+
+
+def change_of(stored: str | RoutingTable, edits: str) -> RouteChange:
+    """Apply edits such as ``-deleted added name=replacement``."""
+    routes: dict[str, GatewayRoute | None] = {}
+    for edit in edits.split():
+        name, _, source = edit.lstrip("-").partition("=")
+        is_deleted = edit.startswith("-")
+        routes[name] = (
+            None if is_deleted else read_route(name, f"{{{ROUTES[source or name]}}}".encode())
+        )
+    return RouteChange(named_table(stored) if isinstance(stored, str) else stored, routes)
+
+
+def opened(change: RouteChange) -> str:
+    results, is_complete = find_openings(change, ["web"])
+    assert is_complete
+    return "\n".join(each.describe(change) for each in results)
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "expected"),
+    [
+        ("staff", "-staff", "deleting route staff exposes service web at /*: any internal client"),
+        ("staff", "staff=site", "any client can then reach it through a.test/* (route staff)"),
+        ("staff", "staff=other", "through b.test/* (route staff)"),
+        ("staff", "staff=shop-staff", "(a call by name)"),
+        (
+            "admin site",
+            "-admin",
+            "any client can then reach it through a.test/admin/* (route site)",
+        ),
+        ("admin staff", "-admin", "group staff can then reach it through a.test/admin/*"),
+        ("admin calls", "-admin", "group services (internal) can then reach it"),
+        ("admin status prefix", "-admin", "through b.test/web/admin/* (route prefix)"),
+        ("admin site", "admin=status", "changing route admin exposes service web at /admin/*"),
+        ("admin staff", "-admin staff=partners", "group partners"),
+        ("admin", "admin=open-admin", "(a call by name)"),
+        ("admin", "internal", "route internal exposes service web at /*"),
+        ("deletes staff", "-deletes", "through DELETE a.test/*"),
+        ("staff wildcard", "-staff", "group partners can then reach it through a.test/*"),
+        ("admin split", "split=drained", "exposes service shop at /admin/*"),
+    ],
+)
+def test_change_that_admits_a_denied_caller_is_found(
+    stored: str, edits: str, expected: str
+) -> None:
+    assert expected in opened(change_of(stored, edits))
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits"),
+    [
+        ("site", "-site"),
+        ("staff", "-staff renamed=staff"),
+        ("staff", "staff=partners"),
+        ("staff", "staff=public"),
+        ("staff", "-staff calls"),
+        ("staff calls", "-staff"),
+        ("staff calls", "-calls"),
+        ("staff partners", "-staff"),
+        ("staff health", "-health"),
+        ("staff", "health"),
+        ("staff", "login"),
+        ("admin", "site"),
+        ("admin", "prefix"),
+        ("admin", "any-calls"),
+        ("admin", "status"),
+        ("admin prefix", "-admin moved"),
+        ("admin prefix calls", "admin=open-admin"),
+        ("admin tenant site", "-admin"),
+        ("admin site", "-admin -site staff"),
+    ],
+)
+def test_harmless_or_stated_change_opens_nothing(stored: str, edits: str) -> None:
+    assert opened(change_of(stored, edits)) == ""
+
+
+def test_invalid_route_with_allow_can_be_corrected_but_not_dropped() -> None:
+    typo = "{service: web, host: a.test, path: /admin/**, allow: {group: [admins]}}"
+    table = table_of(admin=typo, prefix=f"{{{ROUTES['prefix']}}}")
+    assert opened(change_of(table, "admin")) == ""
+    assert "deleting route admin exposes service web" in opened(change_of(table, "-admin"))
+    assert "exposes service web" in opened(change_of(table, "admin=export"))
+
+
+@settings(max_examples=60)
+@given(st.integers(0, 2**32))
+def test_search_finds_an_opening_whenever_a_denied_request_passes(seed: int) -> None:
+    rng = random.Random(seed)
+    routes = [random_route(rng, f"r{number}") for number in range(rng.randrange(1, 6))]
+    edited = random_route(rng, "r0")
+    before = table_with(routes)
+    edits = {"r0": None if edited.has_allow else edited}
+    after = before.with_routes(edits)
+    results, _ = find_openings(RouteChange(before, edits))
+    for each in results:
+        assert outcome(after, each.sample.head), "the router confirms each example"
+    for head in () if results else REQUESTS:
+        old, new = outcome(before, head), outcome(after, head)
+        if old and new and (old.service, old.path) == (new.service, new.path):
+            assert new.callers <= old.callers, (head, routes, edits)
+
+
+def test_incomplete_search_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(openings, "SAMPLES_MAX", 1)
+    assert find_openings(change_of("admin site", "-admin")) == ([], False)
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "closed"),
+    [
+        ("export", "admin", "export"),
+        ("other", "staff", "other"),
+        ("site", "calls", "site"),
+        ("open-calls", "admin", "open-calls"),
+        ("other admin", "admin=staff", "other"),
+        ("site", "admin", ""),
+        ("site", "deletes", ""),
+        ("site", "site=staff", ""),
+        ("health", "staff", ""),
+        ("other", "staff other=public", ""),
+        ("", "admin export", ""),
+        ("admin export", "tenant", ""),
+    ],
+)
+def test_new_rule_that_closes_a_whole_stored_route_is_found(
+    stored: str, edits: str, closed: str
+) -> None:
+    problems = list(closed_routes(change_of(stored, edits)))
+    assert [f"closes all of route {closed}," in it for it in problems] == [True] * bool(closed)
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "is_found"),
+    [
+        ("admin", "export", True),
+        ("", "admin export", True),
+        ("admin status", "status=export", True),
+        ("admin", "prefix", False),
+        ("admin", "status", False),
+        ("staff", "export", False),
+        ("admin export", "export=help", False),
+    ],
+)
+def test_new_route_under_an_auth_service_gets_the_allow_to_copy(
+    stored: str, edits: str, is_found: bool
+) -> None:
+    table = named_table(stored).with_auth_services([AuthService("sso", "a", b"/v", ("admins",))])
+    problems = list(routes_without_login(change_of(table, edits)))
+    assert ["add 'allow: {groups: [admins]}'" in it for it in problems] == [True] * is_found
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "expected"),
+    [
+        ("", "prefix", "route prefix lets any client reach service web at /* through b.test/web/*"),
+        ("site", "-site", "deleting route site no longer lets any client reach service web at /*"),
+        ("staff", "login", "through a.test/login/* (before: group staff, service web at /login/*)"),
+        ("admin", "status", "(before: group admins)"),
+        ("", "deletes", "through DELETE b.test/*"),
+        ("calls", "staff", "makes service web public"),
+        ("", "calls", "(before: any internal client)"),
+        ("prefix", "admin", "route prefix inherits the allow of route admin"),
+        ("site", "site=other", "; it no longer lets any client reach service web at /*"),
+    ],
+)
+def test_plan_states_the_effect(stored: str, edits: str, expected: str) -> None:
+    assert expected in "\n".join(plan_lines(change_of(stored, edits)))
+
+
+def test_new_setting_has_no_effect_on_access() -> None:
+    route = read_route("prefix", f"{{{ROUTES['prefix']}, body_limit: 1MiB}}".encode())
+    assert list(plan_lines(RouteChange(named_table("admin prefix"), {"prefix": route}))) == []

@@ -1,0 +1,50 @@
+"""The list of the routes that inherit a rule."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvstore.gateway.reach.inheritance import SOURCES_MAX, inherited_rules
+from kvstore.gateway.routing.policy import Decision
+from tests.kvstore.gateway.reach.world import REQUESTS, random_route, table_with
+from tests.kvstore.gateway.routing.support import named_table, table_of
+
+
+@pytest.mark.parametrize(
+    ("routes", "expected"),
+    [
+        ("admin prefix", [("prefix", "admin", False)]),
+        ("admin export", [("export", "admin", True)]),
+        ("admin calls", [("calls", "admin", False)]),
+        ("deletes site", [("site", "deletes", False)]),
+        ("admin site", []),
+        ("admin status staff", []),
+        ("staff partners health", []),
+        ("admin open-calls", []),
+    ],
+)
+def test_only_routes_that_get_protected_requests_are_listed(
+    routes: str, expected: list[tuple[str, str, bool]]
+) -> None:
+    assert inherited_rules(named_table(routes)) == expected
+
+
+@settings(max_examples=40)
+@given(st.integers(0, 2**32))
+def test_every_inherited_rule_is_listed(seed: int) -> None:
+    rng = random.Random(seed)
+    table = table_with([random_route(rng, f"r{number}") for number in range(4)])
+    listed = {(each.route, each.source) for each in inherited_rules(table)}
+    for head in rng.sample(REQUESTS, 200):
+        if isinstance(decision := table.decide(head, 0), Decision):
+            assert {(decision.route, each) for each in decision.inherited} <= listed
+
+
+def test_list_of_one_route_is_bounded() -> None:
+    rule = "{service: web, host: a.test, path: /%d, allow: {groups: [a]}}"
+    routes = {f"r{number}": rule % number for number in range(SOURCES_MAX + 1)}
+    assert len(inherited_rules(table_of(**routes, b="{service: web, host: b.test}"))) == SOURCES_MAX

@@ -1,0 +1,231 @@
+"""No way of changing the gateway's documents stores an invalid one, or opens a service."""
+
+import json
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.changes.consequences import reader
+from kvstore.cli.keys.editor import Draft
+from kvstore.client import op
+from tests.rules.callers import CHANGE_ROUTES
+from tests.rules.changes.site import RejectedError, Site
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+ADMIN_KEY, NEW_KEY, SSO_KEY = "gateway/routes/admin", "gateway/routes/new", "gateway/issuers/sso"
+ADA_KEY, ISSUER_KEY = "gateway/consumers/ada", "gateway/issuers/id"
+OPEN = "service: web\nhost: a.test\npath: /admin/*\n"
+ADMIN = OPEN + "allow: {groups: [admins]}\n"
+EXPORT = OPEN.replace("*", "export")
+SSO = "service: web\ngroups: [admins]\n"
+ADA = "tokens: [{issuer: id, subject: ada}]\n"
+ISSUER = "issuer: https://id.test\naudience: shop\nkeys: []\n"
+GIVEN = {"services/web/1": "127.0.0.1:1", ADMIN_KEY: ADMIN}
+EXPOSES = "exposes service web.*Nothing was written.*[Ff]orce"
+
+
+def option(force: bool) -> str:
+    return "--force" if force else ""
+
+
+def console(site: Site, operation: t.RequestOp, force: bool) -> object:
+    return site.change(t.ChangeRequest(batch=t.BatchRequest(success=[operation]), force=force))
+
+
+def saved(path: str, text: str) -> str:
+    Path(path).parent.mkdir(parents=True, exist_ok=True)
+    Path(path).write_text(text)
+    return path
+
+
+def edit(site: Site, key: str, text: str, force: bool) -> object:
+    with mock.patch.object(Draft, "edit", lambda draft: draft.write(text.encode()) or 10):
+        return site.cli(f"edit {key} {option(force)}")
+
+
+def apply(site: Site, key: str, text: str, force: bool) -> object:
+    saved(key, text)
+    return site.cli(f"apply --yes --prefix gateway/ gateway {option(force)}")
+
+
+WRITES = {
+    "rest": lambda site, it: site.rest("PUT", f"/v1/kv/{it[0]}?{'force' * it[2]}", it[1]),
+    "cli": lambda site, it: site.cli(f"put {it[0]} {option(it[2])}", it[1].encode()),
+    "cli: gateway apply": lambda site, it: site.cli(
+        f"gateway apply -f {saved(f'{it[0]}.yaml', it[1])} {option(it[2])}"
+    ),
+    "cli: apply": lambda site, it: apply(site, *it),
+    "python: txn": lambda site, it: site.python(
+        lambda db: db.txn(then=[op.put(*it[:2])], force=it[2])
+    ),
+    "python": lambda site, it: site.python(lambda db: db.put(it[0], it[1], force=it[2])),
+    "console": lambda site, it: console(site, op.put(it[0], it[1]), it[2]),
+}
+DELETIONS = {
+    "rest": lambda site, it: site.rest("DELETE", f"/v1/kv/{it[0]}?{'force' * it[1]}"),
+    "rest: prefix": lambda site, it: site.rest(
+        "DELETE", f"/v1/kv/{it[0]}?prefix&{'force' * it[1]}"
+    ),
+    "rest: txn": lambda site, it: site.rest(
+        "POST", f"/v1/txn?{'force' * it[1]}", {"then": [{"delete": it[0]}]}
+    ),
+    "cli: del": lambda site, it: site.cli(f"del {it[0]} {option(it[1])}"),
+    "cli: gateway delete": lambda site, it: site.cli(f"gateway delete {it[0]} {option(it[1])}"),
+    "python: prefix": lambda site, it: site.python(lambda db: db.delete_prefix(it[0], force=it[1])),
+    "python": lambda site, it: site.python(lambda db: db.delete(it[0], force=it[1])),
+    "console": lambda site, it: console(site, op.delete(it[0]), it[1]),
+}
+
+
+def written(name: str, key: str, text: str, *, force: bool = False) -> Done:
+    return Done(name, (key, text, force), {key: text})
+
+
+INVALID = Rule(
+    name="invalid document",
+    given={**GIVEN, SSO_KEY: SSO + "path: /verify"},
+    prepare=lambda site: site.client.put(b"gateway/routes/bare", b"service: old"),
+    ways=WRITES,
+    outcomes=[
+        Rejected("typo", (ADMIN_KEY, OPEN + "allow: {group: [a]}", False), 'unknown field "group"'),
+        Rejected("consumer", (ADA_KEY, "kees: []", False), 'unknown field "kees"'),
+        Rejected("no check", (SSO_KEY, SSO, False), "path: required"),
+        Rejected("no condition", (NEW_KEY, "service: cart", False), "needs host, path or by_name"),
+        written("every path", NEW_KEY, "service: cart\npath: /*"),
+        written("stored without a condition", "gateway/routes/bare", "service: older"),
+        Rejected(
+            "identity header",
+            (NEW_KEY, "{service: a, host: a, headers: {x-consumer-claim-a: b}}", False),
+            "any client can send x-consumer-claim-a",
+        ),
+        Rejected("no login", (NEW_KEY, EXPORT, False), r"add 'allow: \{groups: \[admins\]\}'"),
+        written("own login", NEW_KEY, EXPORT + "allow: {groups: [admins]}"),
+    ],
+)
+WRITTEN = Rule(
+    name="side effect of a write",
+    given={**GIVEN, "gateway/routes/site": "service: web\nhost: b.test"},
+    ways=WRITES,
+    outcomes=[
+        Rejected("allow omitted", (ADMIN_KEY, OPEN, False), EXPOSES),
+        written("forced", ADMIN_KEY, OPEN, force=True),
+        written("another group", ADMIN_KEY, ADMIN.replace("admins", "admins, staff")),
+        Rejected(
+            "whole route closed",
+            (NEW_KEY, "{service: web, by_name: true, allow: {groups: [a]}}", False),
+            "closes all of route site.*allow: anyone",
+        ),
+        written("open calls", NEW_KEY, "{service: web, by_name: true, allow: anyone}"),
+    ],
+)
+DELETED = Rule(
+    name="side effect of a deletion",
+    given={
+        **GIVEN,
+        NEW_KEY: ADMIN.replace("web", "retired").replace("a.test", "b.test"),
+        ISSUER_KEY: ISSUER + "groups: [staff]",
+        ADA_KEY: ADA,
+        "gateway/consumers/bob": ADA.replace("ada", "bob") + "groups: [staff, admins]",
+    },
+    ways=DELETIONS,
+    outcomes=[
+        Rejected("last rule", (ADMIN_KEY, False), EXPOSES),
+        Done("forced", (ADMIN_KEY, True), {ADMIN_KEY: None}),
+        Done("service without instances", (NEW_KEY, False), {NEW_KEY: None}),
+        Rejected("token gains a group", (ADA_KEY, False), "gains group staff from issuer id"),
+        Done("token gains none", ("gateway/consumers/bob", False), {"gateway/consumers/bob": None}),
+    ],
+)
+
+
+@rows(INVALID, WRITTEN, DELETED)
+def test_rule(row, site):
+    row.check(site)
+
+
+COMMANDS = {
+    "txn": lambda site: site.cli("txn", f"\nput {ADMIN_KEY} {json.dumps(OPEN)}\n\n\n".encode()),
+    "edit": lambda site: edit(site, ADMIN_KEY, OPEN, force=False),
+    "cp": lambda site: site.cli(f"cp --overwrite draft {ADMIN_KEY}"),
+    "mv": lambda site: site.cli(f"mv {ADMIN_KEY} archive"),
+    "revert": lambda site: site.cli("revert --prefix gateway/ --to 2"),
+    "history": lambda site: site.cli(f"history {ADMIN_KEY} --restore 2"),
+    "rollout start": lambda site: site.cli("rollout --steps=none --prefix gateway/ gateway"),
+}
+REPORTS = {
+    "diff": "diff --prefix gateway/ gateway",
+    "gateway diff": "gateway diff -f admin.yaml",
+    "lease revoke": "lease revoke 7",
+}
+
+
+@pytest.fixture
+def protected(site):
+    site.client.put(ADMIN_KEY.encode(), OPEN.encode())
+    site.client.lease_grant(600, 7)
+    site.client.put(ADMIN_KEY.encode(), ADMIN.encode(), lease=7)
+    site.db.put("services/web/1", "127.0.0.1:1")
+    site.db.put("draft", OPEN)
+    saved(ADMIN_KEY, OPEN)
+    saved("admin.yaml", OPEN)
+    return site
+
+
+def test_every_caller_has_a_way():
+    ways = {way.partition(": ")[2] or "put" for way in WRITES | DELETIONS if way.startswith("cli")}
+    assert {*ways, *COMMANDS, *REPORTS} == set(CHANGE_ROUTES.commands)
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_other_commands_do_not_open_a_service(protected, command):
+    with pytest.raises(RejectedError, match="exposes service web"):
+        COMMANDS[command](protected)
+    assert protected.db.get(ADMIN_KEY).text == ADMIN
+
+
+@pytest.mark.parametrize("command", REPORTS)
+def test_comparisons_and_etcds_calls_only_report_it(protected, run, command):
+    _, _, errors = run(f"--endpoints={protected.url}", *REPORTS[command].split())
+    assert "exposes service web" in errors
+    assert "Nothing was written" not in errors
+
+
+def test_deletion_of_all_keys_is_checked_too(protected):
+    for delete in (
+        lambda: protected.rest("DELETE", "/v1/kv/?prefix&all"),
+        lambda: protected.rest("POST", "/v1/txn?all", {"then": [{"delete": "", "prefix": True}]}),
+        lambda: protected.python(lambda db: db.delete_prefix("", all_keys=True)),
+    ):
+        with pytest.raises(RejectedError, match="exposes service web"):
+            delete()
+
+
+def test_force_stores_an_invalid_document_only_to_restore_the_past(site):
+    site.client.put(NEW_KEY.encode(), b"service: web")
+    site.db.delete(NEW_KEY)
+    with pytest.raises(RejectedError, match="needs host"):
+        site.cli(f"put {NEW_KEY} 'service: web' --force")
+    with pytest.raises(RejectedError, match=r"needs host.*--force"):
+        site.cli("revert 3")
+    site.cli("revert 3 --force")
+    assert site.db.get(NEW_KEY).text == "service: web"
+
+
+def test_renaming_an_issuer_does_not_release_its_consumers_tokens(site):
+    site.db.put(ISSUER_KEY, ISSUER + "claims: {groups: roles}")
+    site.db.put(ADA_KEY, ADA)
+    with pytest.raises(
+        RejectedError, match="consumer ada stays valid, and gains the groups in its"
+    ):
+        site.cli(f"mv {ISSUER_KEY} gateway/issuers/new")
+    site.cli(f"mv {ADA_KEY} gateway/consumers/lovelace")
+    site.cli("gateway delete issuers/id consumers/lovelace")
+
+
+def test_change_that_is_too_large_to_check_must_be_forced(protected, monkeypatch):
+    monkeypatch.setattr(reader, "KEYS_MAX", 0)
+    with pytest.raises(RejectedError, match=r"cannot check .*--force"):
+        protected.cli(f"del {ADMIN_KEY}")
+    protected.cli(f"del {ADMIN_KEY} --force")
