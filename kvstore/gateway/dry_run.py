@@ -26,6 +26,7 @@ from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
 from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.gateway.discovery.instances import SERVICES, read_instance
+from kvstore.gateway.discovery.short_hosts import read_short_hosts
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.gateway.reach.conflicts import route_conflicts
@@ -104,8 +105,8 @@ async def apply_fallbacks(
     return notes
 
 
-def build_table(stored: Stored) -> RoutingTable:
-    """Build the routing table that a gateway would have."""
+def build_table(stored: Stored, short_hosts: bytes | None = None) -> RoutingTable:
+    """Build the routing table that a gateway would have, given the value of ``SHORT_HOSTS``."""
     instances = {
         key: read_instance(key, value) for key, value in stored.items() if key.startswith(SERVICES)
     }
@@ -116,7 +117,7 @@ def build_table(stored: Stored) -> RoutingTable:
         name = key.decode(errors="replace")
         if name.startswith(ROUTES) and name.removeprefix(ROUTES) not in routes:
             table = table.with_invalid(name.removeprefix(ROUTES), scan_route(value))
-    return table
+    return table.with_short_hosts(read_short_hosts(short_hosts))
 
 
 def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[bytes, str]:

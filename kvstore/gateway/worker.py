@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import logging
 import os
 import random
@@ -49,6 +48,7 @@ from kvstore.gateway.proxy.handler import Proxy
 from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX, HealthChecks, follow_health
 from kvstore.gateway.proxy.listener_handler import ListenerHandler
 from kvstore.gateway.proxy.rate_limit import RateLimits
+from kvstore.gateway.proxy.rechecks import Rechecks
 from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.gateway.shared_memory import SharedBuffers
@@ -188,6 +188,7 @@ class Worker:
         self._servers = [self._server]
         for counter, count in counts.http2.items():
             setattr(self._server.http2.counters, counter, count)
+        self._rechecks = Rechecks(self._registry, self._dispatcher)
         self._documents = documents = ActiveDocuments(
             db,
             self.proxy,
@@ -289,10 +290,7 @@ class Worker:
         self.proxy.rate_limits.gateways = self._dispatcher.queues.counts.gateways = count
 
     def _on_short_hosts(self, hosts: frozenset[bytes]) -> None:
-        table = self.proxy.table
-        self.proxy.table = dataclasses.replace(
-            table, services=table.services.with_short_hosts(hosts)
-        )
+        self.proxy.table = self.proxy.table.with_short_hosts(hosts)
 
     def _on_services(self, changes: Mapping[bytes, bytes | None], _: int, is_event: bool) -> None:
         entries: Entries = {
@@ -374,6 +372,7 @@ class Worker:
         self._is_checked = balancer.has_started = True
 
     def _on_documents(self) -> None:
+        self._rechecks.is_due.set()
         self._dispatcher.revision = max(each.revision for each in self._caches)
         self._registration.changed.set()
 
@@ -465,6 +464,7 @@ class Worker:
         tasks += [asyncio.create_task(file.run()) for file in self._cache_files]
         tasks.append(asyncio.create_task(self._begin_to_route()))
         tasks.append(asyncio.create_task(self._expired.run()))
+        tasks.append(asyncio.create_task(self._rechecks.run()))
         tasks.append(asyncio.create_task(BacklogLimit(self._servers).run()))
         if all(each.known.is_set() for each in self._caches):
             # Clients wait in the sockets' queues, instead of getting errors.

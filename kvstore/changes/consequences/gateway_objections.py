@@ -79,8 +79,11 @@ async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterat
     for prefix, parse in parsers.items():
         for key, value in changes.written(prefix.encode()).items():
             name = document_name(key, prefix)
-            if await parsed(reader, parse, name, value) is None:
+            document = await parsed(reader, parse, name, value)
+            if document is None:
                 yield validation_error(key, value)
+            elif isinstance(document, Issuer) and document.void_reason:
+                yield f"{prefix}{name}: {document.void_reason}"
     for key, value in changes.written(ROUTES.encode()).items():
         name = document_name(key, ROUTES)
         route = await parsed(reader, read_route, name, value)

@@ -159,8 +159,8 @@ def delete(
 ) -> int:
     """Delete documents atomically; fail if any does not exist.
 
-    Reports who gains or loses access. Use --dry-run to check first. Access is checked when a
-    request begins, so deleting a consumer does not close its WebSockets and streams.
+    Reports who gains or loses access. Use --dry-run to check first. Gateways end the WebSockets,
+    event streams and gRPC calls that lose their access.
     """
     store = Store(client.transport)
     keys = {_key_of(name): name for name in names}

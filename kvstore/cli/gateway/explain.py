@@ -36,6 +36,7 @@ from kvstore.gateway.explain import as_text
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock
 from kvstore.tools.common.terminal import print_escaped
+from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.util.quoting import escape_text
 
 
@@ -82,6 +83,7 @@ def explain(
     problems = run(earlier).values()
     with reading(GATEWAYS):
         running = [] if revision else run(gateways(store.transport))[0]
+        hosts = None if revision else store.get(SHORT_HOSTS)
     for problem in (*problems, *fallback_notes(stored, running)):
         print_escaped(problem, is_error=True)
     named = None if name is None else named_consumer(stored, name)
@@ -90,7 +92,7 @@ def explain(
         return asyncio.run(_authenticate(stored, head, is_open=is_open, is_delegated=is_delegated))
 
     consumer, explanation = explain_dry_run(
-        build_table(stored),
+        build_table(stored, hosts.value if hosts else None),
         head,
         named,
         identify,

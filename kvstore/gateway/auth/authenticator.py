@@ -43,6 +43,7 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks import KeySet
 from kvstore.shared.issuers.jwt import InvalidTokenError, Token, verify_token
+from kvstore.shared.issuers.public_issuers import identifies_customer, is_public
 
 API_KEY: Final = b"x-api-key"
 AUTHORIZATION: Final = b"authorization"
@@ -289,7 +290,12 @@ class Authenticator:
         first = min(matches, key=lambda known: known.expires_at)
         claims = tuple(field for known in matches for field in known.claims)
         consumer = Consumer(
-            first.consumer.name, first.consumer.groups, frozenset(secrets), is_ambient, claims
+            first.consumer.name,
+            first.consumer.groups,
+            frozenset(secrets),
+            is_ambient,
+            claims,
+            first.consumer.is_outsider,
         )
         return _Authenticated(consumer, first.expires_at)
 
@@ -374,12 +380,15 @@ class Authenticator:
                 )
             raise _EarlyResult(KeyRefresh(error.issuer, rejection)) from error
         subject = (token.issuer.name, token.subject)
+        iss, name_claim = token.issuer.issuer, token.issuer.name_claim
+        if is_public(iss) and not identifies_customer(iss, name_claim, token.subject):
+            _reject("Invalid token", f"Other customers of {iss} can have the same {name_claim}.")
         self._check_invalid(token)
         if subject in self._consumers:
             consumer = self._lookup("token", subject).consumer
         else:
             groups = tuple(dict.fromkeys(token.issuer.groups + token.groups))
-            consumer = Consumer(":".join(subject), groups)
+            consumer = Consumer(":".join(subject), groups, is_outsider=is_public(iss))
         return _Authenticated(consumer, token.expires_at, is_token=True, claims=claims)
 
     def _check_invalid(self, token: Token) -> None:

@@ -40,6 +40,8 @@ class Consumer(msgspec.Struct, frozen=True, gc=False):
         is_ambient: Whether it may rest only on a password, a certificate or a cookie, which a
             browser adds to the requests of any page.
         claims: The headers with its token's claims, or those that its auth service passes.
+        is_outsider: Whether it has only a public issuer's token that no consumer lists. Anyone can
+            get such a token, so a rule must name the consumer or its group.
         fields: The headers that identify the consumer to an instance, including ``claims``.
         lines: The same headers in HTTP/1 wire format.
     """
@@ -49,6 +51,7 @@ class Consumer(msgspec.Struct, frozen=True, gc=False):
     secrets: frozenset[bytes] = frozenset()
     is_ambient: bool = False
     claims: Fields = ()
+    is_outsider: bool = False
     fields: Fields = ()
     lines: bytes = b""
 

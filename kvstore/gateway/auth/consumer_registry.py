@@ -101,6 +101,8 @@ class ConsumerRegistry:
                 log.warning(
                     "issuer %s: %s; its tokens are rejected", issuer.name, issuer.keys_problem
                 )
+            if isinstance(issuer, Issuer) and issuer.void_reason:
+                log.warning("issuer %s: %s", issuer.name, issuer.void_reason)
         if issuers:
             self.invalid_auth_services = scan_auth_services(
                 value for key, value in self._invalid.items() if key.startswith(ISSUERS.encode())

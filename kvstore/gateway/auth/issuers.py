@@ -19,6 +19,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kvstore.gateway.auth.auth_service import AuthService, is_auth_service, read_auth_service
 from kvstore.gateway.auth.claim_headers import read_claim_headers
@@ -34,6 +35,12 @@ from kvstore.shared.issuers.jwks import (
     read_keys,
 )
 from kvstore.shared.issuers.key_source import DISCOVERY_PATH, context_trusting, is_url, url_problem
+from kvstore.shared.issuers.public_issuers import (
+    can_name_groups,
+    customer_claims,
+    identifies_customer,
+    is_public,
+)
 from kvstore.util.durations import nanoseconds
 
 ISSUERS: Final = "gateway/issuers/"
@@ -94,7 +101,30 @@ def _issuer(name: str, document: Section) -> Issuer:
     if claims:
         claims.end()
     document.end()
-    return parsed
+    return _without_void_grants(parsed) if is_public(issuer) else parsed
+
+
+def _without_void_grants(issuer: Issuer) -> Issuer:
+    """Remove the groups that any customer of a public issuer would get, and record why."""
+    iss, reason = issuer.issuer, ""
+    example = customer_claims(iss)
+    if not identifies_customer(iss, issuer.name_claim):
+        reason = (
+            f"claims: other customers of {iss} can have the same {issuer.name_claim}, so it "
+            f"cannot be the name; use sub, or {example}"
+        )
+    if issuer.groups_claim and not can_name_groups(iss, issuer.groups_claim):
+        reason = (
+            f"claims: any customer of {iss} can choose its {issuer.groups_claim}, so it cannot "
+            f"name groups; use {example}"
+        )
+        issuer = replace(issuer, groups_claim="")
+    if issuer.groups:
+        reason = (
+            f"groups: any customer of {iss} would get them; list your subjects under a consumer's "
+            f"tokens, or take the groups from a claim such as {example}"
+        )
+    return replace(issuer, groups=(), void_reason=reason)
 
 
 def _leeway(document: Section) -> float:

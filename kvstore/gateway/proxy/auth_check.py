@@ -53,6 +53,10 @@ class _CheckRelay(Relay):
         self.response: ResponseHead | None = None
         self.failure = ""
 
+    @property
+    def is_admitted(self) -> bool:
+        return False
+
     def on_response(self, response: ResponseHead, first: bytes, *, is_whole: bool) -> None:
         self.response = response
         super().on_response(response, first, is_whole=is_whole)

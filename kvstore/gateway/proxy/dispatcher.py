@@ -67,10 +67,10 @@ class InFlightRequest(Protocol):
         """Return the service and instance that owe a response, and for how many seconds."""
 
     def is_overdue(self, now: float) -> bool:
-        """Return whether the request has timed out."""
+        """Return whether the request has timed out, or is a stream that must end."""
 
     def expire(self) -> None:
-        """End the request because it timed out or its instance is draining."""
+        """End the request because it is overdue."""
 
 
 class Dispatcher:
@@ -271,6 +271,10 @@ class Dispatcher:
             instance.name,
             instance.address,
         )
+
+    def in_flight(self) -> list[InFlightRequest]:
+        """Return the requests that have not ended."""
+        return list(self._in_flight)
 
     def open_streams(self) -> dict[str, int]:
         """Count the open long-lived streams by kind."""

@@ -348,6 +348,7 @@ class Proxy:
         if page is not None and (not page.is_about_host or self._is_plain_loopback(relay)):
             relay.reject(page.error)
             return
+        relay.admission = admission
         limit = decision.policy.rate_limit
         if limit is not None and not (is_buffered or (admission and limit.by == "address")):
             is_named = admission is None or admission.has_subject

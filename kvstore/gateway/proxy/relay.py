@@ -27,7 +27,7 @@ from kvstore.gateway.proxy.response_headers import (
 from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
 from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
 from kvstore.gateway.proxy.sse import Events, is_event_stream
-from kvstore.gateway.proxy.websocket import Frames
+from kvstore.gateway.proxy.websocket import POLICY_VIOLATION, Frames
 from kvstore.gateway.routing.availability import timeout_error
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Wait
@@ -40,6 +40,7 @@ from kvstore.shared.tracing.propagation import formats_of, lines, passed_through
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from kvstore.gateway.proxy.auth_messages import Admission
     from kvstore.gateway.proxy.client_ip import Origin
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
@@ -76,10 +77,12 @@ class Relay:
     """One request and its response.
 
     Attributes:
+        admission: An auth service's decision to admit the request, or None.
         began_ns: When the request head arrived, in Unix nanoseconds.
         edits: The changes to the response headers, which also apply to the gateway's errors.
         is_public: Whether the request arrived on a public address.
         origin: The request's origin, or None if the gateway trusts no proxies.
+        revocation: Why the request must end if it is a stream (``rechecks.py``), or None.
         service: The requested service, or empty if it is unknown.
         last_activity: The time of the last activity, on the loop's clock.
         status: The response status, or 0 before the response starts.
@@ -110,8 +113,10 @@ class Relay:
         "_spool",
         "_spooling",
         "_stream",
+        "_streamed",
         "_table",
         "_trailers",
+        "admission",
         "began_ns",
         "client",
         "consumer",
@@ -121,6 +126,7 @@ class Relay:
         "last_activity",
         "origin",
         "request",
+        "revocation",
         "route",
         "service",
         "status",
@@ -143,6 +149,8 @@ class Relay:
         self.origin: Origin | None = None
         self.edits: HeaderEdits | None = None
         self.task: Cancelable | None = None
+        self.admission: Admission | None = None
+        self.revocation: GatewayError | None = None
         self._decision: Decision | None = None
         self._table: RoutingTable | None = None
         """The table that a queued request's instances come from."""
@@ -169,6 +177,8 @@ class Relay:
         self._body_bytes_max: int | None = None
         self._stream: Frames | Events | None = None
         """A long-lived response whose client can be asked to reconnect."""
+        self._streamed: ResponseHead | None = None
+        """The head of a response that did not arrive whole."""
         self._may_spool = False
         self._spool: ResponseSpool | None = None
         """The part of the response that the client has not taken, while it is behind."""
@@ -493,7 +503,7 @@ class Relay:
             self.client.respond(head, first)
             self._finish()
             return
-        self._replay = None
+        self._replay, self._streamed = None, response
         length = response.length if has_body else NO_BODY
         if not is_whole and (length == 0 or (length > 0 and b"\r\ntrailer: " in head)):
             # HTTP/2 allows trailers after a body of known length, but HTTP/1 does not.
@@ -619,6 +629,19 @@ class Relay:
             return "websocket" if isinstance(self._stream, Frames) else "events"
         return "grpc" if self.status and self.request.is_grpc else ""
 
+    @property
+    def is_admitted(self) -> bool:
+        """Whether a client's request has passed its access rules, and has not ended."""
+        return self._decision is not None and not self._is_ended
+
+    @property
+    def _is_revoked(self) -> bool:
+        """Whether this is a stream that has lost its access. Other requests may finish."""
+        if self.revocation is None:
+            return False
+        has_events = self._streamed is not None and is_event_stream(self._streamed.headers)
+        return has_events or self.status == SWITCHING or self.request.is_grpc
+
     def wait(self, now: float) -> Wait | None:
         """Return the service and instance that owe a response, and for how many seconds."""
         if self.status or self._server is None or self.client.is_awaited or self._may_be_silent:
@@ -631,9 +654,11 @@ class Relay:
         return self.request.is_grpc and not self.request.head.first(b"grpc-timeout")
 
     def is_overdue(self, now: float) -> bool:
-        """Return whether the request has timed out, or is a stream that must end for draining."""
+        """Return whether the request has timed out, or is a stream that must end."""
         if self._decision is None:
             return False
+        if self._is_revoked:
+            return True
         if self._stream is not None and self._must_drain_stream(self._stream, now):
             return True
         if self.status == SWITCHING:
@@ -663,7 +688,10 @@ class Relay:
         return now > max(self._attempts.draining_since, self.last_activity) + GRPC_SILENCE_SECONDS
 
     def expire(self) -> None:
-        """End the request because it timed out or its instance is draining."""
+        """End the request because it timed out, its instance is draining, or it lost its access."""
+        if self.revocation is not None and self._is_revoked:
+            self._revoke(self.revocation)
+            return
         if self._attempts.is_queued:
             self.reject(self._attempts.failure)
             return
@@ -701,6 +729,24 @@ class Relay:
             self._finish()
             return
         self.reject(timeout_error(self.service, self.route))
+
+    def _revoke(self, reason: GatewayError) -> None:
+        """End a stream in both directions, without waiting for either side."""
+        server, self._server = self._server, None
+        if server is not None:
+            self._attempts.disconnect(server)
+        self._attempts.end()
+        if not self.status:
+            self.reject(reason)
+            return
+        self._cause = reason.title
+        stream = self._stream
+        if isinstance(stream, Frames) and stream.can_close:
+            self._error = "revoked"
+            self.client.write(POLICY_VIOLATION)
+            self._end()
+        else:
+            self._abort("revoked")
 
     def reject(self, rejection: GatewayError) -> None:
         """Send an error response, unless the request has already ended."""

@@ -14,6 +14,8 @@ from typing import Final
 
 SERVICE_RESTART: Final = b"\x88\x02" + (1012).to_bytes(2, "big")
 """A close frame with code 1012 (Service Restart), which invites the client to reconnect."""
+POLICY_VIOLATION: Final = b"\x88\x02" + (1008).to_bytes(2, "big")
+"""The close frame for a client whose access has ended."""
 
 _CLOSE: Final = 8
 _OPCODE: Final = 0x0F
@@ -46,6 +48,11 @@ class Frames:
         """Return a close frame, or nothing if it must wait for the current frame to end."""
         self.is_ending = True
         return self._close_frame()
+
+    @property
+    def can_close(self) -> bool:
+        """Whether a close frame may be sent right now."""
+        return not (self._is_close_sent or self._is_server_closing or self._remaining or self._head)
 
     def forward(self, data: bytes) -> bytes:
         """Return the part of the server's data to forward to the client."""

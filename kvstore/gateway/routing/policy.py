@@ -76,11 +76,13 @@ class Rules(msgspec.Struct, frozen=True, gc=False):
     consumers: frozenset[str] = frozenset()
     groups: frozenset[str] = frozenset()
 
-    def allow(self, consumer: str | None, groups: Collection[str] = ()) -> bool:
-        """Return whether a consumer is allowed; None is an anonymous client."""
+    def allow(
+        self, consumer: str | None, groups: Collection[str] = (), is_outsider: bool = False
+    ) -> bool:
+        """Return whether a consumer is allowed. None is anonymous, and ``*`` omits outsiders."""
         return consumer is not None and (
             consumer in self.consumers
-            or EVERY_CONSUMER in self.consumers
+            or (EVERY_CONSUMER in self.consumers and not is_outsider)
             or not self.groups.isdisjoint(groups)
         )
 

@@ -92,6 +92,12 @@ class RoutingTable:
         table.access, table._policies, table._passed = self.access, self._policies, self._passed
         return table
 
+    def with_short_hosts(self, hosts: frozenset[bytes]) -> RoutingTable:
+        """Return a new table in which these are the hosts that have named a service."""
+        table = self.with_instances({})
+        table.services = table.services.with_short_hosts(hosts)
+        return table
+
     def with_routes(self, changes: Mapping[str, GatewayRoute | None]) -> RoutingTable:
         """Return a new table with changes under ``gateway/routes/`` applied.
 
@@ -350,10 +356,11 @@ class RoutingTable:
         if policy is None or policy.rules is None:
             return None
         name, groups = (consumer.name, consumer.groups) if consumer else (None, ())
-        if policy.rules is not _AUTHENTICATED and not policy.rules.allow(name, groups):
+        is_outsider = consumer is not None and consumer.is_outsider
+        if policy.rules is not _AUTHENTICATED and not policy.rules.allow(name, groups, is_outsider):
             return access_error(consumer)
         for source in inherited_by(decision):
-            if not (self.allow_of(source) or NOBODY).allow(name, groups):
+            if not (self.allow_of(source) or NOBODY).allow(name, groups, is_outsider):
                 error = access_error(consumer)
                 return error if is_public else _inherited_error(error, decision.route, source)
         return None

@@ -37,6 +37,7 @@ _INTERRUPTIONS: Final = {
     "buffer_unreadable": _Interruption(507, "The gateway could not read its buffer file"),
     "client_lost": _Interruption(0, "The client did not receive the whole response"),
     "left": _Interruption(503, "The stream was ended for draining"),
+    "revoked": _Interruption(403, "The stream was ended by a change of the gateway's documents"),
     "timeout": _Interruption(504, "The response exceeded the route's idle or total timeout"),
 }
 """By ``RequestOutcome.error``."""

@@ -23,6 +23,7 @@ class Issuer(msgspec.Struct, frozen=True, gc=False):
         ca: The PEM certificates to trust when fetching keys, or empty for the system's.
         keys_problem: Why a pasted JWKS provides no keys, or empty.
         claim_headers: The request headers that a gateway sets, each with the claim that it holds.
+        void_reason: Why a part of a public issuer's document has no effect, or empty.
     """
 
     name: str
@@ -38,3 +39,4 @@ class Issuer(msgspec.Struct, frozen=True, gc=False):
     ca: str = ""
     keys_problem: str = ""
     claim_headers: tuple[tuple[bytes, str], ...] = ()
+    void_reason: str = ""

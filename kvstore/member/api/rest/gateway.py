@@ -26,6 +26,7 @@ from kvstore.member.api.rest.watch import RestWatches
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import RangeRequest, RangeResponse
+from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.rows import Rest
 
 if TYPE_CHECKING:
@@ -220,12 +221,15 @@ class RestGateway(Handlers):
         if statuses is None:
             gaps.append(f"instance health is unknown without read access to {_MEMBERS.decode()}")
         running = statuses or []
+        hosts: dict[bytes, bytes] = {}
+        if statuses is not None and not query.revision:
+            hosts, _ = await self._stored((SHORT_HOSTS,), revision, caller)
 
         def evaluate() -> GatewayExplanation:
             name = query.consumer
             named = dry_run.named_consumer(stored, name) if name else None
             consumer, explanation = dry_run.explain_dry_run(
-                dry_run.build_table(stored),
+                dry_run.build_table(stored, hosts.get(SHORT_HOSTS)),
                 head,
                 named,
                 lambda is_open, is_delegated: dry_run.authenticate(

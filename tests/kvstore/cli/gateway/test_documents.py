@@ -231,3 +231,14 @@ def test_consumer_options_must_be_text_but_its_document_may_be_utf_16(run, db):
     assert run("gateway", "consumer", "add-key", "ada", "--note=é")[0] == 0
     known = read_consumer("ada", db.get("gateway/consumers/ada").value)
     assert (known.consumer.groups, len(known.keys)) == (("a",), 1)
+
+
+def test_public_issuer_cannot_grant_groups_to_every_token(run, db, tmp_path):
+    file = tmp_path / "issuers/ci.yaml"
+    file.parent.mkdir()
+    issuer = "issuer: https://token.actions.githubusercontent.com\naudience: shop\n"
+    file.write_text(issuer + "groups: [ci]\n")
+    code, _, err = run("gateway", "apply", "--force", "-f", str(file))
+    assert (code, "groups: any customer of" in err, db.get("gateway/issuers/ci")) == (1, True, None)
+    file.write_text(issuer + "claims: {groups: repository_owner_id}\n")
+    assert run("gateway", "apply", "-f", str(file))[0] == 0

@@ -158,3 +158,11 @@ def test_public_address_has_no_service_names_and_a_redirect_is_no_error(gateway,
     assert (code, out.startswith(b"302: Redirect to /store/.")) == (0, True)
     code, out, _ = gateway("GET", "http://x/store/", "--public")
     assert (code, out.startswith(b"404: No route matches")) == (1, True)
+
+
+def test_host_that_has_named_a_service_does_not_fall_back_to_the_path(run, db):
+    db.put("services/users/1", "10.0.0.1:80")
+    assert run("gateway", "explain", "GET", "http://cart/users/7")[0] == 0
+    db.put("gateway/members/short-hosts", "cart\n")
+    code, out, _ = run("gateway", "explain", "GET", "http://cart/users/7")
+    assert (code, b"No instance of cart is registered" in out) == (1, True)
