@@ -38,7 +38,7 @@ def _had(store: Store, source: SourceKeys, name: bytes) -> bool:
         return False
     if history is None:
         return source.stamp is not None and versions[-1].revision <= source.stamp.revision
-    # Times are in seconds, so the last deletion tells which removals were already applied.
+    # Times are in seconds, so the last deletion shows which removals were already applied.
     applied = next((each.commit for each in reversed(versions) if each.deleted), "")
     return history.has_removed(
         name, after_commit=applied.removesuffix(DIRTY), since_seconds=versions[-1].time // 1000

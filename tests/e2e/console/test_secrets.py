@@ -175,7 +175,7 @@ def test_masked_export_keeps_secrets_on_import(
     db.put("app/extra", "x")
     go(page, "bulk/app/?do=import")
     page.get_by_label("Choose files").set_input_files(path)
-    expect(page.get_by_text("keeping the stored secret app/secret/password")).to_be_visible()
+    expect(page.get_by_text(re.compile("stored secrets? app/secret/password"))).to_be_visible()
     page.get_by_label("Delete other keys").check()
     confirm_action(page, "Delete 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()

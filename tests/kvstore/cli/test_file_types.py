@@ -179,7 +179,7 @@ def apply(run, db, tmp_path):
 
 
 def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path):
-    set_policy(db, secret=True, prefix=b"app/db/")
+    set_policy(db, secret=True, prefix=b"app/")
     assert "5 added, revision" in apply(SHOP)
     revision = db.get("app/debug").revision
     assert document(db) == yaml.safe_load(SHOP)

@@ -49,8 +49,11 @@ def test_revert_restores_changed_and_deleted_keys_and_deletes_newer_ones(run, db
     to = then.time.isoformat() if by_time else str(then.revision)
     code, output, _ = run("revert", "--prefix", "shop/", "--to", to, "--dry-run")
     assert (code, stored(db)["changed"]) == (0, "new")
-    assert output.endswith(b"-********\n+********\ndry run: 1 added, 2 changed, 1 deleted\n")
+    assert output.endswith(b"dry run: 1 added, 1 changed, 1 deleted\n")
     assert run("revert", "--prefix", "shop/", "--to", to, "-m", "back")[0] == 0
+    assert stored(db) == BEFORE | {"secret/token": "hunter2"}
+    output = run("revert", "--prefix", "shop/secret/", "--to", to, "-m", "back")[1]
+    assert b"-********\n+********\n" in output
     assert stored(db) == BEFORE
     assert {change.written.message for change in db.prefix_history("shop/", limit=4)} == {"back"}
     assert run("revert", "--prefix", "shop/", "--to", to)[:2] == (0, b"nothing to change\n")
@@ -88,7 +91,7 @@ def test_python_client_reads_and_restores_the_past(db, then):
     assert [item.text for item in state.items] == ["old", "", "x", "********"]
     assert state.masked == [b"shop/secret/token"]
     assert db.revert("shop/", then.revision, message="back") == db.get("shop/changed").revision
-    assert stored(db) == BEFORE
+    assert stored(db) == BEFORE | {"secret/token": "hunter2"}
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ LONG_AGO = "2020-01-01T00:00:00Z"
 
 @pytest.fixture
 def prune(run, db, tmp_path, monkeypatch):
-    """Store a secret, and return a function that prunes and says whether the secret is left."""
+    """Store a secret, and return a function that prunes and reports whether the secret is left."""
     isolate(monkeypatch, tmp_path)
     set_policy(db, b"app/pin", secret=True)
     db.put("app/mode", "one")

@@ -7,6 +7,7 @@ import json
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
@@ -15,7 +16,7 @@ from tests.rules.changes.site import RejectedError, Site
 
 NAMES = ("db/host", "db/pin", "token")
 FOLDERS = ("", "db/")
-PLACEHOLDERS = ("********", "", None, [], {})
+PLACEHOLDERS: tuple[object, ...] = ("********", "", None, [], {})
 ABSENT, REAL = "absent", "real"
 POLICY_COMMANDS = (
     "set {} --secret",
@@ -101,7 +102,8 @@ class History:
         return output
 
     def _send(self, way: str, prefix: str, values: dict[str, object]) -> str:
-        target, document = f"/v1/config?prefix={prefix}", {}
+        target = f"/v1/config?prefix={prefix}"
+        document: dict[str, Any] = {}
         for name, value in values.items():
             parent, _, last = name.rpartition("/")
             (document.setdefault(parent, {}) if parent else document)[last] = value
@@ -143,7 +145,7 @@ class History:
             shown = str(error)
             assert self.stored() == before
         self.hidden.update(it for it, key in self._record().items() if self.is_masked(key))
-        self.revisions.append(self.site.client.get(b"any").header.revision)
+        self.revisions.append(self.site.db.revisions().current.revision)
         targets = [f"/v1/kv/{key}?history" for key in set(self.owners.values())]
         targets.append(f"/v1/state/{self.top}")
         shown += str([self.site.rest("GET", target) for target in sorted(targets)])

@@ -15,6 +15,7 @@ from tests.rules.changes.table import Done, Rejected, Rule, rows
 PIN = "shop/db/pin"
 SHOP = {"shop/db/host": "db1", PIN: "hunter2"}
 NEW_HOST = {"shop/db/host": "db2"}
+EMPTY_VALUES: list[object] = ["", "********", [], {}]
 PLACEHOLDERS = ['"********"', '""', "", "null", "[]", "{}"]
 
 
@@ -63,8 +64,9 @@ def uploads(prefix, *, prune=True):
 
     def console(site, text, file_format, option):
         source = t.DocumentSource(text.encode(), file_format, keep=not prune)
-        flags = {option: True} if option else {}
-        return site.change(t.ChangeRequest(prefix.encode(), source, prune=prune, **flags))
+        request = t.ChangeRequest(prefix.encode(), source, prune=prune)
+        request.force, request.unmask = option == "force", option == "unmask"
+        return site.change(request)
 
     ways = (rest, cli, python, console)
     return {way.__name__: lambda site, it, way=way: way(site, *parts(*it)) for way in ways}
@@ -143,7 +145,7 @@ PATCH = Rule(
         Done("null", {"db": {"pin": None}}, {PIN: None}),
         Done("null in another spelling", {"db.pin": None}, {PIN: None}),
         Done("null for its parent", {"db": None}, dict.fromkeys(SHOP)),
-        *(Done(f"<{it}>", {"db": {"pin": it}}, {}, lists_pin) for it in ("", "********", [], {})),
+        *(Done(f"<{it}>", {"db": {"pin": it}}, {}, lists_pin) for it in EMPTY_VALUES),
         Rejected("value for its parent", {"db": "off"}, "would replace the secret"),
     ],
 )
@@ -352,7 +354,7 @@ def test_key_that_was_unmasked_on_purpose_stays_writable(shop):
     assert shop.contents()["prod/db/pin"] == "hunter4"
 
 
-def test_dry_run_says_that_a_change_needs_both_options(shop):
+def test_dry_run_reports_that_a_change_needs_both_options(shop):
     shop.db.put("prod/name", "prod")
     read_layers(shop)
     keys = ("shop/DB_PIN", "prod/name/first")
