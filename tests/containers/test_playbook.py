@@ -159,7 +159,8 @@ def assert_complete(operator: Operator) -> None:
         operator.machines.run("grep -x KVSTORE_.*_STATE=existing /etc/default/kvstore", on=name)
         operator.machines.run(f"grep -x 'initial-cluster-state: existing' prod/{name}/kvstore.yaml")
         operator.machines.run("systemctl is-enabled kvstore", on=name)
-    (policy,) = operator.query("policy list")["policies"]
+    policy, gateway = operator.query("policy list")["policies"]
+    assert base64.b64decode(gateway["prefix"]) == b"gateway/"
     assert base64.b64decode(policy["prefix"]) == b"config/"
     assert policy["keep_seconds"] == 90 * 86_400
     assert policy["quota_bytes"] == 100_000_000

@@ -101,6 +101,9 @@ class Member:
     def name_of(self, member: int) -> str:
         return f"member {member:x}"
 
+    def check_certificate(self, certificate: object) -> str:
+        return ""
+
     def check_link(self, member: int, introduction: Introduction) -> str:
         if member in self.removed:
             return f"member {member} was removed"

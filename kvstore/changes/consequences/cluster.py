@@ -11,8 +11,9 @@ from kvstore.util.quoting import counted
 
 CERTIFICATE_STAYS_VALID: Final = (
     "the member's peer certificate stays valid, and lets its holder read and change all data, "
-    "until you revoke it ('kvstore init revoke') or replace the CA; do that unless its key is "
-    "destroyed or still yours"
+    "until you revoke it or replace the CA; do that unless its key is destroyed or still yours. "
+    "In a cluster from 'kvstore init', members reject it while they have a leader and none has its "
+    "host; 'kvstore init revoke' covers the rest"
 )
 
 

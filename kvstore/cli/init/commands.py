@@ -234,6 +234,8 @@ def cluster(
     print("Copy each member's folder to its machine, and start it there:")
     for member in members:
         print(f"  kvstore serve {_config_option(directory / member.name)}")
+    if source is None and len(members) > 1:
+        print("The cluster forms once all of them have started.")
     if source is None and installation.have_own_machines(members):
         print("Or install and start them under systemd, with the release archive in this folder:")
         for command in installation.commands(directory, members):

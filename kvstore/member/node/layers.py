@@ -10,6 +10,7 @@ from functools import partial
 
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.backup.snapshot_export import SnapshotExports
+from kvstore.member.node.gateway_history import GatewayHistory
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.lease_manager import LeaseManager
@@ -296,6 +297,9 @@ class Coordination:
         self.version_negotiator = VersionNegotiator(
             view, peers, core.internal_proposals, core.reads
         )
+        if config.is_from_init:
+            history = GatewayHistory(view, core.internal_proposals)
+            self.version_negotiator.on_settled.append(history.propose)
         self.reachability = Reachability(config, view, core.network, peers)
         self.peer_handler = PeerHandler(
             view=view,
@@ -303,6 +307,7 @@ class Coordination:
             peers=peers,
             bootstrap_info=bootstrap_info,
             may_be_replaced=config.replace_damaged_member,
+            checks_hosts=config.is_from_init,
             snapshots=storage.snapshots,
             membership=self.membership,
             lost=self.lost_members,

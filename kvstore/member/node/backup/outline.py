@@ -68,7 +68,7 @@ class Outline(msgspec.Struct, frozen=True):
             return False
         if self._had_member_of(source):
             return True
-        # A cluster that formed anew from the same folders also has root's first password.
+        # A cluster that formed again from the same folders also has root's first password.
         is_bumped = self.machine.store.revision >= source.machine.store.revision
         return self.is_restored and is_bumped and bool(self._hashes() & source._hashes())
 

@@ -62,11 +62,17 @@ class Support(NamedTuple):
 
 
 class VersionNegotiator:
-    """Proposes the cluster version on the leader, and raises the state format."""
+    """Proposes the cluster version on the leader, and raises the state format.
+
+    Attributes:
+        on_settled: Called when this member's proposal of the version has ended, before the writes
+            that were waiting for it.
+    """
 
     def __init__(
         self, view: NodeStatus, peers: Peers, proposals: InternalProposals, reads: Reads
     ) -> None:
+        self.on_settled: list[Callable[[], None]] = []
         self._view = view
         self._peers = peers
         self._proposals = proposals
@@ -123,6 +129,8 @@ class VersionNegotiator:
 
         def done(_: object) -> None:
             self._is_settling = False
+            for callback in self.on_settled:
+                callback()
 
         if machine.cluster_version:
             propose(machine.state_format)

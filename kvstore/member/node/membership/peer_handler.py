@@ -20,7 +20,7 @@ from kvstore.member.node.transport.peers import Peers
 from kvstore.store.commands import Kind, PublishMember, decode, decode_body
 from kvstore.types import MemberId
 from kvstore.version import VERSION
-from raft.types import EntryKind, Index, NodeId
+from raft.types import NO_NODE, EntryKind, Index, NodeId
 
 
 class LinkObserver(Protocol):
@@ -35,6 +35,7 @@ class PeerHandler:
 
     Args:
         may_be_replaced: Whether ``--replace-damaged-member`` is set.
+        checks_hosts: Whether a peer's certificate must be for a current member's host.
         link_observers: Notified of link changes, in order. Later layers append theirs.
     """
 
@@ -46,6 +47,7 @@ class PeerHandler:
         peers: Peers,
         bootstrap_info: BootstrapInfo,
         may_be_replaced: bool,
+        checks_hosts: bool,
         snapshots: SnapshotManager,
         membership: MembershipReconciler,
         lost: LostMembers,
@@ -56,6 +58,7 @@ class PeerHandler:
         self._bootstrap_info = bootstrap_info
         self.log_id = bootstrap_info.log_id
         self._may_be_replaced = may_be_replaced
+        self._checks_hosts = checks_hosts
         self.on_frame = peers.on_frame
         self.name_of = view.named
         self.on_snapshot = snapshots.receive
@@ -120,6 +123,28 @@ class PeerHandler:
         """
         left = NodeId(member) not in self._view.raft.involved
         return left and MemberId(member) in self._view.roster.removed
+
+    def check_certificate(self, certificate: Mapping[str, Any] | None) -> str | None:
+        """Return the reason to reject a dialer's certificate, "" to accept it, or None if unsure.
+
+        Only a member that has applied an entry of its current leader knows that leader's host. Any
+        other may have missed the addition of every current member, and must be able to catch up.
+        """
+        view = self._view
+        if not self._checks_hosts:
+            return ""
+        if view.leader == NO_NODE or view.machine.applied_term != view.raft.term:
+            return None
+        # A removed member is needed until the configuration without it is committed.
+        members = {*view.roster.members, *map(MemberId, view.raft.involved)}
+        urls = [url for member in members for url in view.roster.urls_of(member)]
+        if join.may_be_for(certificate, urls):
+            return ""
+        hosts = ", ".join(name for _, name in (certificate or {}).get("subjectAltName", ()))
+        return (
+            f"the peer certificate is for {hosts}, which is no current member's host; add the "
+            "machine with 'kvstore init member'"
+        )
 
     def check_link(self, member: int, introduction: Introduction) -> str:
         """Return the reason to reject a link with this member, or "" to accept it.

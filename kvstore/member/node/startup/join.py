@@ -92,6 +92,14 @@ def view_of(
     )
 
 
+def may_be_for(certificate: Mapping[str, Any] | None, urls: Sequence[str]) -> bool:
+    """Return whether a caller may have one of these peer URLs. Only a certificate's names tell."""
+    if not certificate or not certificate.get("subjectAltName"):
+        return bool(urls)
+    hosts = ("localhost" if socket_path(url) else host_and_port(url)[0] for url in urls)
+    return any(is_for_host(certificate, host) for host in hosts)
+
+
 def view_for(view: ClusterView, certificate: Mapping[str, Any] | None) -> ClusterView:
     """Withhold the root password's hash, unless the caller may be a member that has yet to start.
 
@@ -99,10 +107,7 @@ def view_for(view: ClusterView, certificate: Mapping[str, Any] | None) -> Cluste
     its peer URL, so a removed member's certificate does not qualify.
     """
     urls = [url for each in view.members if each.ID not in view.started for url in each.peerURLs]
-    if certificate and certificate.get("subjectAltName"):
-        hosts = ["localhost" if socket_path(url) else host_and_port(url)[0] for url in urls]
-        urls = [host for host in hosts if is_for_host(certificate, host)]
-    if urls or view.root_hash in ("", LOCKED_ROOT):
+    if may_be_for(certificate, urls) or view.root_hash in ("", LOCKED_ROOT):
         return view
     return msgspec.structs.replace(view, root_hash=WITHHELD)
 

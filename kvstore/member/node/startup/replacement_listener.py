@@ -57,6 +57,10 @@ class ReplacementListener:
         """Format a member for logs. Names are not known here."""
         return f"member {member:x}"
 
+    def check_certificate(self, certificate: Mapping[str, Any] | None) -> str:  # noqa: ARG002
+        """Accept every certificate, so that its holder learns of the request for replacement."""
+        return ""
+
     def check_link(self, member: int, introduction: Introduction) -> str:  # noqa: ARG002
         """Reject every link."""
         return _REJECTION

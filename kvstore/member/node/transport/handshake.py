@@ -6,7 +6,7 @@ the connection to the next protocol along with any bytes that followed the head.
 
 import asyncio
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import httptools
@@ -81,6 +81,12 @@ class Handshake(asyncio.Protocol):
         self.upgraded = False
         self.is_cut_off = False
         """Whether the connection ended before the head, without a TLS error."""
+
+    @property
+    def certificate(self) -> Mapping[str, Any] | None:
+        """The other side's verified TLS certificate, if it has one."""
+        certificate: Mapping[str, Any] | None = self.transport.get_extra_info("peercert")
+        return certificate
 
     @property
     def path(self) -> str:

@@ -37,7 +37,7 @@ import asyncio
 import logging
 import random
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -139,6 +139,8 @@ class HttpNetwork:
         self._process_id = f"{rng.getrandbits(64):016x}"
         self._process_header = f"Kvstore-Process: {self._process_id}"
         self._linked_processes: dict[int, str] = {}
+        self._unchecked: dict[int, Mapping[str, Any] | None] = {}
+        """The certificates of the incoming links that the receiver could not judge yet."""
         self._contested: set[int] = set()
         """The members whose link is being pinged on behalf of a second process."""
         self._dialers: dict[int, asyncio.Task[None]] = {}
@@ -234,6 +236,7 @@ class HttpNetwork:
 
     def _link_up(self, handshake: Handshake, member: int) -> None:
         older = self._links.pop(member, None)
+        self._unchecked.pop(member, None)
         if older is not None:
             # The peer lost the old connection and dialed again.
             older.close("replaced by a newer connection")
@@ -253,6 +256,7 @@ class HttpNetwork:
     def _link_down(self, link: FrameLink, member: int, reason: str) -> None:
         if self._links.get(member) is link:
             del self._links[member], self._linked_processes[member]
+            self._unchecked.pop(member, None)
             if not self._stopped:
                 self._log_peer_error(member, f"link broke: {reason}")
                 self._receiver.on_link(member, up=False)
@@ -275,6 +279,16 @@ class HttpNetwork:
                     link.close(f"silent for {now - link.heard_at:.1f} s")
                 else:
                     link.send_alive()
+            self._check_certificates()
+
+    def _check_certificates(self) -> None:
+        """Close the links that were accepted for the time being, once they can be rejected."""
+        for member, certificate in list(self._unchecked.items()):
+            rejection = self._receiver.check_certificate(certificate)
+            if rejection is not None:
+                del self._unchecked[member]
+            if rejection:
+                self._links[member].close(rejection)
 
     # --- dialing ----------------------------------------------------------------------------------
 
@@ -488,8 +502,7 @@ class HttpNetwork:
             cluster = f"X-Etcd-Cluster-ID: {self._cluster_id:x}"
             handshake.respond("200 OK", self._receiver.members_json(), (cluster,))
         elif handshake.path == "/kvstore/cluster":
-            certificate = handshake.transport.get_extra_info("peercert")
-            handshake.respond("200 OK", self._receiver.cluster_json(certificate))
+            handshake.respond("200 OK", self._receiver.cluster_json(handshake.certificate))
         elif handshake.path == "/version":
             sender = (f"Kvstore-From: {self._member_id:x}", self._process_header)
             handshake.respond("200 OK", self._receiver.version_json(), sender)
@@ -498,6 +511,11 @@ class HttpNetwork:
 
     def _on_upgrade(self, handshake: Handshake, upgrade: str) -> None:
         member, foreign = self._identify(handshake.headers)
+        certificate = handshake.certificate
+        verdict = self._receiver.check_certificate(certificate)
+        # A removed member is rejected anyway, and must learn why.
+        if verdict and not foreign and not self._receiver.was_removed(member):
+            foreign = verdict
         rejection = foreign or self._receiver.check_link(member, handshake.introduction)
         if not foreign and not rejection:
             rejection = self._misdirected(member, handshake.headers)
@@ -519,6 +537,8 @@ class HttpNetwork:
             headers = (*introduction_headers(self._receiver.introduction()), self._process_header)
             handshake.switch(RAFT_PROTOCOL, headers)
             self._link_up(handshake, member)
+            if verdict is None and member in self._links:
+                self._unchecked[member] = certificate
         elif member in self._contested:
             handshake.reject("another process is already connecting as this member")
         else:

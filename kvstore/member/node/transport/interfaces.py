@@ -80,6 +80,12 @@ class NetworkReceiver(Protocol):
     def name_of(self, member: int) -> str:
         """Format a member for logs: its ID, and its name if known."""
 
+    def check_certificate(self, certificate: Mapping[str, Any] | None) -> str | None:
+        """Return the reason to reject a dialer's verified certificate, or "" to accept it.
+
+        None accepts it for now. The transport then asks again for as long as the link lasts.
+        """
+
     def check_link(self, member: int, introduction: Introduction) -> str:
         """Return the reason to reject a link with this member, or "" to accept it.
 

@@ -52,7 +52,7 @@ def test_changes_since_a_backup_are_found(snapshot_count: int) -> None:
     run_scenario(check, 1, size=1, snapshot_count=snapshot_count)
 
 
-def test_cluster_that_formed_anew_with_the_same_flags_continues_no_backup() -> None:
+def test_cluster_that_formed_again_with_the_same_flags_continues_no_backup() -> None:
     outlines = []
 
     async def run(cluster: Cluster) -> None:
