@@ -216,7 +216,7 @@ class _Search:
                     route.admits_anyone or not new.exceeds(route.policy.rules or NOBODY)
                 ):
                     return True
-            # Editing a broader route says nothing about a narrower rule that is lost with it.
+            # Editing a broader route does not confirm the loss of a narrower rule.
             elif (
                 name not in change.old
                 or rules is NOBODY

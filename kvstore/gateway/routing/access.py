@@ -19,14 +19,12 @@ from typing import Final
 import msgspec
 
 from kvstore.gateway.path_normalization import parts_of, slash_spellings, with_slashes
-from kvstore.gateway.routing.matchers import PathPattern, folded
+from kvstore.gateway.routing.matchers import PERCENT, PathPattern, folded
 from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes
 
 NOBODY: Final = Rules()
 """The ``allow`` of an invalid route."""
-
-_PERCENT: Final = ord("%")
 
 
 class Scope(msgspec.Struct, frozen=True, gc=False):
@@ -166,7 +164,7 @@ class RouteRules(msgspec.Struct, frozen=True, gc=False):
     def inherited(self, path: bytes, method: bytes) -> tuple[str, ...]:
         """Return the other routes whose ``allow`` a request must pass, given its forwarded path."""
         names = self._covering(parts_of(path), method, self.own)
-        if _PERCENT in path:
+        if PERCENT in path:
             for spelling in slash_spellings(path):
                 parts = parts_of(with_slashes(spelling))
                 # Decoded, the path may leave the route's own scope, which then replaces nothing.

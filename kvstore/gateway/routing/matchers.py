@@ -15,6 +15,8 @@ from kvstore.shared.http.request_head import RequestHead
 PATH_PARTS_MAX: Final = 64
 HOST_CHARACTERS_MAX: Final = 253
 _SHOWN_BYTES_MAX: Final = 100
+PERCENT: Final = ord("%")
+"""Searching bytes for an integer is much faster than searching them for bytes."""
 
 ANY_VALUE: Final = b"*"
 
@@ -70,7 +72,7 @@ def folded(part: bytes) -> bytes:
     Servers compare in uppercase or lowercase, and both map some other letters to ASCII: U+017F is
     an "s", and U+0130 and U+0131 are an "i".
     """
-    if b"%" not in part:
+    if PERCENT not in part:
         return part.lower()
     text = unquote_to_bytes(part).decode(errors="surrogateescape").replace("\u0130", "i")
     return text.casefold().upper().casefold().encode(errors="surrogateescape")

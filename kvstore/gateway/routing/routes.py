@@ -8,7 +8,14 @@ import msgspec
 
 from kvstore.gateway.path_normalization import escaped
 from kvstore.gateway.routing.cors import Preflight
-from kvstore.gateway.routing.matchers import PATH_PARTS_MAX, Conditions, Fields, PathPattern, folded
+from kvstore.gateway.routing.matchers import (
+    PATH_PARTS_MAX,
+    PERCENT,
+    Conditions,
+    Fields,
+    PathPattern,
+    folded,
+)
 from kvstore.gateway.routing.policy import Policy
 from kvstore.shared.http.request_head import RequestHead
 
@@ -333,7 +340,7 @@ class Routes:
 
 
 def _is_folded(path: bytes) -> bool:
-    return path == path.lower() and b"%" not in path
+    return path == path.lower() and PERCENT not in path
 
 
 class InvalidRoute(msgspec.Struct, frozen=True, gc=False):

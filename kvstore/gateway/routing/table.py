@@ -36,7 +36,7 @@ from kvstore.gateway.path_normalization import (
 from kvstore.gateway.routing.access import NOBODY, AccessIndex
 from kvstore.gateway.routing.availability import unavailable_error
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
-from kvstore.gateway.routing.matchers import cookie_of, has_fields, host_of, shown
+from kvstore.gateway.routing.matchers import PERCENT, cookie_of, has_fields, host_of, shown
 from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Policy, Rules, Versions
 from kvstore.gateway.routing.redirects import is_navigation, slash_redirect
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
@@ -48,8 +48,6 @@ _NOT_PUBLIC: Final = GatewayError(
     404, "No route matches this request", "This address serves only routes; add one."
 )
 """The same for every request, so that it does not reveal which services exist."""
-_PERCENT: Final = ord("%")
-"""Searching bytes for an integer is much faster than searching them for bytes."""
 _DIGEST_BYTES: Final = 6
 """Few enough bits for a float to represent exactly."""
 AFFINITIES: Final = 1 << 16
@@ -169,7 +167,7 @@ class RoutingTable:
             return preflight
         if self.routes.closed and (rejection := self._check_case(route, host, parts, head, called)):
             return rejection
-        if _PERCENT in path:
+        if PERCENT in path:
             for spelling in slash_spellings(path):
                 if rejection := self._check_encoded_slash(
                     route, host, spelling, head, called, is_public
@@ -257,7 +255,7 @@ class RoutingTable:
             draw, affinity = digest / (1 << 8 * _DIGEST_BYTES), digest % AFFINITIES
         rewrite = route.rewrite
         forwarded = rewrite.path(path) if rewrite else path
-        rules = self.access.of_route(route)
+        rules = self.access.of_route(route) if self.routes.closed or self.invalid else None
         inherited = rules.inherited(forwarded, head.method) if rules else ()
         if inherited and self.invalid and (names := self.invalid.keys() & inherited):
             return _blocked_error(min(names))

@@ -123,7 +123,7 @@ def test_search_finds_an_opening_whenever_a_denied_request_passes(seed: int) -> 
             assert new.callers <= old.callers, (head, routes, edits)
 
 
-def test_incomplete_search_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incomplete_search_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(openings, "SAMPLES_MAX", 1)
     assert find_openings(change_of("admin site", "-admin")) == ([], False)
 

@@ -145,8 +145,8 @@ def test_only_callers_that_pass_an_inherited_rule_learn_of_missing_instances() -
     table = named_table("admin prefix").with_instances({b"services/web/1": None})
     head = build_request_head("GET", "http://b.test/web/admin", ())
     callers = None, Consumer("bob"), Consumer("ada", ("admins",))
-    refusals = [explain(table, head, consumer=each).refusal for each in callers]
-    assert [each and each.status for each in refusals] == [401, 403, 503]
+    errors = [explain(table, head, consumer=each).refusal for each in callers]
+    assert [each and each.status for each in errors] == [401, 403, 503]
 
 
 def test_source_of_an_inherited_rule_is_named_except_to_the_public() -> None:
