@@ -247,7 +247,7 @@ PROFILES = {
         Profile(
             name="quota",
             sizes=(1, 3, 3),
-            seconds=350.0,
+            seconds=390.0,
             faults=_table("pause 1, partition 1, leader isolated 1, links reset 1"),
             fault_every_seconds=60.0,
             heartbeats_ms=(500,),

@@ -34,6 +34,8 @@ BURST_REJECTIONS = 4
 """A writer gives up after this many failures in a row."""
 ROOM_BYTES = (400_000, 1_000_000)
 HISTORY_BYTES = 4000
+OLD_SECONDS = 1.2 * KEEP_SECONDS
+"""Members sample the age of revisions, and so keep up to a fifth more."""
 
 
 async def drills(world: World, client: Client) -> None:
@@ -189,4 +191,4 @@ async def history(world: World, client: Client) -> None:
         await client.call(t.PutRequest(b"history", client.value().ljust(HISTORY_BYTES)))
     # A write can still be too small to be rejected, until the alarm has committed.
     await asyncio.sleep(RECOVERY_SECONDS)
-    await _expect_write(world, client, "once the history is old", KEEP_SECONDS + RECOVERY_SECONDS)
+    await _expect_write(world, client, "once the history is old", OLD_SECONDS + RECOVERY_SECONDS)
