@@ -179,7 +179,7 @@ def test_daemon_that_outlives_run_does_not_keep_the_file(run):
 
 def test_schema_change_alone_reaches_a_running_command(client, run, monkeypatch):
     monkeypatch.setattr(config_view, "WAIT_SECONDS", 1)
-    monkeypatch.setattr(Feed, "applied", lambda *_: client.policy_set(Policy(b"a/")))
+    monkeypatch.setattr(Feed, "applied", lambda *_: client.policy_update("a/", schema=""))
     script = """until grep '"80"' c.json; do sleep 0.1; done"""
     options = ("--file=c.json", "--no-restart", "--min-uptime=0s", "--splay=0s")
     assert json.loads(run(*RUN, *options, "sh", "-c", script)[1])["port"] == "80"
