@@ -15,6 +15,7 @@ from kvstore.types import (
     PolicyDeleteResponse,
     PolicySetRequest,
     PolicySetResponse,
+    accumulated_rules,
 )
 from tests.kvstore.store.apply.retention_model import Model, Write, history_of
 from tests.sim.observer import NodeChecker, violation_by
@@ -123,7 +124,7 @@ class Policies(NodeChecker):
             write = Write(record.mod_revision, value, store.time, command.message)
             model.writes[record.key].append(write)
             self._true_model.writes[record.key].append(write._replace(time=self._true_time()))
-            policy = model.policy_of(record.key)
+            policy = accumulated_rules(record.key, model.policies.values())
             is_invalid = policy.schema and value is not None and not value.isdigit()
             if is_invalid or (policy.require_message and not command.message):
                 raise violation_by(

@@ -90,7 +90,7 @@ def test_cache_of_variables_is_used_with_a_warning(db, run, monkeypatch):
 def test_schema_that_the_command_rejects_falls_back_to_the_cached_one(client, run):
     command = (*RUN, "--file=c.json", "--cache=cache", "grep", ":80", "c.json")
     before = run(*command)[1]
-    client.policy_set(Policy(b"a/"))
+    client.policy_update("a/", schema="")
     assert run(*command)[:2] == (0, before)
 
 
