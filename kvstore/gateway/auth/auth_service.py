@@ -106,6 +106,21 @@ class AuthService(msgspec.Struct, frozen=True, gc=False):
         return Consumer(f"{self.name}:{subject}", self.groups, secrets, is_ambient, passed)
 
 
+class Admission(msgspec.Struct, frozen=True, gc=False):
+    """An auth service's decision to admit one request. It is never reused for another.
+
+    Attributes:
+        service: The document by which the check was made, which may have changed since.
+        has_subject: False if the response named no user, so that many clients share ``consumer``.
+        cookies: The ``Set-Cookie`` lines for the client.
+    """
+
+    service: AuthService
+    consumer: Consumer
+    has_subject: bool
+    cookies: bytes
+
+
 class InvalidAuthService(msgspec.Struct, frozen=True, gc=False):
     """The readable parts of an invalid auth service document.
 

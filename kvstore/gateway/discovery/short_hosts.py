@@ -1,7 +1,7 @@
 """The short hosts that have named a service, which all gateways remember in the store.
 
 ``http://cart/users/7`` is a call to ``cart``, and ``http://gateway/users/7`` one to ``users``. Once
-``cart`` has no instance, only its past tells the two apart. The key has one host per line, oldest
+``cart`` has no instance, only its past distinguishes the two. The key has one host per line, oldest
 first.
 """
 

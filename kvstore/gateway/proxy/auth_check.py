@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from kvstore.gateway.proxy.auth_messages import (
     DENIAL_BYTES_MAX,
-    Admission,
     admission,
     check_head,
     denial,
@@ -34,7 +33,7 @@ from kvstore.shared.http.request_head import RequestHead
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvstore.gateway.auth.auth_service import AuthService
+    from kvstore.gateway.auth.auth_service import Admission, AuthService
     from kvstore.gateway.errors import GatewayError
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.shared.http.interfaces import Receiver

@@ -9,11 +9,8 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
-import msgspec
-
-from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, AuthService
+from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, Admission, AuthService
 from kvstore.gateway.auth.authenticator import AUTHORIZATION
-from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import IDENTITY_PREFIXES, ReservedHeaders, as_lines
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import split_target
@@ -41,21 +38,6 @@ _WITHHELD_PREFIXES: Final = (b"x-forwarded-", b"x-original-", *IDENTITY_PREFIXES
 
 _AMBIENT_SCHEMES: Final = (b"basic", b"digest", b"negotiate", b"ntlm")
 """The logins that a browser repeats automatically."""
-
-
-class Admission(msgspec.Struct, frozen=True, gc=False):
-    """An auth service's decision to admit one request. It is never reused for another.
-
-    Attributes:
-        service: The document by which the check was made, which may have changed since.
-        has_subject: False if the response named no user, so that many clients share ``consumer``.
-        cookies: The ``Set-Cookie`` lines for the client.
-    """
-
-    service: AuthService
-    consumer: Consumer
-    has_subject: bool
-    cookies: bytes
 
 
 def check_head(service: AuthService, waiting: Relay, secrets: frozenset[bytes]) -> bytes:

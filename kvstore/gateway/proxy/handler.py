@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from kvstore.gateway.auth.auth_service import AuthService, several_services_error
+from kvstore.gateway.auth.auth_service import Admission, AuthService, several_services_error
 from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth
 from kvstore.gateway.auth.certificates import names_of_certificate
 from kvstore.gateway.auth.consumer import Consumer
@@ -17,7 +17,7 @@ from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.auth.passwords import PasswordCheck
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.auth_check import AuthCheck
-from kvstore.gateway.proxy.auth_messages import Admission, with_cookies
+from kvstore.gateway.proxy.auth_messages import with_cookies
 from kvstore.gateway.proxy.client_ip import Networks, origin_of
 from kvstore.gateway.proxy.cookies import AuthCookies
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response

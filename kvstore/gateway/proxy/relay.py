@@ -40,7 +40,7 @@ from kvstore.shared.tracing.propagation import formats_of, lines, passed_through
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvstore.gateway.proxy.auth_messages import Admission
+    from kvstore.gateway.auth.auth_service import Admission
     from kvstore.gateway.proxy.client_ip import Origin
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
