@@ -15,7 +15,7 @@ from kvstore.util.password_gate import PasswordGate
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
 
 KEY = new_key(b"k" * RANDOM_BYTES).encode()
-THEIRS = b"Authorization: Basic " + b64encode(b"ada:of the service") + b"\r\n"
+THEIRS = b"Authorization: Basic " + b64encode(b"bob:of the service") + b"\r\n"
 OURS = b"Authorization: Basic " + b64encode(b"ada:of the gateway") + b"\r\n"
 
 
