@@ -148,7 +148,7 @@ def test_browser_signs_in_and_out(
 
         page.goto(f"http://localhost:{provider_port}/jwks")
         page.evaluate(SUBMIT, f"{site}/edit")
-        expect(page.locator("body")).to_contain_text("Cross-origin request rejected")
+        expect(page.locator("body")).to_contain_text('"status":403,"title":"Forbidden"')
 
         page.goto(f"{site}/oauth2/sign_out")
         response = page.goto(f"{site}/pages/1")
