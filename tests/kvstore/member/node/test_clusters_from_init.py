@@ -47,8 +47,8 @@ def test_route_history_outlasts_compaction(size: int) -> None:
         host = cluster.hosts[-1]
         for key in (ROUTE, b"gateway/members/a", b"other"):
             await host.put(key, b"1")
-            deleted = await host.call("delete_range", t.DeleteRangeRequest(key))
-        await host.call("compact", t.CompactionRequest(deleted.header.revision))
+            await host.call("delete_range", t.DeleteRangeRequest(key))
+        await host.call("compact", t.CompactionRequest(host.machine.store.revision))
         await cluster.wait_equal()
         for each in cluster.hosts:
             assert list(each.machine.policies) == [POLICY]

@@ -19,8 +19,8 @@ def test_changes_since_a_backup_are_found(snapshot_count: int) -> None:
         root = await enable(host)
         for name in ("kept", "revoked", "rotated"):
             await host.call("token_create", t.TokenCreateRequest(name, ["root"]), root)
-        for name in (b"kept", b"deleted", b"in-range", b"changed", b"same"):
-            await host.call("put", t.PutRequest(CONSUMERS + name, b"1"), root)
+        for key in (b"kept", b"deleted", b"in-range", b"changed", b"same"):
+            await host.call("put", t.PutRequest(CONSUMERS + key, b"1"), root)
         saved = read_outline(host.disk, DATA, NO_KEYS)
         assert saved.consumers == Outline.of_state(host.machine).consumers
         assert len(saved.consumers) == 5
@@ -53,7 +53,7 @@ def test_changes_since_a_backup_are_found(snapshot_count: int) -> None:
 
 
 def test_cluster_that_formed_again_with_the_same_flags_continues_no_backup() -> None:
-    outlines = []
+    outlines: list[Outline] = []
 
     async def run(cluster: Cluster) -> None:
         host = await upgraded(cluster)
