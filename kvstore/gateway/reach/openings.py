@@ -232,9 +232,10 @@ class _Entrances:
     def __init__(self, table: RoutingTable, service: str) -> None:
         routes = table.routes.by_service.get(service, ())
         entrances = calls_by_name(table.services, service) + [
-            Entrance(route.conditions, route.rewrite)
+            entrance
             for route in routes
             if not route.is_by_name and service in route.used_services
+            for entrance in entrances_of(table.services, route)
         ]
         self._by_forwarded = PathIndex((each.forwarded, each) for each in entrances)
         self._all: PathIndex[Conditions] = PathIndex()

@@ -12,6 +12,8 @@ from itertools import product, zip_longest
 from typing import Final, NamedTuple
 from urllib.parse import quote_from_bytes
 
+from msgspec.structs import replace
+
 from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.path_normalization import SEGMENT_PUNCTUATION, escaped, parts_of
 from kvstore.gateway.routing.access import Scope
@@ -105,7 +107,12 @@ def entrances_of(services: KnownServices, route: GatewayRoute) -> list[Entrance]
     """Return the ways to call a route."""
     if route.is_by_name:
         return calls_by_name(services, route.targets[0].service)
-    return [Entrance(route.conditions, route.rewrite)]
+    conditions = [route.conditions]
+    if not route.conditions.hosts:
+        # On its services' own hosts, it does not compete with the routes to other services.
+        hosts = tuple(it for name in sorted(route.services) for it in services.hosts_of(name))
+        conditions.append(replace(route.conditions, hosts=hosts))
+    return [Entrance(each, route.rewrite) for each in conditions]
 
 
 def common_requests(first: Conditions, second: Conditions, depth: int) -> Iterator[Sample]:

@@ -139,7 +139,16 @@ def test_browser_signs_in_and_out(
         wait_for("the auth service", lambda: get(plain_port, "/oauth2-proxy/ping") == "OK", 90.0)
         run(*command(guide, "gateway apply"))
 
+        # A route for a protected path must ask the auth service itself, or be an exception.
+        export = f"host: {SITE}\npath: /export\nservice: wiki\n"
+        rejected = kvstore("put", "gateway/routes/export", export, environ=root)
+        assert b"add 'allow: {groups: [employees]}'" in rejected.stderr
+        (tmp_path / "export.yaml").write_text(export + "allow: anyone")
+        run("gateway", "apply", "-f", "export.yaml", "--wait")
+
         page = stack.enter_context(browser.new_context(ignore_https_errors=True)).new_page()
+        page.goto(f"{site}/export")
+        expect(page.locator("body")).to_have_text(json.dumps(["/export", None, []]))
         page.goto(f"{site}/pages/1?lang=en")
         sign_in(page)
         identity = ["sso:ada@example.org", ["ada@example.org"]]

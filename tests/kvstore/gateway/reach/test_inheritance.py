@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.gateway.reach.inheritance import SOURCES_MAX, inherited_rules
@@ -35,6 +35,8 @@ def test_only_routes_that_get_protected_requests_are_listed(
 
 @settings(max_examples=40)
 @given(st.integers(0, 2**32))
+@example(191)
+@example(1105)
 def test_every_inherited_rule_is_listed(seed: int) -> None:
     rng = random.Random(seed)
     table = table_with([random_route(rng, f"r{number}") for number in range(4)])
