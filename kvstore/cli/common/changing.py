@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 force_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Write even if this breaks a reader, or does not fit the key's type.",
+    help="Write even if this breaks a reader, exposes a service, or does not fit the key's type.",
 )
 unmask_option: Final = click.option(
     "--unmask", is_flag=True, help="Let a secret get a key that no policy masks."
@@ -25,7 +25,8 @@ unmask_option: Final = click.option(
 force_deletion_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Continue even if this breaks a reader, or a prefix without a slash has neighbors.",
+    help="Continue even if this breaks a reader or exposes a service, or a prefix without a slash "
+    "has neighbors.",
 )
 
 

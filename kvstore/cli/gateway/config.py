@@ -60,7 +60,7 @@ files_option: Final = click.option(
     help="A document, or a directory of *.yaml, *.yml and *.json documents. Repeatable.",
 )
 force_option: Final = click.option(
-    "--force", is_flag=True, help="Make the change even if it breaks a configuration's reader."
+    "--force", is_flag=True, help="Make the change even if it exposes a service or closes a route."
 )
 wait_option: Final = click.option(
     "--wait",

@@ -29,8 +29,8 @@ keys_only_option: Final = click.option(
 force_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Overwrite changes that DIR has not seen, accept breaking a reader, and record "
-    "missing types and order.",
+    help="Overwrite changes that DIR has not seen, accept breaking a reader or exposing a "
+    "service, and record missing types and order.",
 )
 no_types_option: Final = click.option(
     "--no-types", is_flag=True, help="Store only text, and remove the types that the keys have."

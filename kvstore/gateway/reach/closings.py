@@ -35,7 +35,8 @@ def routes_without_login(change: RouteChange) -> Iterator[str]:
         old = change.old.get(name)
         if route.has_allow or not (source := _login_rule(change.after.table, route)):
             continue
-        if old is None or old.has_allow or not _login_rule(change.before.table, old):
+        # Removing allow: anyone is a deliberate way to close a route.
+        if old is None or old.policy.rules or not _login_rule(change.before.table, old):
             assert source.policy.rules is not None, "it is a rule"
             yield (
                 f"route {name} lies under the allow of route {source.name}, but only a route's own "

@@ -162,6 +162,7 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
         ("admin", "status", False),
         ("staff", "export", False),
         ("admin export", "export=help", False),
+        ("admin open-admin", "open-admin=help", False),
     ],
 )
 def test_new_route_under_an_auth_service_gets_the_allow_to_copy(
