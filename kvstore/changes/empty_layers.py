@@ -17,7 +17,7 @@ from kvstore.errors import KvError
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes
 
-_MARKERS_MAX: Final = 256
+MARKERS_MAX: Final = 256
 """How many leftover type markers an emptied layer may have."""
 
 
@@ -66,7 +66,7 @@ async def _is_emptied(reader: Reader, layer: bytes, deleted: set[bytes]) -> bool
     from kvstore.documents.required_layers import has_keys
 
     request = t.RangeRequest(layer, prefix_end(layer), count_only=True)
-    if (await reader.read(request, t.RangeResponse)).count > len(deleted) + _MARKERS_MAX:
+    if (await reader.read(request, t.RangeResponse)).count > len(deleted) + MARKERS_MAX:
         return False
     stored = await reader.under(layer)
     properties = (item for item in stored.items() if item != (layer, b""))

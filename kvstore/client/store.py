@@ -121,7 +121,7 @@ class Store(BlockingScope):
             lease: Attach the key to this lease, so that it is deleted when the lease ends.
             ttl: Delete the key after this many seconds, unless it is written again.
             message: The reason for the change.
-            force: Change a key that has a type even if the value does not fit, or breaks a reader.
+            force: Skip the checks of the key's type and of its readers.
 
         Raises:
             ConflictError: ``if_revision`` does not match. The error's ``item`` is the current item.
@@ -139,7 +139,7 @@ class Store(BlockingScope):
             key: The key to delete.
             if_revision: Delete only if the key was last modified at this revision.
             message: The reason for the change.
-            force: Change a key that has a type even if that breaks a reader.
+            force: Skip the check of the key's readers, and do not mark a layer as empty.
 
         Raises:
             ConflictError: ``if_revision`` does not match.

@@ -45,7 +45,7 @@ async def run_batch(
     operations = list(_operations(batch.success if holds else batch.failure))
     writes = KeyChanges.of_operations(operations, batch.hints)
     # Deleting the key that equals a layer's prefix is how its mark is removed.
-    emptied = await emptied_layers(host, writes) if holds else []
+    emptied = await emptied_layers(host, writes)
     marks = [t.PutRequest(it) for it in emptied if t.DeleteRangeRequest(it) not in writes.deletes]
     reader = Reader(host.send)
     response.notices = await objections_to(reader, writes) + await notices_for(reader, writes)
@@ -68,10 +68,12 @@ async def run_batch(
     check_gateway(request, response)
     response.transactions = 1
     if not request.dry_run:
-        success = [*batch.success, *map(_put_if_new, marks)]
-        response.result = await _write(host.send, replace(batch, success=success))
-        if response.result.succeeded:
-            del response.result.responses[len(batch.success) :]
+        branch = batch.success if holds else batch.failure
+        marked = [*branch, *map(_put_if_new, marks)]
+        batch = replace(batch, success=marked) if holds else replace(batch, failure=marked)
+        response.result = await _write(host.send, batch)
+        if response.result.succeeded == holds:
+            del response.result.responses[len(branch) :]
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
 

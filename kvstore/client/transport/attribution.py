@@ -43,7 +43,7 @@ def attributed(message: str = "", commit: str = "", *, emergency: bool = False) 
 
 @contextlib.contextmanager
 def checked(message: str, *, force: bool) -> Iterator[None]:
-    """Like ``attributed``, and ask the member to check the write of a key that has a type."""
+    """Like ``attributed``, and ask the member to check a write for types and readers."""
     token = _add({MESSAGE_HEADER: message}, {} if force else _CHECK)
     try:
         yield

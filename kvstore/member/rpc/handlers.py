@@ -27,6 +27,7 @@ from kvstore.member.rpc.fairness.scheduler import Scheduler
 from kvstore.member.rpc.fairness.top import TopHandlers
 from kvstore.member.rpc.health import HealthHandlers
 from kvstore.member.rpc.history import HistoryHandlers
+from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.lease import LeaseHandlers
 from kvstore.member.rpc.lock import LockHandlers
@@ -117,11 +118,14 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         layer_cache_bytes(node.memory_limit),
     )
     documents = Documents(access, checker, tasks)
-    registry = ReaderRegistry(access, node.view, node.peers, node.notes, node.credential_time)
-    reports = ReportIndex(access, node.hub)
+    layers = KnownLayers()
+    registry = ReaderRegistry(
+        access, node.view, node.peers, node.notes, node.credential_time, layers
+    )
+    reports = ReportIndex(access, node.hub, layers, tasks)
     instance_readers = InstanceReaders(access, reports)
     readers = ReaderHandlers(access, registry, instance_readers, documents, tasks)
-    policies = PolicyHandlers(backend, checker, tasks, readers)
+    policies = PolicyHandlers(backend, checker, tasks, readers, layers)
     kv = KvHandlers(
         backend,
         node.maintenance.alarms,

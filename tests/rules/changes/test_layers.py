@@ -69,7 +69,28 @@ LAST_PROPERTY = Rule(
 )
 
 
-@rows(LAST_PROPERTY)
+def serve_untyped(site):
+    site.db.apply("app/base/", {"debug": False})
+    site.db.txn(then=[op.put("app/prod/debug", "true"), op.put("app/prod/.types/a=number/", "")])
+    site.rest("GET", READ)
+
+
+LAST_UNTYPED_PROPERTY = Rule(
+    name="removal of a layer's last property, which has no type",
+    prepare=serve_untyped,
+    ways={
+        **{
+            way: LAST_PROPERTY.ways[way]
+            for way in ("cli: del", "rest: delete", "python", "console")
+        },
+        "rest: condition": lambda site, key: site.rest("DELETE", f"/v1/kv/{key}", If_Match="*"),
+        "rest: txn": lambda site, key: site.rest("POST", "/v1/txn", {"then": [{"delete": key}]}),
+    },
+    outcomes=LAST_PROPERTY.outcomes,
+)
+
+
+@rows(LAST_PROPERTY, LAST_UNTYPED_PROPERTY)
 def test_rule(row, site):
     row.check(site)
 

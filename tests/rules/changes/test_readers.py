@@ -157,9 +157,10 @@ def test_whole_layer_can_be_deleted(site):
     assert not list(site.db.items("shop/"))
 
 
-def test_put_of_an_untyped_key_is_not_checked(site):
+def test_put_over_an_untyped_key_is_not_checked(site):
     serve(site)
     site.client.delete(b"shop/port")
+    site.client.put(b"shop/port", b"80")
     site.rest("PUT", "/v1/kv/shop/port", "many")
     assert site.db.get("shop/port").text == "many"
 

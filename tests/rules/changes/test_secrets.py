@@ -253,15 +253,27 @@ PUT = Rule(
         "cli": lambda site, it: site.cli(f"put {it[0]} x {it[1]}"),
         "cli: txn": lambda site, it: site.cli(f"txn {it[1]}", f"\nput {it[0]} x\n\n\n".encode()),
         "console": lambda site, it: put_in_console(site, *it),
+        "rest": lambda site, it: site.rest("PUT", f"/v1/kv/{it[0]}{it[1] and '?force'}", "x"),
+        "python": lambda site, it: site.python(lambda db: db.put(it[0], "x", force=bool(it[1]))),
     },
-    absent=dict.fromkeys(("rest", "python"), "the put of a new key is plain"),
     outcomes=[
         Rejected("override", ("prod/db/pin", ""), "policy set prod/db/pin --secret.*[Uu]nmask"),
-        Rejected("spelling", ("shop/DB_PIN", ""), "policy set shop/DB_PIN --secret.*[Uu]nmask"),
         Rejected("spelling of a future secret", ("prod/db.token", ""), "another spelling"),
         Done("override, asked for", ("prod/db/pin", "--unmask"), {"prod/db/pin": "x"}),
-        Done("spelling, asked for", ("shop/DB_PIN", "--unmask"), {"shop/DB_PIN": "x"}),
         Done("rotation", (PIN, ""), {PIN: "x"}),
+        Done("another property", ("prod/db/host", ""), {"prod/db/host": "x"}),
+    ],
+)
+
+SPELLING = Rule(
+    name="put of a secret's other spelling in its own layer",
+    given=PUT.given,
+    prepare=read_layers,
+    ways={name: way for name, way in PUT.ways.items() if name not in ("rest", "python")},
+    absent=dict.fromkeys(("rest", "python"), "a put that creates no override is plain"),
+    outcomes=[
+        Rejected("spelling", ("shop/DB_PIN", ""), "policy set shop/DB_PIN --secret.*[Uu]nmask"),
+        Done("spelling, asked for", ("shop/DB_PIN", "--unmask"), {"shop/DB_PIN": "x"}),
         Done("similar name", ("shop/db-pinned", ""), {"shop/db-pinned": "x"}),
     ],
 )
@@ -284,7 +296,9 @@ WHOLE_FILE = Rule(
 )
 
 
-@rows(UPLOAD, PARTIAL_UPLOAD, SECRET_LAYER, PATCH, EDIT, REVERT, OVERRIDE, PUT, WHOLE_FILE)
+@rows(
+    UPLOAD, PARTIAL_UPLOAD, SECRET_LAYER, PATCH, EDIT, REVERT, OVERRIDE, PUT, SPELLING, WHOLE_FILE
+)
 def test_rule(row, site):
     row.check(site)
 

@@ -114,7 +114,7 @@ def test_key_whose_value_does_not_fit_accepts_another(site):
     reads_as("shop/debug", "on", site, None)
 
 
-@pytest.mark.parametrize("way", ["cli", "console"])
+@pytest.mark.parametrize("way", [each for each in TYPE.ways if each != "cli: edit"])
 def test_override_must_fit_the_type_that_it_inherits_for_a_known_reader(site, way):
     put, url = partial(TYPE.ways[way], site), "/v1/config?prefix=shop/&prefix=prod/&format="
     with_documents(site)
@@ -122,14 +122,22 @@ def test_override_must_fit_the_type_that_it_inherits_for_a_known_reader(site, wa
     site.rest("GET", f"{url}properties")
     put(("prod/port", "${PORT}", ""))
     site.rest("GET", f"{url}json")
-    with pytest.raises(RejectedError, match=r"not true or false, unlike shop/debug.*--force"):
+    with pytest.raises(RejectedError, match=r"not true or false, unlike shop/debug.*[Ff]orce"):
         put(("prod/debug", "off", ""))
+    put(("prod/debug", "off", "force"))
+    assert site.rest("GET", f"{url}json")["debug"] == "off"
     for name, text in ("debug", "false"), ("port", "auto"), ("name", "off"), ("proxy", "off"):
         put((f"prod/{name}", text, ""))
     expected = {"debug": False, "port": "auto", "name": "off", "proxy": "off"}
     assert site.rest("GET", f"{url}json") == expected
-    put(("prod/debug", "off", "force"))
-    assert site.rest("GET", f"{url}json")["debug"] == "off"
+
+
+def test_etcd_api_creates_any_override(site):
+    with_documents(site)
+    site.db.put("prod/", "")
+    site.rest("GET", "/v1/config?prefix=shop/&prefix=prod/&format=json")
+    site.db.txn(then=[op.put("prod/debug", "off")])
+    assert site.contents()["prod/debug"] == "off"
 
 
 def test_schema_decides_the_type_of_a_new_key(site):

@@ -1,6 +1,6 @@
 """The Python client's writes of one key, which it marks with the header ``X-Kvstore-Check``.
 
-Only the member knows whether a key has a type, so the client cannot choose the engine itself.
+Only the member knows a key's type and readers, so the client cannot choose the engine itself.
 Without the header, as from etcd's clients, a write is always made as it is.
 """
 
@@ -30,7 +30,7 @@ def write_checked(
         write = first.request_put or first.request_delete_range
     if not isinstance(write, t.PutRequest | t.DeleteRangeRequest):
         return plain(request, caller, reply)
-    value = write.value if isinstance(write, t.PutRequest) else b""
+    value = write.value if isinstance(write, t.PutRequest) else None
     if not service.types.is_checked(write.key, value):
         return plain(request, caller, reply)
 

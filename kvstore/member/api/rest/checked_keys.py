@@ -1,4 +1,4 @@
-"""Writes that go through the engine, because their key has a hint or is under ``gateway/``."""
+"""Writes that go through the engine, as ``TypeCheck.is_checked`` decides."""
 
 from collections.abc import Callable
 from functools import partial

@@ -59,7 +59,6 @@ from kvstore.member.api.rest.serialize import (
 )
 from kvstore.member.api.rest.type_warnings import with_warnings
 from kvstore.member.rpc.context import CallContext, forward_errors
-from kvstore.member.rpc.policy.type_check import is_always_checked
 from kvstore.member.rpc.service import Service
 from kvstore.types import (
     Compare,
@@ -255,7 +254,7 @@ class _CheckedPut(PutResponse):
 class ValueWrite:
     """The ``PreparedCall`` that writes one key unconditionally."""
 
-    __slots__ = ("_force", "_is_checked", "_lease", "_service", "key")
+    __slots__ = ("_force", "_lease", "_service", "key")
 
     def __init__(
         self, service: Service, request: RestRequest, lease: int, *, force: bool = False
@@ -263,15 +262,13 @@ class ValueWrite:
         self._service = service
         self._lease = lease
         self.key = required_key(request.path)
-        self._is_checked = is_always_checked(self.key)
         self._force = force
         check_body(request)
 
     def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
-        types, key = self._service.types, self.key
-        if self._is_checked or types.has_hint(key) or types.may_add_boolean(key, body):
+        if self._service.types.is_checked(self.key, body):
             txn = TxnRequest(success=[RequestOp(request_put=write)])
             begin_checked(self._service, txn, caller, reply, force=self._force)
             return None
@@ -324,7 +321,7 @@ def delete(
     write = DeleteRangeRequest(key)
     operation = RequestOp(request_delete_range=write)
     condition = _condition(request, key, operation)
-    if service.types.is_checked(key):
+    if service.types.is_checked(key, None):
         txn, finish = (
             condition or TxnRequest(success=[operation]),
             partial(_conditional_response, request),

@@ -21,6 +21,7 @@ from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import (
     BatchRequest,
+    ChangeRequest,
     Compare,
     CompareResult,
     CompareTarget,
@@ -149,7 +150,13 @@ class RestTxn(Handlers):
                 service, batch, caller, all_keys=query.all_, force=query.force
             )
             batch.hints = [*hints, *added]
-        if query.batch or batch.hints:
+        deleted = {each.key for each in deletes if each is not None and not each.range_end}
+        if service.types.empties_layer(deleted):
+            # Only the engine writes the layer's mark.
+            force = query.force
+            change = ChangeRequest(batch=batch, all_keys=query.all_, force=force, unmask=force)
+            response = (await response_to(service.change, change, caller)).result
+        elif query.batch or batch.hints:
             response = await response_to(service.batch, batch, caller)
         else:
             response = await response_to(service.txn, txn, caller)

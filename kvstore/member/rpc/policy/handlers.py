@@ -17,6 +17,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.put_check import PutCheck
@@ -84,12 +85,17 @@ class PolicyHandlers:
     """Handlers for the Policies service, which is an extension to etcd's API."""
 
     def __init__(
-        self, backend: Backend, checker: Checker, tasks: Tasks, readers: KnownReaders
+        self,
+        backend: Backend,
+        checker: Checker,
+        tasks: Tasks,
+        readers: KnownReaders,
+        layers: KnownLayers,
     ) -> None:
         self._backend = backend
         self._readers = readers
         self._checker = checker
-        self.types = TypeCheck(backend, checker, tasks)
+        self.types = TypeCheck(backend, checker, tasks, layers)
         self._puts = PutCheck(backend, checker)
         self._tasks = tasks
         self._proposer = PolicyProposer(backend)

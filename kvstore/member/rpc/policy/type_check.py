@@ -3,22 +3,25 @@
 A key that ends with a slash is a file that is stored whole, so its type is a JSON or YAML object.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from kvstore import types as t
+from kvstore.changes.empty_layers import MARKERS_MAX
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import type_warning
-from kvstore.documents.type_markers import may_have_marker
+from kvstore.documents.type_markers import is_marker, may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.policy.stored_files import StoredFiles
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint, current_type
 
 WARNINGS_MAX: Final = 5
@@ -26,11 +29,6 @@ WARNINGS_MAX: Final = 5
 BOOLEANS: Final = frozenset({b"true", b"false", b"true\n", b"false\n"})
 _SAMPLED_KEYS_MAX: Final = 64
 """How many of a file's keys are read to learn whether it has types."""
-
-
-def is_always_checked(key: bytes) -> bool:
-    """Return whether a key is a gateway document or a whole file, which need no recorded type."""
-    return key.startswith(b"gateway/") or key.endswith(b"/")
 
 
 class Misfits(NamedTuple):
@@ -57,18 +55,46 @@ class _Suspect(NamedTuple):
 class TypeCheck:
     """Compares values with the types that their keys have on this member. It does not authorize."""
 
-    def __init__(self, backend: Backend, checker: Checker, tasks: Tasks) -> None:
+    def __init__(
+        self, backend: Backend, checker: Checker, tasks: Tasks, layers: KnownLayers
+    ) -> None:
+        self._layers = layers
         self._applier = backend.applier
         self._checker = checker
         self._tasks = tasks
 
-    def is_checked(self, key: bytes, value: bytes = b"") -> bool:
-        """Return whether REST and Python write a key through the engine."""
-        return is_always_checked(key) or self.has_hint(key) or self.may_add_boolean(key, value)
+    def is_checked(self, key: bytes, value: bytes | None = b"") -> bool:
+        """Return whether REST and Python put a value, or delete for None, through the engine.
 
-    def may_add_boolean(self, key: bytes, value: bytes) -> bool:
-        """Return whether ``boolean_hint`` has a result for some caller. This is a hot path."""
-        return value in BOOLEANS and bool(self.boolean_hint(key, lambda _: True))
+        They do for a gateway document, a whole file, a key that has or gets a hint, a new override
+        and a layer's last property. This is a hot path.
+        """
+        store = self._applier.machine.store
+        if key[:8] == b"gateway/" or key[-1:] == b"/":
+            return True
+        if key in store.hints and (current_hint(store, key) or current_type(store, key)):
+            return True
+        if value is None:
+            return bool(self._layers.read.lengths) and self.empties_layer((key,))
+        if value in BOOLEANS and self.boolean_hint(key, lambda _: True):
+            return True
+        overriding = self._layers.overriding
+        if not overriding.lengths or store.get(key) is not None:
+            return False
+        return bool(overriding.around(key))
+
+    def empties_layer(self, deleted: Collection[bytes]) -> bool:
+        """Return whether deleting some keys may remove the last property of a known layer."""
+        store = self._applier.machine.store
+        for layer in {each for key in deleted for each in self._layers.read.around(key)}:
+            end = prefix_end(layer)
+            if layer and 0 < store.count_keys(layer, end) <= len(deleted) + MARKERS_MAX:
+                stored = store.range_now(t.RangeRequest(layer, end, keys_only=True))
+                if stored is None or all(
+                    it.key in deleted or is_marker(it.key) for it in stored.kvs
+                ):
+                    return True
+        return False
 
     def boolean_hint(self, key: bytes, may_read: Callable[[bytes], bool]) -> str:
         """Return the hint for a Boolean in a key that is null, or is new in a typed file."""
@@ -86,11 +112,6 @@ class TypeCheck:
             if is_typed or is_whole_file(each.key, each.value):
                 return Hint("boolean").encode()
         return ""
-
-    def has_hint(self, key: bytes) -> bool:
-        """Return whether a key has a recorded type or position. This is a hot path."""
-        store = self._applier.machine.store
-        return key in store.hints and bool(current_hint(store, key) or current_type(store, key))
 
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""

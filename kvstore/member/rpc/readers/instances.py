@@ -7,12 +7,11 @@ from typing import Final
 from kvstore import types as t
 from kvstore.documents.output import FORMATS
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.rollouts.report_index import ReportIndex, layers_among
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
 
-_SERVICES: Final = b"services/"
 _STEP: Final = 64
 
 
@@ -48,8 +47,7 @@ class InstanceReaders:
             report = report_in(self._access.store.get(key)) if key.startswith(REPORTS) else None
             if report is None:
                 continue
-            # A template also follows services, which are not layers.
-            layers = [each for each in report.prefixes if not each.startswith(_SERVICES)]
+            layers = layers_among(report.prefixes)
             format_name = report.format if report.format in FORMATS or report.reads_files else ""
             identity = report.user, report.address, format_name, *layers
             if layers and identity not in seen:

@@ -38,6 +38,7 @@ class RolloutHandlers:
         reply: Reply[t.ConfigReportResponse],
     ) -> Callable[[], None] | None:
         """Write, renew or remove an instance's report. See ``Reports.start`` for the result."""
+        self._index.follow()
         return self._reports.start(request, caller, reply)
 
     def rollout_status(
@@ -78,4 +79,4 @@ class RolloutHandlers:
 
     async def stop(self) -> None:
         """End the watch on reports at shutdown."""
-        self._index.close()
+        self._index.stop()

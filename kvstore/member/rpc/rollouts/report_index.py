@@ -6,21 +6,38 @@ from typing import Final
 from sortedcontainers import SortedDict
 
 from kvstore import types as t
+from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.workers import EXITS
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
 from kvstore.store.watch.stream import WatchStream
 
 TAKE_BYTES_MAX: Final = 64 * 1024
 _STEP: Final = 256
+_SERVICES: Final = b"services/"
+
+
+def layers_among(prefixes: list[bytes]) -> list[bytes]:
+    """Return the layers among a report's prefixes. A template also follows services."""
+    return [each for each in prefixes if not each.startswith(_SERVICES)]
 
 
 class ReportIndex:
-    """The keys of reports and exits. It is built on first use, and then follows a watch."""
+    """The keys of reports and exits. It is built once there are reports, and then follows a watch.
 
-    def __init__(self, access: SystemAccess, hub: WatchHub) -> None:
+    Args:
+        layers: Counts the layers of the instances.
+    """
+
+    def __init__(
+        self, access: SystemAccess, hub: WatchHub, layers: KnownLayers, tasks: Tasks
+    ) -> None:
+        self._layers = layers
+        self._tasks = tasks
+        self._is_following = self._is_stopped = False
         self._access = access
         self._hub = hub
         self._lock = asyncio.Lock()
@@ -31,6 +48,22 @@ class ReportIndex:
         """The keys by each of their prefixes."""
         self._rejections: set[bytes] = set()
         """The keys of the reports with an error."""
+        access.backend.view.on_tick(self._tick)
+
+    def follow(self) -> None:
+        """Bring the index up to date in the background, because writes consult its layers."""
+
+        def done(_: object) -> None:
+            self._is_following = False
+
+        if not (self._is_following or self._is_stopped or self._take()):
+            self._is_following = True
+            self._tasks.start(self.has_rejections(), done)
+
+    def _tick(self, _: float) -> None:
+        # A cluster without instances does not pay for the watch.
+        if self._prefixes or self._access.store.count_keys(REPORTS, prefix_end(REPORTS)):
+            self.follow()
 
     async def has_rejections(self) -> bool:
         """Return whether any report has an error. Raises ``KvError`` as ``keys`` does."""
@@ -55,6 +88,11 @@ class ReportIndex:
                 keys.update(self._readers.get(prefix[:length], ()))
             return sorted(keys)
 
+    def stop(self) -> None:
+        """Stop watching, and start no more work in the background."""
+        self._is_stopped = True
+        self.close()
+
     def close(self) -> None:
         """Stop watching. The next use builds the index again."""
         stream, self._stream, self._is_built = self._stream, None, False
@@ -67,6 +105,8 @@ class ReportIndex:
 
     async def _build(self) -> None:
         self.close()
+        for prefixes in self._prefixes.values():
+            self._layers.remove(layers_among(prefixes))
         self._prefixes, self._readers, self._rejections = {}, SortedDict(), set()
         self._stream = stream = self._hub.open_stream(self._schedule)
         ranges = [(each, prefix_end(each)) for each in (REPORTS, EXITS)]
@@ -110,6 +150,8 @@ class ReportIndex:
             self._prefixes[key] = new
         if new == old:
             return
+        self._layers.remove(layers_among(old))
+        self._layers.add(layers_among(new))
         for prefix in set(old):
             self._readers[prefix].remove(key)
             if not self._readers[prefix]:

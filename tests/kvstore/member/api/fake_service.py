@@ -134,8 +134,7 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.authorizer = None
         self.types = SimpleNamespace(
             is_checked=lambda *_: False,
-            has_hint=lambda _: False,
-            may_add_boolean=lambda *_: False,
+            empties_layer=lambda _: False,
             may_have_type=bool,
             check=lambda _, __, reply: reply([]),
         )
