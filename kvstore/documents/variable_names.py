@@ -37,7 +37,7 @@ NESTED_SEPARATOR: Final = "__"
 """Separates the levels of a name for .NET and pydantic-settings."""
 SEPARATORS: Final = (SEPARATOR, NESTED_SEPARATOR)
 
-_LEVEL: Final = re.compile(rb"[/.]")
+_LEVEL: Final = re.compile(rb"[/.:]")
 _PROTECTED: Final = re.compile("|".join(map(fnmatch.translate, " ".join(PROTECTED).split())))
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _PUNCTUATION: Final = re.compile(rb"[^A-Za-z0-9\x80-\xff]")

@@ -49,8 +49,9 @@ def separator_option(command: F) -> F:
         type=click.Choice(SEPARATORS),
         default=SEPARATOR,
         show_default=True,
-        help="Separator of the levels in a variable's name. With __, db/host becomes DB__HOST, "
-        "as .NET and pydantic-settings expect.",
+        help="Separator of the levels in a variable's name. With __, db/host and db:host become "
+        "DB__HOST, which pydantic-settings and .NET read as a nested setting. A list stays one "
+        "JSON value; for .NET, use a file in the format dotnet.",
     )(command)
 
 

@@ -196,10 +196,13 @@ def test_schema_change_alone_reaches_a_running_command(client, run, monkeypatch)
 def test_separator_divides_levels_and_decides_what_overrides(db, run, command):
     for key in ("c/db/host", "c/db/max-size", "c/db.user", "d/DB__USER", "d/db_host"):
         db.put(key, key)
+    for key in ("c/Db/Url", "d/db:URL"):
+        db.put(key, key)
     lines = run(*command)[1].decode().replace("'", "").splitlines()
     assert {each for each in lines if each.startswith("DB_")} == {
         "DB__HOST=c/db/host",
         "DB__MAX_SIZE=c/db/max-size",
         "DB__USER=d/DB__USER",
+        "DB__URL=d/db:URL",
         "DB_HOST=d/db_host",
     }
