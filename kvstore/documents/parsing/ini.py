@@ -19,6 +19,8 @@ _DELIMITER: Final = re.compile(r"=|:(?:\s|\Z)")
 _FLAG: Final = re.compile(r"[\w.-]+")
 _COMMENT: Final = re.compile(r"""(?<!\w)(?:"[^"]*+"|'[^']*+')|(\s;\s)""")
 """A semicolon between spaces, unless it is in quotes."""
+_CONNECTION_STRING: Final = re.compile(r"[^=;]*+=[\w ]++=[^;]*+(?:;\s*+(?:\w[\w ]*+=[^;]*+)?)++")
+"""An assignment such as ``db = Server=a ; Pwd=b``, whose semicolons separate its own settings."""
 _DIALECT_WARNINGS: Final = {
     re.compile(r"""\A(["']).*\1\Z"""): "the quotes are part of the value",
     re.compile(r"(?:\A|\s)[;#]"): "the text after ; or # is part of the value, not a comment,",
@@ -104,7 +106,9 @@ def _statements(text: str) -> Iterator[tuple[int, list[str]]]:
 
 
 def _without_comment(content: str) -> str:
-    matches = _COMMENT.finditer(content) if ";" in content else ()
+    if ";" not in content or _CONNECTION_STRING.fullmatch(content):
+        return content
+    matches = _COMMENT.finditer(content)
     return next((content[: each.start()].rstrip() for each in matches if each[1]), content)
 
 
