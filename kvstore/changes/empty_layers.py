@@ -56,7 +56,7 @@ async def _find_emptied(host: Host, writes: KeyChanges) -> list[bytes]:
 
 def mark_notice(layer: bytes) -> t.Notice:
     """Say why a change also writes a layer's mark."""
-    text = f"{escape_bytes(layer)} has no properties left, so its empty key marks it as empty"
+    text = f"this change leaves {escape_bytes(layer)} without properties, so it marks it as empty"
     return t.Notice.info(t.NoticeKind.PLAN, text)
 
 

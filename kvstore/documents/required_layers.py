@@ -34,12 +34,17 @@ def optional_layers(prefixes: Sequence[bytes], names: Iterable[bytes]) -> tuple[
     return tuple(prefix for prefix in prefixes if prefix in optional)
 
 
-def describe_missing(missing: Sequence[bytes], option: str) -> str:
+def describe_missing(missing: Sequence[bytes], option: str, *, is_past: bool = False) -> str:
     """Return the error for required layers without keys.
 
     ``option`` spells how the reader marks the layer ``{}`` as optional.
     """
     names = list(dict.fromkeys(map(escape_bytes, missing)))
+    if is_past:
+        return (
+            f"there were no keys under {', '.join(names)} at that time; check the spelling, or "
+            f"read a later revision. If a layer may be empty, add {option.format(names[0])}"
+        )
     return (
         f"there are no keys under {', '.join(names)}; check the spelling, or store the keys. "
         f"If a layer may be empty, add {option.format(names[0])}, or mark it as empty on purpose: "

@@ -81,7 +81,7 @@ def test_put_warns_about_an_override_in_typed_settings(db, run):
         wait_for("the report", lambda: b"one" in run("readers")[1], 60)
         assert run("put", "base/port", "2")[2] == ""
         assert "overridden by prod/host" in run("put", "base/host", "c")[2]
-        assert "prod/ has no properties left" in run("del", "prod/host")[2]
+        assert "leaves prod/ without properties" in run("del", "prod/host")[2]
 
 
 @pytest.mark.parametrize("format_name", ["", "json", "env"])

@@ -32,7 +32,7 @@ def test_past_document_has_all_layers_and_makes_no_reader(site, then):
         assert site.rest("GET", f"{LAYERS}&format=json&{point}") == {"port": 80, "host": "old"}
         view = site.rest("GET", f"{LAYERS}&{point}")
         assert (view["revision"], view["layers"][1]["items"][0]["value"]) == (revision, "old")
-    with pytest.raises(RejectedError, match="409: there are no keys under app/prod/"):
+    with pytest.raises(RejectedError, match="409: there were no keys under app/prod/ at that"):
         site.rest("GET", f"{LAYERS}&format=json&revision={revision - 1}")
     with pytest.raises(RejectedError, match="future revision"):
         site.rest("GET", f"{LAYERS}&format=json&revision=999999")

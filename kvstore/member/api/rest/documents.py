@@ -160,7 +160,7 @@ class RestDocuments:
         optional: tuple[bytes, ...],
     ) -> HttpResponse:
         """Respond with the document of a past view, which stays out of the cache."""
-        if missing := _missing_layers(_empty_prefixes(view), optional):
+        if missing := _missing_layers(_empty_prefixes(view), optional, is_past=True):
             document = missing
         else:
             documents = self._service.handlers.documents
@@ -429,11 +429,13 @@ def _empty_prefixes(view: t.ConfigViewResponse) -> tuple[bytes, ...]:
     return empty
 
 
-def _missing_layers(empty: Sequence[bytes], optional: Sequence[bytes]) -> Document | None:
+def _missing_layers(
+    empty: Sequence[bytes], optional: Sequence[bytes], *, is_past: bool = False
+) -> Document | None:
     """Return the error that replaces a document if one of its empty layers is required."""
     if not empty or not (missing := [each for each in empty if each not in optional]):
         return None
-    message = describe_missing(missing, "&optional={}")
+    message = describe_missing(missing, "&optional={}", is_past=is_past)
     return Document(problem=KvError(Code.FAILED_PRECONDITION, message))
 
 
