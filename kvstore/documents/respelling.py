@@ -12,7 +12,7 @@ from typing import Final
 
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import EXTENSIONS, Layer
-from kvstore.documents.parsing.nested import AMBIGUOUS, FormatError, Node, Table
+from kvstore.documents.parsing.nested import FormatError, Node, Table
 from kvstore.documents.parsing.round_trip import caveats_of
 from kvstore.documents.parsing.yaml_tree import read_yaml
 from kvstore.documents.values import parse_json
@@ -57,5 +57,5 @@ def _names_with_caveats(node: Node, name: bytes) -> Iterator[bytes]:
                 yield child
             else:
                 yield from _names_with_caveats(entry.value, child)
-    elif name and any(each != AMBIGUOUS for each in caveats_of(node)):
+    elif name and any(caveats_of(node)):
         yield name

@@ -7,7 +7,7 @@ are always strings, as in JSON. Errors never quote the value, because it may be 
 import json
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -53,6 +53,11 @@ _TYPED_IN_YAML_1_1: Final = re.compile(
     )""",
     re.VERBOSE,
 )
+UNQUOTED_MARK: Final = "\t"
+"""Follows each ``Unquoted`` string in the JSON of a stored list. To JSON, it is whitespace."""
+_MARKED: Final = re.compile(r'"\t(?=[],}])')
+_JSON_STRING: Final = re.compile(r'("(?:[^"\\]++|\\.)*+")(?:(\s*+:)|(\t(?=[],}]))?)')
+"""A string, with the colon that makes it a name, or with its mark."""
 _LOOKS_LIKE_JSON: Final = re.compile(r'(?:\s*+[\[{]){1,64}\s*+"')
 _STRING_TAGS: Final = ("!", TAG + "str")
 _CORE_TAGS: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null", "map", "seq"))
@@ -102,6 +107,51 @@ def encode_written(value: WrittenFloat | WrittenInt | Unquoted) -> object:
 
 encode_json: Final = msgspec.json.Encoder(enc_hook=encode_written).encode
 """Encodes a parsed value, with the digits of its numbers."""
+
+
+def encode_stored(value: Any) -> bytes:
+    """Encode a parsed value as the JSON that a key holds, with the marks of a list's strings."""
+    data = msgspec.json.format(encode_json(value), indent=0)
+    if not isinstance(value, list):
+        return data
+    strings = _strings_of(value)
+
+    def marked(match: re.Match[str]) -> str:
+        is_unquoted = not match[2] and isinstance(next(strings), Unquoted)
+        return match[0] + UNQUOTED_MARK * is_unquoted
+
+    return _JSON_STRING.sub(marked, data.decode()).encode()
+
+
+def _strings_of(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for child in value.values() if isinstance(value, dict) else value:
+            yield from _strings_of(child)
+
+
+def with_unquoted(value: Any, text: str, tick: Callable[[], None] = lambda: None) -> Any:
+    """Make the marked strings of a list ``Unquoted``. ``text`` is the JSON that it comes from."""
+    if not (isinstance(value, list) and _MARKED.search(text)):
+        return value
+    marks = (match[3] for match in _JSON_STRING.finditer(text) if not match[2])
+
+    def converted(node: Any) -> Any:
+        tick()
+        if isinstance(node, dict):
+            return {name: converted(child) for name, child in node.items()}
+        if isinstance(node, list):
+            return list(map(converted, node))
+        is_marked = isinstance(node, str) and next(marks, None)
+        return Unquoted(node) if is_marked and unquoted_kind(node) else node
+
+    return converted(value)
+
+
+def without_marks(text: str) -> str:
+    """Remove the marks from valid JSON, whose strings cannot contain a raw tab."""
+    return _MARKED.sub('"', text)
 
 
 class ParseError(ValueError):
@@ -159,7 +209,7 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
     # The text is a stored value, which keeps every character, since it may also be a string.
     text = text.removeprefix("\ufeff")
     try:
-        return parse_json(text, tick)
+        return with_unquoted(parse_json(text, tick), text, tick)
     except json.JSONDecodeError as error:
         if _LOOKS_LIKE_JSON.match(text):
             reason = error.msg.removesuffix(" at").removesuffix(" starting")

@@ -13,7 +13,7 @@ from kvstore.documents.editing.whole_file import check_edited_files, whole_file_
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.parsing.key_file import FIELDS, HEADING
 from kvstore.documents.parsing.leaves import Leaf
-from kvstore.documents.parsing.nested import AMBIGUOUS, FormatError
+from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.kept_secrets import is_own_secret
 from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_hints
 from kvstore.documents.properties import loose_name
@@ -35,8 +35,7 @@ def requested_document(
     """
     body = body._replace(warnings=[*body.warnings, *_export_warnings(request, body, listing)])
     if request.whole:
-        notes = [each for each in body.warnings if AMBIGUOUS not in each]
-        return Body(whole_file_leaves(request, body, listing, policies), notes)
+        return Body(whole_file_leaves(request, body, listing, policies), body.warnings)
     warnings = list(body.warnings)
     leaves = _leaves(request, body, listing, policies, warnings.append)
     leaves = _unmasked(request, leaves, listing, policies)

@@ -75,7 +75,7 @@ def patched_value(
     elif may_have_comments(leaf.value):
         raise unpatchable(leaf, "its comments would be lost")
     elif any(caveats_of(root)):
-        raise unpatchable(leaf, "YAML parsers disagree on some of its text, such as no or 010")
+        raise unpatchable(leaf, "YAML parsers disagree on some of its text, such as .inf or 1e3")
     hint = leaf.hint if is_file(leaf) else leaf.hint._replace(kind="json")
     return leaf._replace(value=value, hint=hint)
 

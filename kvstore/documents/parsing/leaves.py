@@ -13,7 +13,7 @@ from kvstore.documents.layers import is_unquoted, typed_value
 from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.properties import dotted_name
-from kvstore.documents.values import Unquoted, encode_json, unquoted_kind
+from kvstore.documents.values import Unquoted, encode_stored, unquoted_kind, with_unquoted
 from kvstore.util.text_encoding import decode_text
 
 _KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
@@ -39,7 +39,7 @@ class Leaf(NamedTuple):
         if isinstance(value, str):
             kind = unquoted_kind(value) if isinstance(value, Unquoted) else "string"
             return cls(path, value.encode(), Hint(kind, slashes=slashes_of(path)))
-        text = msgspec.json.format(encode_json(value), indent=0)
+        text = encode_stored(value)
         kind = _KINDS.get(text[:1], "number")
         return cls(path, text, Hint(kind, slashes=slashes_of(path)))
 
@@ -67,7 +67,8 @@ def typed(text: str, kind: str) -> Any:
         return Unquoted(text) if is_unquoted(kind, text.encode()) else text
     if kind == "json":
         with suppress(FormatError):
-            return with_digits(parse_file(text.encode(), "json", lambda _: None))
+            parsed = with_digits(parse_file(text.encode(), "json", lambda _: None))
+            return with_unquoted(parsed, text)
     return msgspec.Raw(text) if kind == "number" and unquoted(text).literal else value
 
 
@@ -77,6 +78,8 @@ def with_digits(node: Node) -> Any:
         return {entry.name.decode(): with_digits(entry.value) for entry in node.entries}
     if isinstance(node, list):
         return list(map(with_digits, node))
+    if node.is_unquoted:
+        return Unquoted(node.text.decode())
     return msgspec.Raw(node.literal) if node.literal else node.text.decode()
 
 

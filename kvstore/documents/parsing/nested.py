@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from kvstore.documents.values import parse_scalar
+from kvstore.documents.values import UNQUOTED_MARK, parse_scalar
 from kvstore.util.quoting import escape_bytes
 
 DEPTH_MAX: Final = 64
@@ -16,11 +16,6 @@ KEY_BYTES_MAX: Final = 64 * 1024 * 1024
 
 NOT_FINITE: Final = "infinity and NaN read back as strings: quote them, or use a finite number"
 TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
-AMBIGUOUS: Final = (
-    "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which in a list read "
-    "back as strings: quote them, or write true, false or a plain number"
-)
-"""The caveat of such a value. It applies only in a list that is stored as JSON."""
 
 _JSON_LITERAL: Final = re.compile(r"true|false|null|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
@@ -32,11 +27,13 @@ class Scalar(NamedTuple):
         text: The value to store, without quotes or escapes.
         literal: Its JSON form inside a list; empty if it is a string.
         caveat: Why it reads back differently from the file, and the fix.
+        is_unquoted: Whether it is a plain YAML scalar on which versions disagree, such as ``no``.
     """
 
     text: bytes
     literal: str = ""
     caveat: str = ""
+    is_unquoted: bool = False
 
 
 class Entry(NamedTuple):
@@ -70,8 +67,8 @@ class FormatError(Exception):
         self.line = line
 
 
-def is_letter(node: Node | Entry) -> bool:
-    """Check for ``y`` or ``n``, which as a name or in a list is hardly ever meant as a Boolean."""
+def is_letter(node: Node) -> bool:
+    """Check for ``y`` or ``n``, which as a name is hardly ever meant as a Boolean."""
     return isinstance(node, Scalar) and node.text in (b"y", b"Y", b"n", b"N")
 
 
@@ -159,7 +156,7 @@ def _duplicate(key: bytes, line: int, other_line: int, note: str = "") -> Format
 
 def _json(node: Node, key: bytes, depth: int) -> str:
     if isinstance(node, Scalar):
-        return node.literal or _json_string(node.text, key)
+        return node.literal or _json_string(node.text, key) + UNQUOTED_MARK * node.is_unquoted
     if depth > DEPTH_MAX:
         raise too_deep()
     if isinstance(node, list):

@@ -9,13 +9,11 @@ from typing import Final
 
 from kvstore.documents.layers import EXTENSIONS, typed_value
 from kvstore.documents.parsing.nested import (
-    AMBIGUOUS,
     TOO_LARGE,
     Entry,
     Node,
     Scalar,
     Table,
-    is_letter,
 )
 from kvstore.documents.values import parse_scalar, unquoted_kind, without_newline
 from kvstore.documents.whole_file import KEEP_UNCHANGED
@@ -52,7 +50,7 @@ def file_types(
             if isinstance(node, Table) and node.entries:
                 pending.append((key + b"/", node))
                 continue
-            if isinstance(node, Scalar) and node.caveat == AMBIGUOUS:
+            if isinstance(node, Scalar) and node.is_unquoted:
                 kinds[key] = unquoted_kind(node.text.decode())
                 continue
             for caveat in caveats_of(node):
@@ -85,7 +83,7 @@ def _kind(key: bytes, node: Node, *, is_flat: bool) -> str:
 
 def caveats_of(node: Node | Entry) -> Iterator[str]:
     """Yield the reasons why the names and values in a node read back differently."""
-    if isinstance(node, Scalar | Entry) and node.caveat and not is_letter(node):
+    if isinstance(node, Scalar | Entry) and node.caveat:
         yield node.caveat
     children = node.entries if isinstance(node, Table) else node if isinstance(node, list) else ()
     for child in [node.value] if isinstance(node, Entry) else children:

@@ -7,7 +7,6 @@ from typing import Final
 
 from kvstore.documents.parsing.key_file import scalar_bytes
 from kvstore.documents.parsing.nested import (
-    AMBIGUOUS,
     NOT_FINITE,
     Entry,
     FormatError,
@@ -76,7 +75,7 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
     if _NOT_FINITE.fullmatch(text):
         return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
     if unquoted_kind(text):
-        return Scalar(text.encode(), caveat=AMBIGUOUS)
+        return Scalar(text.encode(), is_unquoted=True)
     if number := _DECIMAL.fullmatch(text):
         sign, whole, fraction, exponent = number.groups("")
         literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
@@ -90,6 +89,6 @@ def _entry(key: yaml_reader.Scalar, value: yaml_reader.Node) -> Entry:
     if key.text.startswith("\u00a0"):
         raise key.error("indent with regular spaces, not no-break spaces")
     name = _converted(key)
-    is_typed = isinstance(name, Scalar) and (name.literal or name.caveat) and not is_letter(name)
-    caveat = _TYPED_NAME if is_typed else ""
+    is_typed = isinstance(name, Scalar) and (name.literal or name.caveat or name.is_unquoted)
+    caveat = _TYPED_NAME if is_typed and not is_letter(name) else ""
     return Entry(scalar_bytes(key), _converted(value), key.line, caveat)

@@ -22,6 +22,7 @@ from kvstore.documents.values import (
     WrittenFloat,
     parse_document,
     parse_json,
+    without_marks,
     without_newline,
 )
 from kvstore.documents.variable_names import (
@@ -115,6 +116,8 @@ def _text(value: bytes, kind: str) -> bytes:
             with suppress(ValueError):
                 parsed = typed_value(value.decode(), kind)
                 return _json_text(parsed).encode()
+        else:
+            return without_marks(value.decode()).encode()
     return b"" if (kind, value) == ("null", b"null") else value
 
 

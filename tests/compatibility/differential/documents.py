@@ -9,7 +9,7 @@ _FILES: Final = {
     "yaml": (
         "format=yaml",
         "db: {port: 5432, host: db1, ssl: true}\nhosts: [a, b, c]\nzip: '01234'\nratio: 1.10\n"
-        "servers: [{name: x, port: 1}, {name: y, port: 2}]\nnone: null\nempty: {}\n",
+        "servers: [{name: x, port: 1}, {name: z, port: 2}]\nnone: null\nempty: {}\n",
     ),
     "json": ("format=json", '{"db": {"port": "6432"}, "hosts": ["d"], "text": "grüße\\n\\"$x"}'),
     "dotted": ("format=properties", "db.host=db2\ndb.pool-size=5\n"),

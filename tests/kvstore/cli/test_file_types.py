@@ -474,12 +474,10 @@ def test_properties_and_yaml_layers_override_each_other():
     ("name", "text", "warning"),
     [
         ("a.json", '{"": 1}', "a top-level value with an empty name"),
-        ("a.yaml", "a: [no]\nb: 010\nc: 1_000\nd: 12:30\ne: 'no'", "a: YAML parsers"),
         ("a.yaml", "a: 1e3\nb: 0o17\nc: 1.0e+3\nd: 0x1F", "a, b: 1e3"),
         ("a.yaml", "a: .inf", "a: infinity"),
         ("a.yaml", "a: !!binary /w==", "a: a document cannot hold binary"),
         ("a.json", '{"a": 1e999}', "a: too large"),
-        ("a.yaml", "a: [2026-01-01]\nb: [2026-01-01 10:00:00]", "a, b: YAML parsers"),
         ("a.yaml", "a: {404: x, '405': x}\non: x\nb: [{1: x}]", "on, b, a/404: names"),
         ("a.toml", "a = 2026-01-01", "a: dates"),
     ],

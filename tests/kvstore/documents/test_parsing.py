@@ -75,7 +75,7 @@ def test_scalars_keep_their_text(name, template, written):
         ("a.yaml", "+1", "+1", "1"),
         ("a.yaml", "-.5", "-.5", "-0.5"),
         ("a.yaml", "1.e3", "1.e3", "1.0e3"),
-        ("a.yaml", "1_000", "1_000", '"1_000"'),
+        ("a.yaml", "1_000", "1_000", '"1_000"\t'),
         ("a.toml", "1_000", "1000", "1000"),
         ("a.toml", "0xdead_beef", "3735928559", "3735928559"),
         ("a.toml", "0o755", "493", "493"),
@@ -112,7 +112,7 @@ def test_names_are_never_respelled():
 
 def test_lists_and_empty_mappings_are_stored_as_json():
     assert keys_in("a.yml", "a: [1.10, 010, no, '1', True, ~, {é: []}]\nb: {}") == {
-        "a": '[1.10, "010", "no", "1", true, null, {"é": []}]',
+        "a": '[1.10, "010"\t, "no"\t, "1", true, null, {"é": []}]',
         "b": "{}",
     }
     text = "1.5 = [\n0x10, # ]\n[1.10], {2 = 07:32:00, 3 = '='}, 4]\n[[5]]\n6 = true\n[7.8]\n"
@@ -321,6 +321,7 @@ def test_only_the_shell_format_reads_an_escaped_dollar():
     ("written", "value"),
     [
         *(("1 ; it's one", "1"), ("; none", ""), ("it's\t;\tit's", "it's")),
+        *(("Server=a ; User Id=b", "Server=a ; User Id=b"), ("1 ; max=2", "1"), ("a=1 ; b", "a=1")),
         *(('"a ; b" ; c', '"a ; b"'), ("a; b", "a; b"), ("a ;b", "a ;b"), ("a # b", "a # b")),
     ],
 )

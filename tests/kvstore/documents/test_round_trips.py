@@ -32,7 +32,7 @@ def objects(scalars, separator):
         members = st.dictionaries(NAMES, values, min_size=1, max_size=3)
         return members.map(lambda each: [f'"{k}"{separator}{v}' for k, v in each.items()])
 
-    lists = st.lists(SCALARS, max_size=3).map(lambda each: f"[{', '.join(each)}]")
+    lists = st.lists(scalars, max_size=3).map(lambda each: f"[{', '.join(each)}]")
     return mappings(
         st.recursive(scalars | lists, lambda inner: mappings(inner).map(braced), max_leaves=4)
     )

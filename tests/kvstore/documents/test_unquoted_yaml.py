@@ -6,6 +6,7 @@ import pytest
 
 from kvstore.documents.layers import Layer
 from kvstore.documents.parsing.reader import read_file
+from kvstore.documents.values import parse_document
 from tests.support.write_plans import Prefix
 
 BOOLEANS = ["no", "OFF", "y", "N"]
@@ -47,7 +48,40 @@ def test_list_in_a_whole_file_stays_unquoted():
     assert prefix.merged("yaml") == text
 
 
-def test_letter_in_a_list_or_as_a_name_is_text():
+@pytest.mark.parametrize("scalar", SCALARS)
+def test_item_of_a_list_reads_back_as_written(scalar):
+    prefix = Prefix()
+    text = f'a:\n  - {scalar}\n  - "{scalar}"\n  - q": 1.10\n    b: {scalar}\n'
+    assert not prefix.plan(text.encode(), "yaml").plan.notices
+    prefix.write(text, "yaml")
+    assert prefix.merged("yaml") == prefix.text("yaml") == text
+    items = [scalar, scalar, {'q"': 1.1, "b": scalar}]
+    assert json.loads(prefix.merged("json")) == {"a": items}
+    assert [json.loads(each) for each in prefix.values.values()] == [items]
+    assert prefix.write(text, "yaml") == []
+    for name in ("yaml", "json", "properties"):
+        assert prefix.write(prefix.text(name), name, stored=True) == []
+
+
+def test_patch_of_one_item_leaves_the_others_unquoted():
+    prefix = Prefix()
+    prefix.write('a: [off, "off", b]', "yaml")
+    prefix.write("a[2]=c", "properties", patch=True)
+    assert prefix.merged("yaml") == 'a:\n  - off\n  - "off"\n  - c\n'
+
+
+def test_patch_of_a_whole_file_leaves_its_scalars_unquoted():
+    prefix, text = Prefix(), 'a: no\nb:\n  - 010\n  - "on"\n'
+    prefix.write(text, "yaml", whole=True)
+    prefix.write({"c": 1}, patch=True)
+    assert prefix.merged("yaml") == f"{text}c: 1\n"
+
+
+def test_json_that_is_indented_with_tabs_stays_quoted():
+    assert set(map(type, parse_document('[\n\t"no",\t"off"\n]'))) == {str}
+
+
+def test_letter_in_a_list_or_as_a_name_gets_no_warning():
     assert not Prefix().plan(b"axes: [x, y]\ny: 1\n", "yaml").plan.notices
 
 

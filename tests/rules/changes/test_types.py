@@ -1,10 +1,12 @@
 """The rules for the type of a key that a put writes."""
 
+import datetime
 import json
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 from unittest import mock
 
+import msgspec
 import pytest
 
 from kvstore import types as t
@@ -145,3 +147,20 @@ def test_schema_decides_the_type_of_a_new_key(site):
     site.client.policy_set(t.Policy(b"shop/", schema='{"properties": {"a": {"type": "string"}}}'))
     site.cli("put shop/a false")
     reads_as("shop/a", "false", site, None)
+
+
+class Lists(msgspec.Struct):
+    codes: list[Literal["NO", "SE"]]
+    days: list[datetime.date]
+    modes: list[str]
+
+
+def test_unquoted_items_are_strings_to_everything_but_yaml(site):
+    text = "codes:\n  - NO\n  - SE\ndays:\n  - 2027-01-01\nmodes:\n  - 0644\n"
+    schema = {"properties": {"codes": {"type": "array", "items": {"enum": ["NO", "SE"]}}}}
+    site.client.policy_set(t.Policy(b"shop/", schema=json.dumps(schema)))
+    site.db.apply("shop/", text, format="yaml")
+    assert site.rest("GET", "/v1/config?prefix=shop/&format=yaml").decode() == text
+    with site.db.settings(Lists, "shop/") as settings:
+        assert settings.value == Lists(["NO", "SE"], [datetime.date(2027, 1, 1)], ["0644"])
+        assert type(settings.value.modes[0]) is str

@@ -74,5 +74,7 @@ def test_run_expands_a_whole_file_and_passes_lists_as_json():
         b"proxy": b"",
         b"zones": b'["eu"]',
     }
+    marked = ConfigView(1, ({b"a": b'["no"\t, "b"]'},), hints=({b"a": "json"},))
+    assert flat_keys(marked) == {b"a": b'["no", "b"]'}
     with pytest.raises(Rejected, match="invalid JSON at line 1"):
         flat_keys(ConfigView(1, ({b"": b'{"a": '},)))
