@@ -160,7 +160,7 @@ class DeliveryQueue:
         (self._urgent if is_urgent else self._waiting).extend(results)
         is_ahead = self._renewal_delay() >= RENEWAL_DELAY_SECONDS_MAX
         limit = SLOWED_DELIVERIES_MAX if is_ahead else QUEUED_DELIVERIES_MAX
-        while self.has_backlog and self._delivered < limit:
+        while (self._urgent or self._waiting) and self._delivered < limit:
             if not self._delivered:
                 asyncio.get_running_loop().call_soon(self._next_iteration)
             self._delivered += 1
