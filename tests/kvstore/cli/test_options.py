@@ -82,6 +82,9 @@ def test_help_lists_a_shared_spelling_only_for_the_option_that_it_sets(run):
 def test_every_duration_accepts_a_unit_and_bare_seconds():
     params = dict(durations())
     assert {"lock --ttl", "service register --ttl", "member replace --wait"} <= params.keys()
+    # A small bare number is rejected there, because it is usually meant as hours.
+    every = params.pop("backup --every").type
+    assert [every(text) for text in ("30s", "300", "1m30s")] == [30, 300, 90]
     for name, param in params.items():
         assert [param.type(text) for text in ("30s", "30", "1m30s")] == [30, 30, 90], name
 
