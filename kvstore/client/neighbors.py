@@ -27,14 +27,14 @@ NAMED_MAX: Final = 3
 
 
 async def check_neighbors(
-    send: Read, keys: t.DeleteRangeRequest | t.Permission, *, force: str
+    send: Read, keys: t.DeleteRangeRequest | t.Permission, *, force: str, is_folder: bool = False
 ) -> None:
     """Reject a deletion or grant of a prefix that has neighbors. ``force`` names the override.
 
     Raises:
         KvError: There is a neighbor, or the keys cannot be read.
     """
-    if neighbors := await find_neighbors(send, keys):
+    if neighbors := await find_neighbors(send, keys, is_folder=is_folder):
         listed = ", ".join(map(_quoted, neighbors[:NAMED_MAX]))
         if len(neighbors) > NAMED_MAX:
             listed += " and others"
@@ -45,17 +45,20 @@ async def check_neighbors(
         )
 
 
-async def find_neighbors(send: Read, keys: t.DeleteRangeRequest | t.Permission) -> list[bytes]:
+async def find_neighbors(
+    send: Read, keys: t.DeleteRangeRequest | t.Permission, *, is_folder: bool = False
+) -> list[bytes]:
     """Return the keys and folders outside a folder that its name covers as a literal prefix.
 
     ``node`` for ``node1`` and ``node2`` involves no folder, so it has no neighbors. A deletion
     names a folder only if that exists, whereas a folder is often granted before it has keys.
+    A caller that creates the folder before it deletes sets ``is_folder``.
     """
     prefix, folder = keys.key, completed_prefix(keys.key)
     if folder == prefix or keys.range_end != prefix_end(prefix):
         return []
     covered = await _sample(send, folder, prefix_end(folder), 1)
-    if not covered and isinstance(keys, t.DeleteRangeRequest):
+    if not (covered or is_folder) and isinstance(keys, t.DeleteRangeRequest):
         return []
     covered += await _sample(send, prefix, folder, SAMPLE_KEYS)
     covered += await _sample(send, prefix_end(folder), keys.range_end, SAMPLE_KEYS)

@@ -19,6 +19,8 @@ from kvstore.cli.keys.lock import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
 from kvstore.client import Client, WatchCanceledError, prefix_end
 from kvstore.client.lowlevel import run
+from kvstore.client.neighbors import check_neighbors
+from kvstore.documents.keys import completed_prefix
 from kvstore.errors import KvError
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.undo import undo_advice
@@ -31,6 +33,7 @@ from kvstore.tools.migration.replicator import (
     compare_keys,
 )
 from kvstore.types import DeleteRangeRequest, PrefixStateRequest, calls
+from kvstore.types.prefixes import check_all_keys
 
 REPORT_SECONDS: Final = 30.0
 
@@ -52,6 +55,8 @@ REPORT_SECONDS: Final = 30.0
     is_flag=True,
     help="Copy all keys, and delete the destination's other keys under the prefix.",
 )
+@click.option("--all", "all_keys", is_flag=True, help="Let --prune use an empty prefix.")
+@click.option("--force", is_flag=True, help="Let --prune use a prefix that has neighbors.")
 @click.option(
     "--max-txn-ops",
     type=click.IntRange(min=1),
@@ -78,10 +83,18 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
         raise click.UsageError("--dest-prefix and --no-dest-prefix are mutually exclusive")
     prefix = encoded(options["prefix"])
     new_prefix = encoded(options["dest_prefix"]) or (b"" if options["no_dest_prefix"] else prefix)
+    if options["prune"] or options["all_keys"]:
+        try:
+            # An unset variable on either side changes which keys are deleted.
+            check_all_keys(prefix and new_prefix, all_keys=options["all_keys"], spelling="--all")
+        except KvError as error:
+            raise click.UsageError(error.message) from None
     with connect_remote("dest", destination, options) as other:
         source_id, destination_id = _cluster_id(client), _cluster_id(other)
         if source_id == destination_id:
             _check_no_overlap(prefix, new_prefix, prune=options["prune"])
+        if options["prune"] and not options["force"]:
+            _check_no_neighbors(client, other, prefix, new_prefix)
         if _may_have_hints(client, prefix):
             print_status(
                 "warning: the types and order of imported files are not copied, so the "
@@ -92,7 +105,8 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
             preview_mirror(client, other, prefix, new_prefix, prune=options["prune"])
             return
         print_status(f"not copied: {describe_not_copied(client, leases=True)}")
-        print_status(f"at the destination, {undo_advice(other, new_prefix, names_cluster=True)}")
+        undo = undo_advice(other, new_prefix, names_cluster=True, is_literal=True)
+        print_status(f"at the destination, {undo}")
         mirror = ClusterMirror(
             client, other, prefix, new_prefix, options["max_txn_ops"], print_status
         )
@@ -146,6 +160,15 @@ def _check_no_overlap(prefix: bytes, new_prefix: bytes, *, prune: bool) -> None:
             "source and destination are the same cluster, so --prune would delete the source's "
             "keys: choose a --dest-prefix that does not contain --prefix"
         )
+
+
+def _check_no_neighbors(
+    source: Client, destination: Client, prefix: bytes, new_prefix: bytes
+) -> None:
+    """Reject a prune that covers the neighbors of a folder, even of one that the copy creates."""
+    is_folder = not SourcePrefix(source, completed_prefix(prefix), print_status).is_empty()
+    keys = DeleteRangeRequest(new_prefix, prefix_end(new_prefix))
+    run(check_neighbors(destination.transport.invoke, keys, force="--force", is_folder=is_folder))
 
 
 def preview_mirror(

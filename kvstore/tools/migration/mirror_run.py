@@ -47,8 +47,12 @@ def run_mirror(mirror: ClusterMirror, file: PositionFile, revision: int, *, prun
     def save(*, immediately: bool = False) -> None:
         file.save(mirror.next_revision, mirror.destination_revision, immediately=immediately)
 
+    mirror.source.start_tally(revision)
     try:
         mirror.follow(revision, on_progress=save)
+    except KeyboardInterrupt:
+        mirror.next_revision = mirror.source.skip_quiet(mirror.next_revision)
+        raise
     except ClusterReplacedError:
         # There is no revision to resume from.
         mirror.next_revision = 0

@@ -18,7 +18,7 @@ from typing import Final
 
 from kvstore.client import Client, ClusterChangedError, prefix_end
 from kvstore.errors import Code, KvError
-from kvstore.tools.common.retry import with_retries
+from kvstore.tools.common.retry import may_repeat, with_retries
 from kvstore.types import (
     SYSTEM_PREFIX,
     DeleteRangeRequest,
@@ -26,8 +26,10 @@ from kvstore.types import (
     EventType,
     KeyValue,
     PutRequest,
+    RangeRequest,
     RequestOp,
     ResponseHeader,
+    calls,
 )
 
 PAGE_KEYS: Final = 500
@@ -86,6 +88,8 @@ class SourcePrefix:
         self._prefix = prefix
         self._start = prefix or b"\0"
         self._end = prefix_end(prefix)
+        self._tally: tuple[int, int] | None = None
+        """The next revision that ``changes`` expects, and the number of keys before it."""
         self._report = report
         self._pause = pause
 
@@ -147,6 +151,34 @@ class SourcePrefix:
         """Return whether the prefix has no keys."""
         return next(self.names(), None) is None
 
+    def start_tally(self, revision: int) -> None:
+        """Count the keys before the revision at which ``changes`` starts, for ``skip_quiet``."""
+        try:
+            self._tally = revision, self.count(revision - 1, b"")
+        except KvError as error:
+            # The watch decides whether it can start there.
+            if error.code != Code.OUT_OF_RANGE and not may_repeat(error):
+                raise
+
+    def skip_quiet(self, next_revision: int) -> int:
+        """Return the cluster's next revision if the keys are as before this one, or else this one.
+
+        A watch reports progress only periodically, and the history may be compacted. But if no key
+        is newer and their number is the same, then none was written or deleted.
+        """
+        if self._tally is None or self._tally[0] != next_revision or self.error is not None:
+            return next_revision
+        try:
+            revision = self.revision()
+            request = RangeRequest(
+                self._start, self._end, 1, revision, keys_only=True, min_mod_revision=next_revision
+            )
+            newer = self._client.call(calls.RANGE, request).kvs
+            is_quiet = not newer and self.count(revision, b"") == self._tally[1]
+        except KvError:
+            return next_revision
+        return max(next_revision, revision + 1) if is_quiet else next_revision
+
     def changes(
         self, revision: int, *, prev_kv: bool = False
     ) -> Iterator[tuple[Sequence[Event], int]]:
@@ -172,6 +204,9 @@ class SourcePrefix:
                     lambda: next(iter(watch), None), self._report, self._pause
                 ):
                     self._check_cluster(response.header)
+                    if self._tally is not None:
+                        added = sum(map(_keys_added, response.events))
+                        self._tally = watch.next_revision, self._tally[1] + added
                     yield list(filter(_is_copied, response.events)), watch.next_revision
         except ClusterChangedError as error:
             raise ClusterReplacedError(self._side) from error
@@ -244,7 +279,7 @@ class ClusterMirror:
         self.next_revision = revision + 1
 
     def prune(self) -> None:
-        """Delete the destination's keys that the source does not have.
+        """Delete the destination's keys that the source does not have, and report their number.
 
         Raises:
             KvError: Either side rejected a request.
@@ -254,8 +289,12 @@ class ClusterMirror:
             for name, sides in compare_keys(self.source, self.destination)
             if sides == (1,)
         )
-        while batch := list(itertools.islice(deletes, self._operations_max)):
-            self._write(batch)
+        before = self.total
+        try:
+            while batch := list(itertools.islice(deletes, self._operations_max)):
+                self._write(batch)
+        finally:
+            self._report(f"keys deleted at the destination: {self.total - before:,}")
 
     def follow(self, revision: int, on_progress: Callable[[], None] = lambda: None) -> None:
         """Replay changes from a revision onward until an error occurs.
@@ -321,6 +360,11 @@ class ClusterMirror:
 
     def _renamed(self, key: bytes) -> bytes:
         return self._new_prefix + key.removeprefix(self._prefix)
+
+
+def _keys_added(event: Event) -> int:
+    assert event.kv is not None, "an event has a key"
+    return int(event.kv.version == 1) if event.type is EventType.PUT else -1
 
 
 def _is_copied(event: Event) -> bool:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import click
 import pytest
 
+from kvstore.cli.migrate import make_mirror as command
 from kvstore.client import Client, WatchCanceledError
-from kvstore.errors import ConfigError, ErrorKind
+from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.testing import MemoryServer
 from kvstore.testing.transports import MemoryTransport
 from kvstore.tools.migration.mirror_position import PositionFile
@@ -18,7 +22,7 @@ from kvstore.tools.migration.mirror_run import PositionCompactedError, run_mirro
 from kvstore.tools.migration.replicator import ClusterMirror, ClusterReplacedError, SourcePrefix
 
 
-class CaughtUp(BaseException):
+class CaughtUp(KeyboardInterrupt):
     """Interrupts a mirror, as Ctrl-C does."""
 
 
@@ -29,7 +33,13 @@ class Mirrors:
         self.source, self.destination = source, destination
         self.source_id = 1
 
-    def run(self, *, prune: bool = False, is_killed: bool = False) -> int:
+    def run(
+        self,
+        *,
+        prune: bool = False,
+        is_killed: bool = False,
+        before_stop: Callable[[], object] = lambda: None,
+    ) -> int:
         """Return the number of changes written. A kill loses all but the first saved position."""
         mirror = ClusterMirror(self.source, self.destination, b"m/", b"n/", 2, print)
         file = PositionFile(self.source_id, ["http://source"], 2, (b"m/", b"n/"))
@@ -40,6 +50,7 @@ class Mirrors:
             while mirror.next_revision <= last:
                 yield next(stream)
             stream.close()
+            before_stop()
             raise CaughtUp
 
         def save_once(*args: int, immediately: bool) -> None:
@@ -143,3 +154,79 @@ def test_restart_needs_no_read_permission_at_the_destination(mirrors: Mirrors) -
     ):
         mirrors.run()
     assert mirrors.mirrored() == EXPECTED
+
+
+def test_stopped_mirror_of_a_quiet_prefix_survives_a_compaction(mirrors: Mirrors) -> None:
+    def compact_other_writes() -> None:
+        for _ in range(3):
+            mirrors.source.put(b"other", b"1")
+        mirrors.source.compact(SourcePrefix(mirrors.source, b"", print).revision())
+
+    mirrors.run()
+    mirrors.miss_changes()
+    mirrors.source.put(b"m/alice", b"1")
+    mirrors.source.put(b"m/dave", b"1")
+    mirrors.run(before_stop=compact_other_writes)
+    mirrors.source.delete(b"m/dave")
+    assert mirrors.run() == 1
+    assert mirrors.mirrored() == EXPECTED
+
+
+@pytest.mark.parametrize("changes", [1, 2], ids=["fewer keys", "as many keys"])
+def test_stop_skips_no_change_that_is_in_flight(mirrors: Mirrors, changes: int) -> None:
+    source = mirrors.source
+    mirrors.run(
+        before_stop=mirrors.miss_changes if changes == 2 else lambda: source.delete(b"m/bob")
+    )
+    assert mirrors.run() == changes
+    assert b"n/bob" not in mirrors.mirrored()
+
+
+def prune(mirrors: Mirrors, *options: str) -> None:
+    """Run the command with --prune, up to the end of its initial copy."""
+    context = command.make_mirror.make_context("make-mirror", ["b:2", "--prune", *options])
+    with (
+        mock.patch.object(command, "connect_remote", return_value=nullcontext(mirrors.destination)),
+        mock.patch.object(command, "_cluster_id", id),
+        mock.patch.object(command, "describe_not_copied"),
+        mock.patch.object(ClusterMirror, "follow"),
+    ):
+        inspect.unwrap(command.make_mirror.callback)(mirrors.source, **context.params)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--prefix=", "use --all"),
+        ("--prefix=m/ --no-dest-prefix", "use --all"),
+        ("--prefix= --dest-prefix=m-admin/", "use --all"),
+        ("--prefix=m/ --all", "omit either"),
+        ("--prefix=m", "also covers 'm-admin/'"),
+        ("--prefix=m --dry-run", "also covers 'm-admin/'"),
+    ],
+)
+def test_prune_of_unnamed_keys_is_rejected(mirrors: Mirrors, options: str, message: str) -> None:
+    mirrors.destination.put(b"m-admin/db", b"1")
+    with pytest.raises((click.UsageError, KvError), match=message):
+        prune(mirrors, *options.split())
+    assert list(SourcePrefix(mirrors.destination, b"", print).names()) == [b"m-admin/db"]
+
+
+@pytest.mark.parametrize(
+    ("options", "deleted", "undo"),
+    [
+        ("--prefix=m/", 1, "to undo this whole run"),
+        ("--prefix=node", 2, "under node/ alone"),
+        ("--prefix=m --force", 2, "under m/ alone"),
+        ("--all", 4, "to undo this whole run"),
+    ],
+)
+def test_prune_reports_what_it_deleted(
+    mirrors: Mirrors, capsys: pytest.CaptureFixture[str], options: str, deleted: int, undo: str
+) -> None:
+    for key in b"m-admin/db", b"m/old", b"node1", b"node2":
+        mirrors.destination.put(key, b"1")
+    prune(mirrors, *options.split())
+    output = capsys.readouterr().err
+    assert f"keys deleted at the destination: {deleted}\n" in output
+    assert undo in output
