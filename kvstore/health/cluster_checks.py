@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from kvstore.health.blank_checks import with_blank_members
 from kvstore.health.certificate_checks import (
     check_client_certificates,
     check_revocation_lists,
@@ -88,7 +89,7 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         result += check_client(cluster, client)
     result += check_client_certificates(cluster, client)
     result += check_revocation_lists(cluster, client)
-    result = _with_risk_merged(cluster, result)
+    result = with_blank_members(_with_risk_merged(cluster, result), cluster)
     if split := find_split(cluster, client):
         result = [split, *map(deferred, result)]
     result = with_missing_joins(result, cluster, client)
@@ -100,7 +101,7 @@ def _with_risk_merged(cluster: ClusterHealth, findings: list[Problem]) -> list[P
     down = {each.display_name for each in cluster.members if each.votes and not each.reachable}
     risk = next((each for each in findings if each.id == "quorum-at-risk"), None)
     cause = next((it for it in findings if it.member in down and it.id in _UNREACHABLE), None)
-    if risk is None or cause is None:
+    if risk is None or cause is None or cluster.is_blank:
         return findings
     merged = {
         risk: replace(risk, is_symptom=True),

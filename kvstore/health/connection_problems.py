@@ -72,6 +72,8 @@ def renewal_advice(cluster: ClusterHealth) -> str:
 
 def loss_advice(cluster: ClusterHealth, member: MemberHealth) -> str:
     """Return what to do if a member cannot return with its data."""
+    if cluster.is_blank:
+        return "Keep its data directory, which may be the only copy."
     if not cluster.has_quorum:
         return "If its data is lost, keep it stopped until the quorum is back or recovered."
     name = argument(member.name, member.id)

@@ -338,6 +338,12 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
         return 2 * sum(member.reachable for member in voters) > len(voters)
 
     @property
+    def is_blank(self) -> bool:
+        """Whether voters respond, and none of them has data or has ever heard of an election."""
+        running = [member for member in self.members if member.votes and member.reachable]
+        return bool(running) and all(it.term == 0 and not it.is_restored for it in running)
+
+    @property
     def reporter(self) -> str:
         """The name of the member that produced this report."""
         names = [each.display_name for each in self.members if each.id == self.reporter_id]

@@ -15,6 +15,7 @@ from kvstore.member.node.startup import join
 from kvstore.member.node.startup.known_cluster import KnownCluster
 from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
 from kvstore.tools.authority import PEER_NAME
+from kvstore.types import StatusRequest
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import lose_directory
@@ -220,5 +221,28 @@ def test_majority_from_init_restarts_without_the_others(size: int) -> None:
             host.crash()
         await serve(*cluster.hosts[:2])
         assert await cluster[0].get(b"k") == b"v"
+
+    run_virtual(work, 600.0)
+
+
+@pytest.mark.usefixtures("from_init")
+@pytest.mark.parametrize(
+    ("count", "title"),
+    [(1, "m1 has no data, and waits for "), (2, " have no data, and wait for m0")],
+)
+def test_health_of_emptied_members_protects_the_only_copy(count: int, title: str) -> None:
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1)
+        await cluster.start()
+        survivor, *lost = await lose_majority(cluster)
+        await survivor.stop()
+        await serve(*lost[:count])
+        health = await lost[0].call("cluster_health", StatusRequest())
+        cause, *others = [each for each in health.problems if not each.is_symptom]
+        assert cause.id == "members-blank"
+        assert title in cause.title
+        assert "'kvstore recover'" in cause.advice
+        assert [each.id for each in others] == ["member-down"] * (3 - count)
+        assert "replace" not in str(health.problems)
 
     run_virtual(work, 600.0)
