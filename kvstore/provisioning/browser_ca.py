@@ -16,13 +16,16 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvstore.provisioning import files
 from kvstore.shared.http.addresses import is_ip_address
-from kvstore.tools.authority import Authority, certificates_in
+from kvstore.tools.authority import CA_FILE, Authority, certificates_in
 
 FILE: Final = "browser-ca.pem"
 
 
-def publish(directory: Path, other_folders: Iterable[Path] = ()) -> None:
-    """Write the file, unless it already has the current CAs and the members' current names."""
+def publish(directory: Path, other_folders: Iterable[Path] = (), *, is_new: bool = False) -> None:
+    """Write the file, unless it already has the current CAs and the members' current names.
+
+    This prints what it wrote, except for a new cluster, whose instructions name the file.
+    """
     path, authorities = directory / FILE, Authority.all_in(directory)
     hosts = set(files.LOOPBACK_NAMES)
     for folder in (*files.member_folders(directory), *other_folders):
@@ -35,6 +38,8 @@ def publish(directory: Path, other_folders: Iterable[Path] = ()) -> None:
     files.replace(path, b"".join(each.public_bytes(Encoding.PEM) for each in new))
     if old:
         print(f"Updated {path}. Replace it in the browsers that have it.")
+    elif not is_new:
+        print(f"Wrote {path}. Use it in browsers instead of {CA_FILE}, which covers any site.")
 
 
 def _constraints(hosts: list[str]) -> x509.NameConstraints:

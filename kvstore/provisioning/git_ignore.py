@@ -19,6 +19,15 @@ def create(directory: Path, names: Iterable[str]) -> None:
         _append(path, [_COMMENT, *(f"/{name}" for name in own)])
 
 
+def create_if_missing(directory: Path, names: Iterable[str]) -> Path | None:
+    """Ignore an existing cluster's files unless ``create`` has, and return the file if written."""
+    path = directory / _FILE
+    if path.exists() and _COMMENT.encode() in path.read_bytes().splitlines():
+        return None
+    create(directory, names)
+    return path
+
+
 def add(directory: Path, name: str) -> None:
     """Ignore one more name, if ``create`` listed the others and the user has kept that list."""
     path = directory / _FILE

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -51,10 +52,23 @@ class Encryption(NamedTuple):
         if client.status().isEncrypted or _has_encrypted_member(client):
             raise ConfigError(
                 "the store is encrypted at rest, but this backup has no key; pass --encrypt-to "
-                f"PUBLIC_KEY, put the key in {BACKUP_PUBLIC_KEY_FILE} beside the client "
-                "configuration, or pass --plaintext"
+                f"PUBLIC_KEY (age or SSH), or --plaintext. {self._key_advice()}"
             )
         return ()
+
+    def _key_advice(self) -> str:
+        if self.key_file is None:
+            return (
+                f"To create a key, run 'age-keygen -o {BACKUP_KEY_FILE}', which prints PUBLIC_KEY. "
+                f"Keep {BACKUP_KEY_FILE} away from the backups: a restore needs it"
+            )
+        private = shlex.quote(str(self.key_file.with_name(BACKUP_KEY_FILE)))
+        return (
+            "Or create a key that backups use by default:\n"
+            f"  age-keygen -o {private} && age-keygen -y {private} > "
+            f"{shlex.quote(str(self.key_file))}\n"
+            f"Keep {BACKUP_KEY_FILE} away from the backups: a restore needs it"
+        )
 
 
 def encryption_options(function: Callable[..., T]) -> Callable[..., T]:

@@ -215,7 +215,7 @@ def cluster(
         git_ignore.create(directory, (*_OWN_NAMES, *(member.name for member in members)))
     folders = [directory / member.name for member in members]
     revocation.publish(ledger, folders, new=folders)
-    browser_ca.publish(directory)
+    browser_ca.publish(directory, is_new=True)
     print(f"Created {directory}. Keep {CA_KEY_FILE} and {files.ADMIN_FILE} private.")
     if options.encrypt:
         print(_KEY_ADVICE)
@@ -451,6 +451,10 @@ def renew(
     ledger.remember_days(days, map(ledger.holder_of, folders) if folders else None)
     for path in rotation.reissue(authority, ledger, chosen, parse_names(names)):
         print(f"Renewed {path} until {_expiry(path)}")
+    if ignore := git_ignore.create_if_missing(
+        directory, (*_OWN_NAMES, *(folder.name for folder in members))
+    ):
+        print(f"Wrote {ignore}. It does not remove keys that Git already tracks.")
     members += [each for each in folders if (each / files.PEER_FILE).exists()]
     for path in revocation.publish(ledger, members):
         print(f"Wrote {path}")

@@ -83,6 +83,7 @@ def test_backup_of_an_encrypted_store_needs_a_key_or_plaintext(
         code, _, err = run(*map(str, command))
         assert code != 0
         assert "this backup has no key" in err
+        assert "age-keygen -o " in err
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
     assert run("backup", to, "--plaintext")[0] == 0
     monkeypatch.setenv("KVSTORE_BACKUP_PLAINTEXT", "true")

@@ -145,3 +145,18 @@ def test_browser_certificate_follows_new_names_and_a_new_ca(run) -> None:
         succeed(run, f"init rotate-ca prod {step} --force")
         assert len(certificates_in(Path("prod/browser-ca.pem"))) == count
         assert browser_accepts("prod/n4/server.pem", "kv.example.com")
+
+
+def test_renewal_adds_and_names_the_files_that_an_older_folder_lacks(run):
+    succeed(run, "init prod n1=10.0.0.1")
+    ignore = Path("prod/.gitignore")
+    expected = ignore.read_text()
+    ignore.unlink()
+    Path("prod/browser-ca.pem").unlink()
+    output = succeed(run, "init renew prod")
+    assert "Wrote prod/.gitignore" in output
+    assert "Wrote prod/browser-ca.pem" in output
+    assert ignore.read_text() == expected
+    ignore.write_text(f"{expected}!*\n")
+    assert ".gitignore" not in succeed(run, "init renew prod")
+    assert ignore.read_text() == f"{expected}!*\n"
