@@ -289,7 +289,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
         advice: How to fix it.
         command: A shell command that fixes the problem or shows more detail.
         runbook: The relevant documentation page.
-        is_symptom: Whether the finding about an unreachable member already covers it. Scripts
+        is_symptom: Whether the finding about its cause already covers it. Scripts
             can still look for its ID, but ``doctor`` and the console do not display it.
     """
 

@@ -233,7 +233,7 @@ def test_majority_from_init_restarts_without_the_others(size: int) -> None:
 def test_health_of_emptied_members_protects_the_only_copy(count: int, title: str) -> None:
     async def work(loop: VirtualLoop) -> None:
         cluster = Cluster(loop, 1)
-        await cluster.start()
+        await serve(*cluster.hosts)
         survivor, *lost = await lose_majority(cluster)
         await survivor.stop()
         await serve(*lost[:count])
