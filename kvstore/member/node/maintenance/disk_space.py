@@ -12,7 +12,8 @@ The leader's verdict is one of:
   can end without it (``disk_alarms.py``).
 
 A leader transfers leadership in both cases, because it may have no space for the snapshot that a
-lagging voter needs.
+lagging voter needs. It also does so once such a snapshot fails for lack of space, because a quiet
+log may not notice a full disk for a long time.
 
 A burst of writes could use up the spare segment before the verdict. A member therefore limits its
 pending writes to a share of its free space, and rejects growing writes as soon as its disk is full.
@@ -51,6 +52,8 @@ REPORT_VALID_ELECTIONS: Final = 2
 """A full-disk report expires after this many election timeouts."""
 LAG_ELECTIONS: Final = 2
 """A voter is lagging if it lacks entries older than one to two times this many timeouts."""
+SNAPSHOT_TRANSFER_SECONDS: Final = 60.0
+"""The interval between transfers for a failed snapshot, since the successor may be full too."""
 
 _REPORT_FULL: Final = "disk.full"
 """The peer call. The request is the caller's member ID, and the response is a ``Verdict``."""
@@ -186,6 +189,7 @@ class DiskSpace:
         self._pause_at = 0.0
         self._next_report = 0.0
         self._next_transfer = 0.0
+        self._next_snapshot_transfer = 0.0
         self._has_had_leader = False
         self._id = NodeId(view.member_id)
         self._members = 1
@@ -224,6 +228,8 @@ class DiskSpace:
         if not self._wal.disk_full:
             self._is_needed = False
             self._step_in("the disk has space again")
+            if self._view.leads and self._snapshots.no_space_term == self._view.raft.term:
+                self._transfer_for_snapshot(now)
             return
         if self._view.leads:
             self._lead(now)
@@ -262,6 +268,15 @@ class DiskSpace:
                 name = self._view.named(successor)
                 log.warning("the disk is full: transferring leadership to %s", name)
                 self._driver.step(TransferLeader(successor))
+
+    def _transfer_for_snapshot(self, now: float) -> None:
+        self._snapshots.no_space_term = None
+        others = [each for each in self._quorum.healthy_voters() if each != self._id]
+        if others and now >= self._next_snapshot_transfer:
+            self._next_snapshot_transfer = now + SNAPSHOT_TRANSFER_SECONDS
+            name = self._view.named(others[0])
+            log.warning("the disk has no space for a snapshot: transferring leadership to %s", name)
+            self._driver.step(TransferLeader(others[0]))
 
     def _on_verdict(self, response: bytes | KvError) -> None:
         if not self._wal.disk_full or self._view.leads or isinstance(response, KvError):

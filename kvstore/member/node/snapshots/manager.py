@@ -88,6 +88,7 @@ class SnapshotManager:
     Attributes:
         reserve_bytes_max: An upper bound for the space that is kept free for the next snapshot.
         memory_bytes_max: The limit on the current and a received state together.
+        no_space_term: The last term in which this leader had no space for a follower's snapshot.
     """
 
     def __init__(
@@ -124,6 +125,7 @@ class SnapshotManager:
         self._fail = fail
         self.latest = latest
         self.reserve_bytes_max = self.memory_bytes_max = sys.maxsize
+        self.no_space_term: Term | None = None
         self._reject_until = 0.0
         self._taking: asyncio.Task[SnapshotFile] | None = None
         self._awaited = 0
@@ -403,6 +405,8 @@ class SnapshotManager:
         except Exception as error:  # noqa: BLE001
             # Report every failure, because Raft sends this follower nothing in the meantime.
             log.warning("failed to send a snapshot to %s: %s", self._view.named(member), error)
+            if isinstance(error, DiskFullError):
+                self.no_space_term = term
             delay = self._replica_delays.get(member, RETRY_SECONDS)
             if self._view.roster.is_replica(member):
                 self._replica_delays[member] = min(2 * delay, REPLICA_RETRY_SECONDS_MAX)

@@ -128,6 +128,39 @@ async def test_full_leader_lets_another_voter_catch_up_a_follower(cluster: Clust
     await recover(cluster, old)
 
 
+async def fail_snapshots(cluster: Cluster, *, are_both_full: bool) -> tuple[Host, Host, Host]:
+    """Start a follower that needs a new snapshot, after the disk of an idle leader has filled."""
+    old = await cluster.wait_leader()
+    other, absent = await cluster.followers()
+    absent.crash()
+    await asyncio.sleep(3.0)
+    await write(old, 30)
+    await asyncio.sleep(3.0)
+    for host in (old, other) if are_both_full else (old,):
+        host.node.storage.snapshots.latest = None
+        host.disk.capacity_bytes = host.disk.used_bytes() + 100
+    await absent.start()
+    return old, other, absent
+
+
+@scenario(1, 2, snapshot_count=10, snapshot_catchup_entries=5)
+async def test_idle_leader_without_space_for_a_snapshot_steps_down(cluster: Cluster) -> None:
+    old, other, absent = await fail_snapshots(cluster, are_both_full=False)
+    await cluster.wait(lambda: absent.node.storage.snapshots.installed_total > 0)
+    assert other.leads
+    assert not old.node.wal.disk_full
+    old.disk.capacity_bytes = None
+
+
+@scenario(1, snapshot_count=10, snapshot_catchup_entries=5)
+async def test_leadership_does_not_flap_if_no_voter_can_take_a_snapshot(cluster: Cluster) -> None:
+    old, other, _ = await fail_snapshots(cluster, are_both_full=True)
+    term = old.node.view.raft.term
+    await asyncio.sleep(50.0)
+    assert old.node.view.raft.term == term + 2
+    old.disk.capacity_bytes = other.disk.capacity_bytes = None
+
+
 @pytest.mark.parametrize(("size", "expected"), [(1, NO_SPACE), (3, DISK_FULL)])
 def test_full_member_rejects_growing_writes_before_any_alarm(size: int, expected: KvError) -> None:
     async def body(cluster: Cluster) -> None:
