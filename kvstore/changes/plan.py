@@ -11,7 +11,7 @@ from kvstore.changes.rollouts import PrefixActivity, abort_warning, describe
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.planner import ChangeSet
 from kvstore.documents.type_markers import type_changes
-from kvstore.types import ChangeResponse, InstanceReport, Notice, NoticeKind, Rollout
+from kvstore.types import ChangeResponse, InstanceReport, Notice, NoticeKind, Policy, Rollout
 
 
 class RolloutInProgressError(ChangeConflictError):
@@ -106,6 +106,7 @@ class Plan(NamedTuple):
             )
             for each in response.changes
         ]
+        exposed = Policies(Policy(key, secret=True) for key in response.unmasked_keys)
         return cls(
             response.prefix,
             response.base_revision,
@@ -113,7 +114,7 @@ class Plan(NamedTuple):
             [PlannedChange(key, None, None) for key in response.kept],
             response.is_emptying,
             response.notices,
-            Policies(response.policies),
+            Policies(response.policies, also_masking=exposed),
             response.rollouts,
             rejecting=response.rejecting,
             is_filling=response.is_filling,

@@ -132,7 +132,7 @@ def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
     response.etag = state_tag(draft.listing) if draft.listing else ""
     response.changes = [_described(draft, each, reveal=request.reveal) for each in plan.changes]
     response.kept = [each.key for each in plan.kept_keys]
-    response.kept_secrets = list(plan.kept_secrets)
+    response.kept_secrets, response.unmasked_keys = list(plan.kept_secrets), []
     response.is_emptying, response.is_filling = plan.is_emptying, plan.is_filling
     response.policies = list(plan.policies)
     response.rollouts, response.rejecting = list(plan.rollouts), list(plan.rejecting)
@@ -155,9 +155,26 @@ def _described(draft: Draft, change: PlannedChange, *, reveal: bool) -> t.Planne
         or (described.source and policies.is_secret(described.source))
     )
     if is_masked and not change.is_marker:
-        described.masked, described.value = True, b"" if change.value is None else t.MASK
-        described.before = before and replace(before, value=t.MASK, masked=True)
+        _mask(described)
     return described
+
+
+def _mask(change: t.PlannedKey) -> None:
+    change.masked, change.value = True, b"" if change.change == "deleted" else t.MASK
+    change.before = change.before and replace(change.before, value=t.MASK, masked=True)
+
+
+def _mask_exposed(
+    request: t.ChangeRequest, response: t.ChangeResponse, result: t.PolicyValidateResponse
+) -> None:
+    """Mask the values that would unmask a secret, because even a rejected plan is shown."""
+    if request.unmask:
+        return
+    response.unmasked_keys = result.unmasked_keys
+    exposed = set() if request.reveal else set(result.unmasked_keys)
+    for change in response.changes:
+        if change.key in exposed:
+            _mask(change)
 
 
 async def _check(
@@ -166,12 +183,16 @@ async def _check(
     """Add the notices, reject a harmful plan, and return the transactions that it needs."""
     plan, is_rollout = draft.plan, request.for_rollout or request.rollout is not None
     writes = KeyChanges.of_plan(plan.value_changes)
+    if request.document or (request.keys and request.keys.split_file):
+        writes = replace(writes, document=plan.prefix)
     reader = Reader(host.send)
     response.notices += await objections_to(reader, writes)
     # The dry run has shown them.
     if plan.changes and (request.dry_run or not request.planned):
         response.notices += await notices_for(reader, writes)
-    response.notices += await reader_notices(host, writes)
+    response.notices += await reader_notices(
+        host, writes, partial(_mask_exposed, request, response)
+    )
     is_comparison = request.keys is not None and request.keys.compare_only
     if not is_comparison:
         _check_rollouts(request, plan)

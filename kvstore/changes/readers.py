@@ -17,21 +17,24 @@ from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 
 async def reader_notices(
-    host: Host, writes: KeyChanges, on_hint: Callable[[t.KeyHint], None] = lambda _: None
+    host: Host,
+    writes: KeyChanges,
+    on_result: Callable[[t.PolicyValidateResponse], None] = lambda _: None,
 ) -> list[t.Notice]:
     """Describe what writes do to readers. A reader that cannot be checked is only a warning.
 
-    ``on_hint`` receives each type that a plain put should record, which the notices assume.
+    ``on_result`` receives the member's response, for the keys that would unmask a secret, and for
+    the types that a plain put should record, which the notices assume.
     """
     if not (writes.puts or writes.deletes):
         return []
     return await checked(
-        NoticeKind.READER, "whether this breaks a reader", _effects(host, writes, on_hint)
+        NoticeKind.READER, "whether this breaks a reader", _effects(host, writes, on_result)
     )
 
 
 async def _effects(
-    host: Host, writes: KeyChanges, on_hint: Callable[[t.KeyHint], None]
+    host: Host, writes: KeyChanges, on_result: Callable[[t.PolicyValidateResponse], None]
 ) -> AsyncIterator[str | t.Notice]:
     reader = Reader(host.send)
     request = t.PolicyValidateRequest(
@@ -42,6 +45,7 @@ async def _effects(
         types_only=not writes.is_planned,
         readers_only=writes.is_planned,
         lists_broken=True,
+        document=writes.document,
     )
     try:
         response = await reader.read_extension(request, t.PolicyValidateResponse)
@@ -49,8 +53,7 @@ async def _effects(
         if not is_too_large(error) or await known_readers(reader, request.common_prefix):
             raise
         return
-    for hint in response.hints:
-        on_hint(hint)
+    on_result(response)
     for text in response.mistyped:
         yield t.Notice.warning(NoticeKind.WRONG_TYPE, escape_text(text))
     for text in response.broken:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from kvstore import types as t
 from kvstore.changes.errors import conflict, how_to_unmask
 from kvstore.changes.policies import Policies
+from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind
 from kvstore.util.quoting import NAMES_MAX, escape_bytes, some_of
 
@@ -27,6 +28,20 @@ def unmasked_warnings(keys: Iterable[bytes], evidence: str, policies: Policies) 
 def masking_advice(key: bytes) -> str:
     """Give the command that makes a key secret."""
     return f"to mask it, run as root: kvstore policy set {shlex.quote(escape_bytes(key))} --secret"
+
+
+def describe_neighbors(
+    key: bytes, covered: Iterable[bytes], is_secret: Callable[[bytes], bool]
+) -> str:
+    """Name the other keys that a secret policy on a key would make secret; empty if none."""
+    others = [each for each in covered if not (each == key or is_marker(each) or is_secret(each))]
+    if not others:
+        return ""
+    return (
+        f"a secret policy on {escape_bytes(key)} also covers "
+        f"{some_of(list(map(escape_bytes, others)))}, which it masks and protects from prunes, "
+        "placeholders and prefix reverts"
+    )
 
 
 def needs_consent(request: t.ChangeRequest) -> bool:

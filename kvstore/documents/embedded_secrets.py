@@ -5,8 +5,9 @@ A policy masks whole keys. A list is one key, and so is a file that is stored wh
 """
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvstore.documents.placeholders import is_parsed_placeholder
 from kvstore.documents.values import parse_document
@@ -50,6 +51,47 @@ def embedded_secrets(
             tick()
             if _path(indexed).startswith(path) or _path(named).startswith(path):
                 yield prefix, str(scalar)
+
+
+def emptied_part(old: bytes, new: bytes) -> str | None:
+    """Return the name of a part of a list or file in which a placeholder replaces a real value.
+
+    List items are counted instead of paired, so that they can be added, removed and reordered.
+    """
+    try:
+        before, after = (_count_parts(parse_document(each.decode())) for each in (old, new))
+    except ValueError:
+        return None
+    for path, count in after.placeholders.items():
+        if path and count > before.placeholders[path] and after.real[path] < before.real[path]:
+            return "/".join(path)
+    return None
+
+
+class _Parts(NamedTuple):
+    """The number of real values at or below each path, and of the placeholders at it."""
+
+    real: Counter[tuple[str, ...]]
+    placeholders: Counter[tuple[str, ...]]
+
+
+def _count_parts(document: Any) -> _Parts:
+    parts = _Parts(Counter(), Counter())
+
+    def visit(node: Any, path: tuple[str, ...]) -> int:
+        if is_parsed_placeholder(node):
+            parts.placeholders[path] += 1
+            return 0
+        count = 1
+        if isinstance(node, dict):
+            count = sum(visit(child, (*path, str(name))) for name, child in node.items())
+        elif isinstance(node, list):
+            count = sum(visit(child, (*path, "*")) for child in node)
+        parts.real[path] += count
+        return count
+
+    visit(document, ())
+    return parts
 
 
 def _scalars(node: Any, indexed: str, named: str) -> Iterator[tuple[str, str, Any]]:

@@ -239,6 +239,7 @@ class ChangeResponse(Record):
         changes: Empty for a ``batch``.
         kept: The stored keys that the source lacks, and that a prune would delete.
         kept_secrets: The secrets that stay as they are, because the change does not name them.
+        unmasked_keys: The keys that would unmask a secret. A plan shows them as secrets.
         is_emptying: Whether all keys are deleted, and nothing is written.
         is_filling: Whether none of the source's keys existed.
         policies: The policies of the keys.
@@ -273,6 +274,7 @@ class ChangeResponse(Record):
     rejection: Rejection | None = None
     hints: list[KeyHint] = []
     kept_secrets: list[bytes] = []
+    unmasked_keys: list[bytes] = []
 
     @property
     def warnings(self) -> list[str]:

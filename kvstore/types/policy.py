@@ -229,6 +229,7 @@ class PolicyValidateRequest(Record):
         readers_only: Instead of validating the writes, warn about the readers that they break.
         lists_broken: With either, the writes are not applied yet. List the readers whose documents
             become unreadable in ``broken``, instead of in the warnings.
+        document: With ``lists_broken``, the prefix of the document that the writes come from.
     """
 
     puts: list[PutRequest] = []
@@ -238,6 +239,7 @@ class PolicyValidateRequest(Record):
     types_only: bool = False
     readers_only: bool = False
     lists_broken: bool = False
+    document: bytes = b""
 
     @property
     def common_prefix(self) -> bytes:
@@ -256,6 +258,7 @@ class PolicyValidateResponse(Record):
         mistyped: With ``lists_broken``, a line for each put that would make a typed key a string.
         hints: With ``lists_broken``, the types that the puts should record for their keys.
         unmasked: With ``lists_broken``, lines about the secrets that get keys without a policy.
+        unmasked_keys: All the keys that ``unmasked`` is about.
     """
 
     header: ResponseHeader | None = None
@@ -266,3 +269,4 @@ class PolicyValidateResponse(Record):
     mistyped: list[str] = []
     hints: list[KeyHint] = []
     unmasked: list[str] = []
+    unmasked_keys: list[bytes] = []

@@ -53,7 +53,8 @@ class PrefixStateRequest(Record):
         serializable: Read from the local member, which may be stale.
         reveal: Whether to include secret values.
         for_revert: From state format 7, list the type markers that are gone as hints of their
-            keys, so that a revert does not bring them back.
+            keys, so that a revert does not bring them back. Also omit the secrets that a revert
+            keeps, if their past is no longer known.
     """
 
     prefix: bytes = b""

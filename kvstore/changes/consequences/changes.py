@@ -22,12 +22,14 @@ class KeyChanges(msgspec.Struct, frozen=True):
         is_planned: Whether they come from a file or a bulk action. The readers of plain puts are
             checked together with their types instead.
         hints: The hints that the puts set.
+        document: The prefix of the document that they come from, if any.
     """
 
     puts: list[t.PutRequest] = []
     deletes: list[t.DeleteRangeRequest] = []
     is_planned: bool = False
     hints: list[t.KeyHint] = []
+    document: bytes = b""
 
     @classmethod
     def of(cls, values: Iterable[tuple[bytes, bytes | None]]) -> KeyChanges:

@@ -52,7 +52,7 @@ async def run_batch(
     response.notices += [mark_notice(each.key) for each in marks]
     writes.puts.extend(marks)
     hints: list[t.KeyHint] = []
-    response.notices += await reader_notices(host, writes, hints.append)
+    response.notices += await reader_notices(host, writes, lambda it: hints.extend(it.hints))
     response.hints = _attachable(hints, batch)
     batch = replace(batch, hints=[*batch.hints, *response.hints])
     if not request.for_rollout:

@@ -56,7 +56,7 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
     state = await read_state(host, read)
     # The keys that differ say nothing about those that do not.
     if (state.keys or prefix != request.prefix) and not any(each.past for each in state.keys):
-        past = t.PrefixStateRequest(prefix, source.revision, source.time, limit=1)
+        past = t.PrefixStateRequest(prefix, source.revision, source.time, limit=1, for_revert=True)
         if not (await host.send(calls.PREFIX_STATE, past)).keys:
             if state.keys:
                 raise KvError(Code.FAILED_PRECONDITION, _EMPTY_PAST)
@@ -73,7 +73,7 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
     policies = await Policies.read(host.send, prefix)
     kept = {each.key for each in changes if _is_present_secret(each, prefix, policies)}
     changes = [each for each in changes if each.subject not in kept]
-    notices += kept_notices(sorted(kept))
+    notices += kept_notices(sorted(kept), policies)
     plan = Plan(prefix, state.header.revision, changes, (), False, notices, policies)
     plan = plan._replace(kept_secrets=sorted(kept))
     return Draft(

@@ -151,7 +151,7 @@ class PrefixEditing:
         response = run_change(self._client.transport, request)
         plan = Plan.of_response(response)
         if not plan.changes:
-            report(*map(str, kept_notices(plan.kept_secrets)))
+            report(*map(str, kept_notices(plan.kept_secrets, plan.policies)))
             report("no value has changed; nothing was written")
             return
         show_plan(plan, keys_only=False)

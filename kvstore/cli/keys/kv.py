@@ -15,7 +15,7 @@ import kvstore.types as t
 from kvstore.changes.client import run_change
 from kvstore.changes.permissions import describe_range
 from kvstore.changes.policies import Policies
-from kvstore.changes.unmasked import masking_advice
+from kvstore.changes.unmasked import describe_neighbors, masking_advice
 from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,
@@ -36,9 +36,11 @@ from kvstore.cli.common.param_types import LEASE_ID, encoded, range_options
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.get import selected_range
 from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
-from kvstore.client import Client
+from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.client.neighbors import SAMPLE_KEYS
 from kvstore.errors import ErrorKind, KvError
+from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 
 RANGE_DELAY_SECONDS: Final = 2
@@ -80,7 +82,7 @@ def put(client: Client, **options: Any) -> None:
         )
     request = put_request(options, content)
     if options["secret"]:
-        make_secret(client, request.key)
+        make_secret(client, request.key, force=options["force"])
 
     def write(request: t.PutRequest) -> t.PutResponse:
         batch = t.BatchRequest(success=[t.RequestOp(request_put=request)])
@@ -100,19 +102,28 @@ def put(client: Client, **options: Any) -> None:
         explain_leading_slash(client, request.key)
 
 
-def make_secret(client: Client, key: bytes) -> None:
+def make_secret(client: Client, key: bytes, *, force: bool) -> None:
     """Give a key a secret policy, unless one masks it already.
 
     Raises:
         KvError: The key is empty, or the caller may not set policies.
+        click.ClickException: The policy would cover other stored keys, and is not forced.
     """
     if not key:
         # The policy of an empty prefix covers all keys.
         raise ErrorKind.EMPTY_KEY.error()
-    if run(Policies.read(client.transport.invoke, key)).is_secret(key):
+    policies = run(Policies.read(client.transport.invoke, key))
+    if policies.is_secret(key):
         return
     try:
-        warnings = client.policy_set(t.Policy(key, secret=True)).warnings
+        request = t.RangeRequest(key, prefix_end(key), SAMPLE_KEYS, keys_only=True)
+        covered = [] if force else [each.key for each in client.call(calls.RANGE, request).kvs]
+        if neighbors := describe_neighbors(key, covered, policies.is_secret):
+            raise click.ClickException(
+                f"{neighbors}. Nothing was written; choose a name that no other key starts with, "
+                "or pass --force if that is intended"
+            )
+        warnings = client.policy_set(t.Policy(key, secret=True), force=force).warnings
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
             error.hint = f"nothing was written; {masking_advice(key)}"

@@ -59,7 +59,7 @@ def _put(client: Client, **options: Any) -> None:
     if options["secret"] and options["dry_run"]:
         raise click.UsageError("a dry run sets no policy: omit --secret")
     if options["secret"]:
-        kv.make_secret(client, key)
+        kv.make_secret(client, key, force=options["force"])
     roll_out_key(client, options, key, Store(client.transport).get(key), value)
 
 

@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvstore.documents.embedded_secrets import emptied_part
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import Layer
 from kvstore.documents.placeholders import is_placeholder
@@ -19,7 +20,7 @@ from kvstore.documents.planning.listing import stored_hints
 from kvstore.documents.properties import dotted_key, loose_name
 from kvstore.errors import ConfigError
 from kvstore.types import Notice, NoticeKind
-from kvstore.util.quoting import escape_bytes, noun_with_names
+from kvstore.util.quoting import escape_bytes, escape_text, noun_with_names, some_of
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
@@ -46,12 +47,33 @@ def is_own_secret(policies: KeyPolicies, prefix: bytes, key: bytes) -> bool:
     return len(policies.secret_prefix(key) or b"") > len(prefix)
 
 
-def kept_notices(secrets: Sequence[bytes]) -> list[Notice]:
+def kept_notices(secrets: Sequence[bytes], policies: KeyPolicies) -> list[Notice]:
     """Return the line of a plan that lists the secrets that it keeps, if there are any."""
     if not secrets:
         return []
-    names = noun_with_names("secret", list(map(escape_bytes, secrets)))
-    return [Notice.info(NoticeKind.KEPT_SECRET, f"keeping the stored {names}")]
+    text = f"keeping the stored {noun_with_names('secret', list(map(escape_bytes, secrets)))}"
+    wider = {prefix for key in secrets if (prefix := policies.secret_prefix(key) or key) != key}
+    if names := list(map(escape_bytes, sorted(wider))):
+        text += f" (a secret policy covers every key that starts with {some_of(names)})"
+    return [Notice.info(NoticeKind.KEPT_SECRET, text)]
+
+
+def check_inner_placeholders(
+    prefix: bytes,
+    written: Mapping[bytes, bytes],
+    stored: Mapping[bytes, StoredValue],
+    policies: KeyPolicies,
+) -> None:
+    """Reject a placeholder for a part of a secret list or file, which cannot keep that part."""
+    for key, value in written.items() if policies.has_secrets else ():
+        is_own = is_own_secret(policies, prefix, key) or policies.secret_prefix(key) == key
+        if is_own and key in stored and (part := emptied_part(stored[key].value, value)):
+            name = escape_bytes(key)
+            raise ConfigError(
+                f"the secret {name} is one value, so a placeholder cannot stand for its part "
+                f"{escape_text(part)}; send the real value, or a placeholder for all of it. To "
+                f"empty that part, use 'kvstore put' or 'kvstore edit' on {name}"
+            )
 
 
 def find_kept(

@@ -22,7 +22,11 @@ from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.placeholders import is_mask
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import FirstHints, HintPlanner, KeyHints, PlanOptions
-from kvstore.documents.planning.kept_secrets import find_kept, kept_notices
+from kvstore.documents.planning.kept_secrets import (
+    check_inner_placeholders,
+    find_kept,
+    kept_notices,
+)
 from kvstore.documents.planning.listing import stored_layer, stored_leaves
 from kvstore.documents.planning.outcome import check_outcome
 from kvstore.documents.planning.respelling import respelled_keys
@@ -106,7 +110,7 @@ def plan_changes(
     spared = {*secrets, *stand_ins}
     masked = [key for key in masked if key not in spared]
     notices += [*scope_notices, *_omission_notices(reserved, masked, stored)]
-    notices += kept_notices(secrets)
+    notices += kept_notices(secrets, policies)
     untouched = {source.prefix + name for name in source.untouched}
     omitted = frozenset({*reserved, *masked, *untouched, *spared})
     differences = [change for change in changes_of(wanted, stored) if change.key not in omitted]
@@ -125,6 +129,7 @@ def plan_changes(
     if source.has_types:
         _check_inner_masks(written, stored, hints, policies)
         _check_empty_name(source, written)
+    check_inner_placeholders(source.prefix, written, stored, policies)
     if options.stores_hints:
         changes, warnings = HintPlanner(hints, listing, changes, options).plan()
     else:

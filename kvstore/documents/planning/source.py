@@ -37,6 +37,7 @@ class SourceKeys(NamedTuple):
         untouched: The keys, without the prefix, that are neither written nor pruned.
         removed: The secrets, without the prefix, that it deletes by name.
         names_all_keys: Whether the files themselves name the empty prefix.
+        is_folder: Whether each key is a file of its own, and not a line of one.
     """
 
     prefix: bytes
@@ -60,3 +61,4 @@ class SourceKeys(NamedTuple):
     untouched: Collection[bytes] = ()
     removed: Collection[bytes] = ()
     names_all_keys: bool = False
+    is_folder: bool = False

@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
+from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.type_markers import is_restored_as_hint
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
@@ -21,6 +22,7 @@ from kvstore.store.mvcc.keyrange import Area
 from kvstore.store.mvcc.prefix_changes import PrefixChanges
 from kvstore.store.mvcc.prefix_state import (
     check_coverage,
+    is_unknown,
     keys_under,
     last_change_by,
     retaining_policies,
@@ -28,7 +30,7 @@ from kvstore.store.mvcc.prefix_state import (
 )
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
-from kvstore.store.mvcc.value_types import had_markers, reverting_hint, type_and_hint
+from kvstore.store.mvcc.value_types import current_hint, had_markers, reverting_hint, type_and_hint
 from kvstore.util.time_slicing import Budget, Sliced
 
 VERSIONS_MAX: Final = 1000
@@ -202,12 +204,15 @@ def _state_page(
     time = max((each.time for each in written_at(store, revision, 1)), default=0)
     response, size = t.PrefixStateResponse(None, revision, time), 0
     describe = partial(_version, store, reveal=request.reveal)
+    is_kept = partial(_is_kept_secret, store, request)
     if not request.from_key:
         response.warnings = yield from check_coverage(
-            store, request.prefix, revision, request.time, budget
+            store, request.prefix, revision, request.time, budget, is_kept
         )
     for keys in keys_under(store, request.prefix, request.from_key):
         for key in keys:
+            if request.for_revert and is_unknown(store, key, revision) and is_kept(key):
+                continue
             past = value_at(store, key, revision)
             current = value_at(store, key, max(now, store.oldest_revision))
             current = current if request.changes else None
@@ -235,8 +240,18 @@ def _state_page(
             yield
     if revision < store.oldest_revision:
         # History may have been dropped since the first page was checked.
-        retaining_policies(store, request.prefix)
+        retaining_policies(store, request.prefix, is_kept)
     return response
+
+
+def _is_kept_secret(store: Store, request: t.PrefixStateRequest, key: bytes) -> bool:
+    """Check whether a revert keeps a key: a present secret with a policy on a longer prefix."""
+    if not request.for_revert or (record := store.get(key)) is None:
+        return False
+    if is_placeholder(record.value, Hint.decode(current_hint(store, key)).kind):
+        return False
+    covering = store.policies.with_enclosing(key, b"")
+    return any(each.secret and len(each.prefix) > len(request.prefix) for each in covering)
 
 
 def _requested_revision(store: Store, request: t.PrefixStateRequest, budget: Budget) -> Sliced[int]:

@@ -7,8 +7,8 @@ W therefore proves that no key was lost since revision W - 1. For an earlier rev
 does not know whether the policy already kept history, and warns.
 """
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable, Iterator
+from typing import Final, TypeAlias
 
 from kvstore.errors import Code, KvError
 from kvstore.store.mvcc.history import version_at, versions_of, written_at
@@ -25,6 +25,9 @@ NAMED_MAX: Final = 5
 
 _STEP: Final = 32
 """Keys read between budget checks."""
+
+IsKept: TypeAlias = Callable[[bytes], bool]
+"""Selects the keys whose past is not needed, because a revert leaves them as they are."""
 
 
 def keys_under(store: Store, prefix: bytes, from_key: bytes = b"") -> Iterator[list[bytes]]:
@@ -66,8 +69,20 @@ def value_at(store: Store, key: bytes, revision: int) -> PastVersion | None:
     return version if version is not None and version.record.version else None
 
 
+def is_unknown(store: Store, key: bytes, revision: int) -> bool:
+    """Return whether the history no longer tells which value a key had at a revision."""
+    if revision >= store.oldest_revision:
+        return False
+    return version_at(store, key, revision) is None and _is_lost(store, key, revision)
+
+
 def check_coverage(
-    store: Store, prefix: bytes, revision: int, time: int, budget: Budget
+    store: Store,
+    prefix: bytes,
+    revision: int,
+    time: int,
+    budget: Budget,
+    is_kept: IsKept = lambda _: False,
 ) -> Sliced[list[str]]:
     """Check that all keys that a prefix had at a revision are known, and return any warnings.
 
@@ -77,19 +92,25 @@ def check_coverage(
         revision: The revision.
         time: The requested time, or 0 if the revision was requested.
         budget: Bounds each slice.
+        is_kept: Selects the keys that need not be known.
 
     Raises:
         KvError: Some keys are not known.
     """
     if revision >= store.oldest_revision:
         return []
-    policies = retaining_policies(store, prefix)
-    proven = yield from _check_keys(store, prefix, revision, budget)
+    policies = retaining_policies(store, prefix, is_kept)
+    proven = yield from _check_keys(store, prefix, revision, is_kept, budget)
     time = time or max((each.time for each in written_at(store, revision, 1)), default=0)
     warnings = []
     for scope, policy in policies.items():
         first = proven.get(policy.prefix, store.oldest_revision)
-        if revision >= first:
+        if revision >= first or is_kept(scope):
+            continue
+        if not keeps_history(policy):
+            warnings.append(
+                f"no history of {_names([scope])} is kept, so its deleted keys are missing"
+            )
             continue
         if policy.keep_seconds and 0 < time < store.time - 1000 * policy.keep_seconds:
             raise _uncovered(
@@ -104,16 +125,22 @@ def check_coverage(
     return warnings[:NAMED_MAX]
 
 
-def retaining_policies(store: Store, prefix: bytes) -> dict[bytes, Policy]:
+def retaining_policies(store: Store, prefix: bytes, is_kept: IsKept) -> dict[bytes, Policy]:
     """Return the policy of a prefix, and those that are nested in it, by the prefix they cover.
 
     Raises:
-        KvError: One of them does not keep history.
+        KvError: One of them does not keep history, and has no key that a revert keeps.
     """
     overlapping = store.policies.overlapping(prefix or b"\0", prefix_end(prefix))
     nested = {each.prefix: each for each in overlapping if each.prefix.startswith(prefix)}
     policies = {prefix: store.policies.match(prefix) or Policy()} | nested
-    if without := [scope for scope, policy in policies.items() if not keeps_history(policy)]:
+    without = [
+        scope
+        for scope, policy in policies.items()
+        if not keeps_history(policy)
+        and (scope == prefix or not any(map(is_kept, next(keys_under(store, scope), ()))))
+    ]
+    if without:
         raise _uncovered(
             f"no policy keeps the history of all keys under {_names(without)}",
             f"choose revision {store.oldest_revision} or later, or a prefix whose policy has "
@@ -123,14 +150,14 @@ def retaining_policies(store: Store, prefix: bytes) -> dict[bytes, Policy]:
 
 
 def _check_keys(
-    store: Store, prefix: bytes, revision: int, budget: Budget
+    store: Store, prefix: bytes, revision: int, is_kept: IsKept, budget: Budget
 ) -> Sliced[dict[bytes, int]]:
     """Check each key, and return the revision since which no key was lost, by policy."""
     lost: list[bytes] = []
     proven: dict[bytes, int] = {}
     for keys in keys_under(store, prefix):
         for key in keys:
-            if version_at(store, key, revision) is None and _is_lost(store, key, revision):
+            if is_unknown(store, key, revision) and not is_kept(key):
                 lost.append(key)
             policy = store.policies.match(key)
             if policy is not None and store.retained.since(key, 0, 1):

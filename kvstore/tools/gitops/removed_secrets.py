@@ -1,7 +1,7 @@
 """Finds the secrets whose files were removed, which a prune deletes. It keeps the others.
 
 Only evidence counts: the export or Git must have had the file, and the secret must not have been
-stored again since.
+stored again since. A removed line is no evidence, because a document may omit its secrets.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from kvstore.tools.gitops.drift import versions_of
 def removed_secrets(store: Store, source: SourceKeys, kept: Iterable[bytes]) -> list[bytes]:
     """Return the names of those kept secrets whose files were removed.
 
-    The source's baseline and stamp must be those of its prefix and of the store's cluster.
+    The source's baseline must be that of its prefix and of the store's cluster.
     """
+    if not source.is_folder:
+        return []
     names = (key.removeprefix(source.prefix) for key in kept)
     return [name for name in names if name not in source.values and _had(store, source, name)]
 
@@ -25,19 +27,15 @@ def removed_secrets(store: Store, source: SourceKeys, kept: Iterable[bytes]) -> 
 def _had(store: Store, source: SourceKeys, name: bytes) -> bool:
     key, history = source.prefix + name, source.history
     # If the secret has changed since the export, the plan is rejected as stale.
-    if history is None and source.baseline is not None:
-        return source.baseline.had_file(key)
+    if history is None:
+        return source.baseline is not None and source.baseline.had_file(key)
     if source.baseline is not None and source.baseline.had_file(key):
         item = store.get(key)
         if item is not None and item.revision == source.baseline.revisions.get(key):
             return True
     # Most secrets never had a file, and need no request.
-    if history is not None and not history.has_removed(name):
+    if not history.has_removed(name) or not (versions := versions_of(store, key)):
         return False
-    if not (history or source.stamp) or not (versions := versions_of(store, key)):
-        return False
-    if history is None:
-        return source.stamp is not None and versions[-1].revision <= source.stamp.revision
     # Times are in seconds, so the last deletion shows which removals were already applied.
     applied = next((each.commit for each in reversed(versions) if each.deleted), "")
     return history.has_removed(

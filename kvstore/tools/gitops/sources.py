@@ -136,6 +136,7 @@ class _Snapshot(NamedTuple):
                 if document.values[key] != scan.files[path]
             },
             modes={key: scan.effective_mode(path) for path, key in names.items()},
+            is_folder=True,
         )
 
 

@@ -225,7 +225,7 @@ def test_revert_of_a_prefix_plans_again_after_a_concurrent_write(db, run, monkey
     back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
     keys = [b"app/a"]
 
-    async def interfere(host, _writes):
+    async def interfere(host, *_):
         if keys:
             await host.send(calls.PUT, PutRequest(keys.pop(), b"busy"))
         return []

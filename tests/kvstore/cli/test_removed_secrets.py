@@ -43,15 +43,22 @@ def test_removing_an_exported_file_deletes_its_secret_once(run, db, tmp_path, pr
 
 
 @pytest.mark.parametrize("to_stdout", [False, True])
-def test_removing_an_exported_line_deletes_only_its_secret(run, db, tmp_path, prune, to_stdout):
+def test_removing_an_exported_line_keeps_its_secret(run, db, tmp_path, prune, to_stdout):
     file = tmp_path / "app.yaml"
     _, output, _ = run("export", "app/", "-" if to_stdout else str(file))
     if to_stdout:
         file.write_bytes(output)
-    db.put("app/pin2", "stored after the export")
     without_pin(file)
-    assert not prune(file)
-    assert db.get("app/pin2") is not None
+    assert prune(file)
+
+
+@pytest.mark.parametrize("value", ["''", "former"])
+def test_removing_a_line_from_git_keeps_its_secret(tmp_path, prune, value):
+    commit(top := tmp_path / "repo", {"app.yaml": f"mode: one\npin: {value}\n"})
+    without_pin(top / "app.yaml")
+    assert prune(top / "app.yaml")
+    commit(top, {})
+    assert prune(top / "app.yaml")
 
 
 def test_export_does_not_delete_a_secret_that_was_rotated_since(run, db, tmp_path, prune):
@@ -84,11 +91,12 @@ def test_removing_a_file_from_git_deletes_its_secret(tmp_path, prune, is_committ
 
 
 def test_applied_removal_does_not_delete_the_next_secret(db, tmp_path, prune):
-    commit(top := tmp_path / "repo", {"app.yaml": "mode: one\npin: ''\n"})
-    commit(top, {"app.yaml": "mode: one\n"})
-    assert not prune(top / "app.yaml")
+    commit(top := tmp_path / "repo", {"app/mode": "one", "app/pin": "********"})
+    (top / "app/pin").unlink()
+    commit(top, {})
+    assert not prune(top / "app")
     db.put("app/pin", "hunter3")
-    assert prune(top / "app.yaml")
+    assert prune(top / "app")
 
 
 def test_old_removal_does_not_delete_a_secret_even_if_a_merge_repeats_it(

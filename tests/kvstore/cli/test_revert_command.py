@@ -43,7 +43,7 @@ def test_later_change_stops_the_revert_until_it_is_reverted(run, db, revision, k
 
 
 def test_concurrent_change_stops_the_revert(run, db, revision, monkeypatch):
-    async def interfere(host, _writes):
+    async def interfere(host, *_):
         await host.send(calls.PUT, PutRequest(b"deleted", b"x"))
         return []
 

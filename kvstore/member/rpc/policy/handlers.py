@@ -21,7 +21,8 @@ from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.put_check import PutCheck
-from kvstore.member.rpc.policy.respelled_secrets import respelled_secrets
+from kvstore.member.rpc.policy.reach import exemption_warnings, neighbor_warnings
+from kvstore.member.rpc.policy.respelled_secrets import check_stored_spellings, respelled_secrets
 from kvstore.member.rpc.policy.secret_files import secret_policy_warnings, secret_write_warnings
 from kvstore.member.rpc.policy.secret_holders import check_secret_policy, exposing_puts
 from kvstore.member.rpc.policy.spanning_rules import (
@@ -51,6 +52,7 @@ from kvstore.store.auth.authorize import Identity
 from kvstore.store.auth.store import Access, AuthStore
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.value_types import current_hint
+from kvstore.util.quoting import NAMES_MAX
 
 SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""
@@ -281,14 +283,19 @@ class PolicyHandlers:
             effects = await check(readers, request, caller, identity, self.view_violations)
             warnings += effects.warnings
             response.broken, response.unmasked = effects.broken, effects.unmasked
+            response.unmasked_keys = effects.unmasked_keys
             response.mistyped += effects.mistyped
         if request.lists_broken:
-            respelled = await respelled_secrets(self._backend, puts, may_read)
+            overrides = set(response.unmasked_keys)
+            others = [put for put in puts if put.key not in overrides]
+            respelled = await respelled_secrets(
+                self._backend, others, readers, request.document, may_read
+            )
             response.unmasked += describe_unmasked(respelled, "is another spelling of")
             store, client = self._backend.machine.store, (identity.user, caller.address)
-            response.unmasked += await exposing_puts(
-                store, self._checker, client, puts, hints, may_read
-            )
+            holders = await exposing_puts(store, self._checker, client, puts, hints, may_read)
+            response.unmasked += list(holders.values())[:NAMES_MAX]
+            response.unmasked_keys += [*respelled, *holders]
         warnings += await secret_write_warnings(self._backend, puts, identity)
         response.warnings = warnings
         return response
@@ -320,9 +327,9 @@ class PolicyHandlers:
         for _ in range(CHANGE_ATTEMPTS_MAX):
             response = await self._proposer.preview(request)
             await self._check_rollout_rules(response.policy, response.previous)
-            if request.policy and _turns_secret(response) and not request.force:
-                store = self._backend.machine.store
-                await check_secret_policy(store, self._checker, client, request.policy.prefix)
+            neighbors = []
+            if request.policy and _turns_secret(response):
+                neighbors = await self._review_secret(request.policy.prefix, request, client)
             checked = response.policy if _sets_checks(request, response.previous) else None
             scanned = self._backend.machine.store.revision
             violations, warnings = (
@@ -330,6 +337,8 @@ class PolicyHandlers:
             )
             if response.policy and (checked or response.previous is None):
                 warnings += await self._empty_prefix_warnings(response.policy.prefix)
+            warnings += neighbors
+            warnings += exemption_warnings(self._backend, response.policy, response.previous)
             warnings += self._rollout_warnings(response.policy, response.previous)
             warnings += await secret_policy_warnings(self._backend, response.policy, identity)
             if not request.dry_run:
@@ -421,6 +430,15 @@ class PolicyHandlers:
         budget = round_robin.new_budget()
         used = await run_sliced(round_robin, store.prefix_bytes(policy.prefix, budget), budget)
         return [low_quota_warning(policy, used)] if used >= policy.quota_bytes else []
+
+    async def _review_secret(
+        self, prefix: bytes, request: t.PolicyChangeRequest, client: Hashable
+    ) -> list[str]:
+        """Reject a new secret policy that misses its value, and name the other keys it covers."""
+        if not request.force:
+            await check_secret_policy(self._backend.machine.store, self._checker, client, prefix)
+            await check_stored_spellings(self._backend, prefix, self._readers.under)
+        return await neighbor_warnings(self._backend, prefix)
 
     def _rollout_warnings(self, policy: t.Policy | None, old: t.Policy | None) -> Iterator[str]:
         """Yield the warnings about a change that starts to require rollouts."""

@@ -1,34 +1,77 @@
-"""Finds the puts that would store a secret in a spelling that its policy does not cover."""
+"""Finds the keys that spell a secret differently, and that its policy therefore does not cover.
+
+Two keys are spellings of each other if they have the same ``loose_name`` in one document. That is
+the document that is being written, the merged layers of a known reader, or the folder that
+directly holds one of the keys. So ``shop/db.pin`` spells ``shop/db/pin``, but ``shop-db/pin`` is
+another service's key. A layer may have a public default for the secret of a later one.
+"""
 
 from bisect import bisect_left
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from typing import Final
 
 from kvstore import types as t
+from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.properties import loose_name
+from kvstore.documents.values import DEPTH_MAX
+from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
+from kvstore.shared.policy.checker import key_text
 from kvstore.util.prefixes import common_prefix
 
-SECRETS_MAX: Final = 10_000
-"""How many of the keys under one policy are compared."""
+KEYS_MAX: Final = 10_000
+"""How many of the keys under one prefix are compared."""
+READERS_MAX: Final = 64
+"""How many combinations of layers are compared, the most recently read first."""
+
+
+class _Spellings:
+    """The known documents, in which keys can be spellings of each other.
+
+    Attributes:
+        pairs: Each layer with itself, and with each layer that overrides it.
+    """
+
+    def __init__(self, readers: Sequence[t.ConfigReader], document: bytes = b"") -> None:
+        merged = dict.fromkeys(tuple(it.prefixes) for it in readers if it.format != t.FILES_FORMAT)
+        self.pairs = {
+            (earlier, later)
+            for layers in (*list(merged)[:READERS_MAX], (document,))
+            for position, earlier in enumerate(layers)
+            for later in layers[position:]
+            if earlier
+        }
+
+    def is_spelling(self, key: bytes, secret: bytes) -> bool:
+        """Check whether a key sets the same property as a secret, in its layer or a later one."""
+        folders = (each[: each.rfind(b"/") + 1] for each in (key, secret))
+        return any(
+            key.startswith(later)
+            and secret.startswith(earlier)
+            and loose_name(key[len(later) :]) == loose_name(secret[len(earlier) :]) != b""
+            for earlier, later in (*((each, each) for each in folders if each), *self.pairs)
+        )
 
 
 async def respelled_secrets(
-    backend: Backend, puts: Sequence[t.PutRequest], may_read: Callable[[bytes], bool]
+    backend: Backend,
+    puts: Sequence[t.PutRequest],
+    readers: Sequence[t.ConfigReader],
+    document: bytes,
+    may_read: Callable[[bytes], bool],
 ) -> dict[bytes, bytes]:
-    """Return the secret that each new key spells differently, as ``db.pin`` does ``db/pin``.
-
-    The secret must be in the same top-level folder, and the caller must be allowed to read it.
-    """
+    """Return the secret that each new key spells differently, if the caller may read it."""
     store = backend.machine.store
-    top, slash, _ = common_prefix([put.key for put in puts]).partition(b"/")
-    nearby = store.policies.overlapping(*range_of(top + slash if slash else b"")) if puts else []
-    prefixes = [each.prefix for each in nearby if each.secret]
-    if not prefixes:
+    if not (puts and store.policies):
         return {}
+
+    def secret_prefixes(prefix: bytes) -> list[bytes]:
+        nearby = store.policies.with_enclosing(*range_of(prefix))
+        return [max(each.prefix, prefix, key=len) for each in nearby if each.secret]
 
     def is_new_and_shown(put: t.PutRequest) -> bool:
         record = store.get(put.key) if may_read(put.key) else None
@@ -37,25 +80,85 @@ async def respelled_secrets(
         is_secret = t.is_secret_value(store.policies, put.key, put.value)
         return not (is_secret or is_placeholder(put.value))
 
-    keys = {loose_name(put.key): put.key for put in puts if is_new_and_shown(put)}
+    spellings = _Spellings(readers, document)
+    top, slash, _ = common_prefix([put.key for put in puts]).partition(b"/")
+    below = {each: secret_prefixes(each) for each in {earlier for earlier, _ in spellings.pairs}}
+    prefixes = set(secret_prefixes(top + slash if slash else b"")).union(*below.values())
+    overriding = [pair for pair in spellings.pairs if pair[0] != pair[1] and below[pair[0]]]
+    keys: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for key in (put.key for put in puts if prefixes and is_new_and_shown(put)):
+        for name in (key, *_moved(key, ((later, earlier) for earlier, later in overriding))):
+            keys[loose_name(name)].append(key)
     names, respelled = sorted(keys), {}
-    for prefix in prefixes:
+    for prefix in sorted(prefixes):
         position = bisect_left(names, start := loose_name(prefix))
         if position < len(names) and names[position].startswith(start):
             async for secret in _secrets(backend, prefix):
-                if (key := keys.get(loose_name(secret))) and may_read(secret):
-                    respelled[key] = secret
+                for key in keys.get(loose_name(secret), ()):
+                    if may_read(secret) and spellings.is_spelling(key, secret):
+                        respelled[key] = secret
     return respelled
+
+
+async def check_stored_spellings(
+    backend: Backend,
+    secret: bytes,
+    readers_under: Callable[[bytes], Awaitable[list[t.ConfigReader]]],
+) -> None:
+    """Check that the key of a new secret policy is not stored only in an unmasked spelling.
+
+    A key that has a value can always be masked, or two spellings would block each other.
+
+    Raises:
+        KvError: INVALID_POLICY, which names the stored key.
+    """
+    store = backend.machine.store
+    own = store.get(secret)
+    if secret.endswith(b"/") or (own is not None and not is_placeholder(own.value)):
+        return
+    spellings = _Spellings(await readers_under(secret))
+    folders = [secret[: end + 1] for end, byte in enumerate(secret) if byte == ord("/")]
+    starts = {
+        later + spell(secret[len(earlier) :][:1])
+        for earlier, later in (*((each, each) for each in folders[-DEPTH_MAX:]), *spellings.pairs)
+        for spell in (bytes.lower, bytes.upper)
+        if secret.startswith(earlier)
+    }
+    ending = loose_name(secret.rpartition(b"/")[2])
+    for start in sorted(starts):
+        async for each in _records(backend, start):
+            if (
+                loose_name(each.key).endswith(ending)
+                and not each.key.startswith(secret)
+                and spellings.is_spelling(each.key, secret)
+                and not is_placeholder(each.value)
+                and not t.is_secret_value(store.policies, each.key, each.value)
+            ):
+                raise ErrorKind.INVALID_POLICY.detailed(
+                    f"{key_text(each.key)} sets the same property as {key_text(secret)}, and would "
+                    f"stay unmasked; {masking_advice(each.key)}. If its value is no secret, pass "
+                    "--force"
+                )
+
+
+def _moved(key: bytes, layers: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:
+    """Yield the name that a key would have in the second layer of each pair that has it."""
+    return (target + key[len(source) :] for source, target in layers if key.startswith(source))
 
 
 async def _secrets(backend: Backend, prefix: bytes) -> AsyncIterator[bytes]:
     """Yield the key that a policy names, even before it is stored, and the keys under it."""
     if not prefix.endswith(b"/"):
         yield prefix
+    async for record in _records(backend, prefix):
+        yield record.key
+
+
+async def _records(backend: Backend, prefix: bytes) -> AsyncIterator[t.KeyValue]:
     count = 0
     async with aclosing(chunks(backend, prefix)) as pages:
         async for records in pages:
             for record in records:
-                yield record.key
-            if (count := count + len(records)) >= SECRETS_MAX:
+                yield record
+            if (count := count + len(records)) >= KEYS_MAX:
                 return

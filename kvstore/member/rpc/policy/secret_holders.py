@@ -13,7 +13,6 @@ from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint
-from kvstore.util.quoting import NAMES_MAX
 
 
 async def check_secret_policy(
@@ -41,9 +40,9 @@ async def exposing_puts(
     puts: Sequence[t.PutRequest],
     hints: Mapping[bytes, str],
     may_read: Callable[[bytes], bool],
-) -> list[str]:
-    """Describe the first puts that add a value for a secret policy to a key that is not masked."""
-    problems: list[str] = []
+) -> dict[bytes, str]:
+    """Describe each put that adds a value for a secret policy to a key that is not masked."""
+    problems: dict[bytes, str] = {}
     for put in puts if len(store.policies) else ():
         below = store.policies.overlapping(*range_of(put.key))
         prefixes = [each.prefix for each in below if each.secret and may_hold(put.key, each.prefix)]
@@ -53,9 +52,7 @@ async def exposing_puts(
         record = store.get(put.key) if may_read(put.key) else None
         before = b"" if record is None else record.value
         if problem := await _problem(checker, client, put, prefixes, before):
-            problems.append(problem)
-        if len(problems) == NAMES_MAX:
-            break
+            problems[put.key] = problem
     return problems
 
 

@@ -133,6 +133,7 @@ class ReaderCheck:
             broken=broken,
             mistyped=list(mistyped.values())[:NAMES_MAX],
             unmasked=describe_unmasked(created, "overrides"),
+            unmasked_keys=list(created),
         )
 
     def _forget_advice(self, group: list[t.ConfigReader]) -> str:

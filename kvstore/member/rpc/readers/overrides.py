@@ -59,7 +59,11 @@ class OverrideCheck:
         visible = self._visible(layers)
         if not self._may_override(visible):
             return {}
-        return await self._search(visible, format_name, partial(self._select_unmasked, visible))
+        unmasked: Unmasked = {}
+        # A reader without a format may be ``run``, which merges variables.
+        for each in (format_name,) if format_name else ("json", "env"):
+            unmasked |= await self._search(visible, each, partial(self._select_unmasked, visible))
+        return unmasked
 
     async def find_mistyped(
         self, layers: Sequence[t.ConfigLayer], format_name: str

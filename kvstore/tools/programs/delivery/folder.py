@@ -28,6 +28,7 @@ from kvstore.tools.programs.file_tree import open_tree
 from kvstore.tools.programs.files import file_errors, open_lock, private_to_owner
 from kvstore.types import FileAccess
 from kvstore.types.reports import KEPT_FILES_MAX
+from kvstore.util.private_keys import contains_private_key
 
 __all__ = ["File", "Files", "Folder"]
 
@@ -162,7 +163,8 @@ class Folder:
     def private_secret(self) -> Path | None:
         """Return an installed secret file that only its owner can read, if there is one."""
         for name, file in self._installed.items():
-            if file.is_secret and not self._manifest.files[name].secret_mode & stat.S_IRGRP:
+            is_secret = file.is_secret or contains_private_key(file.content)
+            if is_secret and not self._manifest.files[name].mode_for(file) & stat.S_IRGRP:
                 return self.root / name
         return None
 

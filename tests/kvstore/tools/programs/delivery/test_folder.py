@@ -224,6 +224,13 @@ def test_advice_about_a_private_file_works(
     assert mode_after(root, is_secret=True) == 0o640
 
 
+def test_advice_names_a_private_key_without_a_policy(root: Path) -> None:
+    deliver(root, {"a": "public", "key": f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}"})
+    files = {name: File((root / name).read_bytes()) for name in ("a", "key")}
+    (folder := Folder(root)).install(files)
+    assert folder.private_secret() == root / "key"
+
+
 def test_staged_folder_looks_like_the_result_and_leaves_the_real_one(root: Path) -> None:
     (root / "mime.types").write_text("mine")
     deliver(root, {"d/a": "1", "d/old": "1"})
