@@ -1,5 +1,5 @@
 # `make help` lists the targets, and CONTRIBUTING.md explains when to use each. Requires only Python
-# 3.11 or newer (with venv), git and make.
+# 3.15 or newer (with venv), git and make.
 
 .DEFAULT_GOAL := help
 SHELL := /bin/sh
@@ -19,10 +19,7 @@ ANSIBLE_STAMP := $(ANSIBLE)/.stamp
 DIST := .make/dist
 DIST_STAMP := $(DIST)/.stamp
 GENERATORS := .make/generators
-LOWEST := .make/lowest
 ARCHIVE_EXTRAS := .[backup,tracing]
-NEWEST_PYTHON ?= 3.15
-PYTHONS ?= 3.11 3.14 $(NEWEST_PYTHON)
 ARGS ?=
 ON_ALL_CORES := -n auto --maxprocesses 8 --dist worksteal
 # Run one file per core, and up to $(1) while they leave CPU idle; see tests/e2e/pacing.py.
@@ -34,28 +31,18 @@ NO_TESTS := 5
 BEFORE_COMMIT := Before a commit, run make check.
 # Each worker imports every file it is given, so pass only the files it needs.
 IN_PROCESS := --ignore=tests/e2e -m "not e2e and not long"
-REAL = -m "e2e and not long" tests/e2e \
-	$$(grep -rl --include='test_*.py' --exclude-dir=e2e 'pytest\.mark\.e2e' tests)
 
 # Tests start hundreds of processes; without cached bytecode, each would recompile the package.
 unexport PYTHONDONTWRITEBYTECODE
 
-# Pick the newest Python that has wheels for every pinned library, preferring a build with
-# profile-guided optimization (PGO), which raises throughput by up to 25%. Distributions ship PGO
-# builds; pyenv builds them only on request. Each candidate is run rather than looked up, because
-# pyenv has shims for inactive versions. Python 3.15 comes last, because pip must build PyYAML for it.
-FIND_PYTHON = for wanted in profiled any; do for version in 3.14 3.13 3.12 3.11 3.15 3 ""; do \
+# Prefer a Python built with profile-guided optimization (PGO), which raises throughput by up to 25%.
+# Distributions ship PGO builds; pyenv builds them only on request. Each candidate is run rather than
+# looked up, because pyenv has shims for inactive versions.
+FIND_PYTHON = for wanted in profiled any; do for version in 3.15 3 ""; do \
 	for python in "python$$version" "/usr/bin/python$$version"; do \
 	"$$python" release/judge_python.py "$$wanted" >/dev/null 2>&1 \
 	&& { command -v "$$python"; break 3; }; done; done; done
 
-# Print the interpreter for a version such as 3.14, or for a path.
-find_version = for python in "python$(1)" "/usr/bin/python$(1)" "$(1)"; do \
-	"$$python" -c 'import sys, ensurepip; print(sys.executable)' 2>/dev/null && exit; done; \
-	echo "Python $(1) with venv was not found: install it, or give its path in PYTHONS=" >&2; exit 1
-
-# It installs the tools in half the time of the pip that comes with Python 3.11.
-PINNED_PIP := pip==26.3.1
 INSTALL_FLAGS := --quiet --disable-pip-version-check --no-input
 # The first installation can take minutes, so pip reports each package.
 PIP_INSTALL := $(BIN)/python -m pip install $(filter-out --quiet,$(INSTALL_FLAGS))
@@ -89,12 +76,11 @@ test: $(DEV_STAMP) ## Run ruff, the quick tests of every package, and three test
 	$(if $(ARGS),printf '\n%s\n' 'Only ruff and the tests that ARGS selects ran. $(BEFORE_COMMIT)'; exit $$status;) \
 	printf '%s\n' '' 'Not run here:' \
 		'  types and import layers                       make types layers' \
-		'  the quick tests on the newest Python          make test-newest' \
 		'  slower tests, and those with other programs   make test-extended' \
 		'  the slowest container and upgrade variants    make test-release' \
 		'  more seeds, and planted bugs                  make test-searches' \
 		'  the chart on a real kubelet                   make test-kubernetes' \
-		'.ci/run installs those programs, and runs make test and the first three rows.'; \
+		'.ci/run installs those programs, and runs make test and the first two rows.'; \
 	exit $$status
 
 test-changed: $(DEV_STAMP) ## Run the tests of the folders that changed since BASE=main, except the long ones
@@ -113,11 +99,7 @@ format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
 	@$(BIN)/ruff check --fix .
 
 ##@ Slower tests
-.PHONY: test-newest test-extended test-release test-searches test-long test-containers test-kubernetes
-test-newest: ## Run the quick tests on Python 3.15 (NEWEST_PYTHON=/path/to/python)
-	@$(MAKE) --no-print-directory test-pythons PYTHONS='$(NEWEST_PYTHON)' \
-		ARGS="$(ON_ALL_CORES) -m quick $(ARGS)"
-
+.PHONY: test-extended test-release test-searches test-long test-containers test-kubernetes
 test-extended: $(DEV_STAMP) ## Run the tests that CI adds to make test
 	@status=0; \
 	$(BIN)/python -m pytest $(ON_ALL_CORES) -m "extended and not (e2e or long)" \
@@ -142,7 +124,7 @@ test-kubernetes: $(DEV_STAMP) ## Run the chart on a real kubelet (as root, or AR
 	@$(BIN)/python -m tests.kubelet $(ARGS)
 
 ##@ Static checks and coverage
-.PHONY: lint lint-ansible lint-ci lint-js types layers pytest coverage coverage-core
+.PHONY: lint lint-ansible lint-ci lint-js types layers coverage coverage-core
 lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
 	@$(BIN)/ruff format --check --quiet . \
@@ -166,19 +148,6 @@ types: $(DEV_STAMP) ## Run mypy in strict mode
 layers: $(DEV_STAMP) ## Check import contracts and import cycles
 	@out=$$($(BIN)/lint-imports 2>&1) || { printf '%s\n' "$$out"; exit 1; }
 	@out=$$($(BIN)/lint-imports --config tests/import_cycles.toml 2>&1) || { printf '%s\n' "$$out"; exit 1; }
-
-# All tests that are not long, for test-lowest and test-pythons. With ARGS, pytest runs once.
-ifeq ($(ARGS),)
-run_tests = status=0; \
-	$(1) -m pytest $(ON_ALL_CORES) $(IN_PROCESS) --record-durations=$(DURATIONS)/in-process.tsv || status=1; \
-	$(1) -m pytest $(call paced,4) $(REAL) --record-durations=$(DURATIONS)/e2e.tsv || status=1; \
-	exit $$status
-else
-run_tests = $(1) -m pytest $(ARGS)
-endif
-
-pytest: $(DEV_STAMP)
-	@$(call run_tests,$(BIN)/python)
 
 coverage: $(DEV_STAMP) ## Report line and branch coverage of the in-process tests
 	@$(BIN)/coverage erase
@@ -249,7 +218,7 @@ bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing 
 	@$(BENCH)/bin/python -m bench --quick $(PARTS) $(ARGS)
 
 ##@ Release
-.PHONY: release archive dist test-lowest test-pythons
+.PHONY: release archive dist
 release: $(DIST_STAMP) ## Like dist, plus the Helm chart and checksums; check all versions (needs helm; TAG=v1.2.3)
 	@$(DIST)/bin/python -m release.bundle '$(TAG)'
 
@@ -262,19 +231,6 @@ dist: $(DIST_STAMP) ## Build the sdist and the wheels into dist/, and test them 
 $(DIST_STAMP): requirements.lock | $(DIST)/bin/python
 	@$(DIST)/bin/python -m pip install $(INSTALL_FLAGS) --constraint requirements.lock setuptools
 	@touch $@
-
-test-lowest: $(LOWEST)/.stamp ## Run the tests with the oldest allowed version of each dependency
-	@$(call run_tests,$(LOWEST)/bin/python)
-
-test-pythons: ## Run the tests on Python 3.11, 3.14 and 3.15 (PYTHONS="3.12 /path/to/python")
-	@failed=; for wanted in $(PYTHONS); do \
-		echo "== Python $$wanted"; \
-		python=$$($(call find_version,$$wanted)) \
-		&& version=$$("$$python" -c 'import platform; print(platform.python_version())') \
-		&& $(MAKE) --no-print-directory pytest PYTHON="$$python" VENV=".make/python$$version" \
-		|| failed="$$failed $$wanted"; \
-	done; \
-	if [ -n "$$failed" ]; then echo "failed:$$failed" >&2; exit 1; fi
 
 ##@ Maintenance
 .PHONY: setup generators docs screenshots durations lock manifests clean help
@@ -328,13 +284,11 @@ help: ## Show this list
 		/^##@ / { printf "\n%s\n", substr($$0, 5) } \
 		/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-# Lock files contain only names and versions: no hosts, paths or kvstore itself. No release of
-# contourpy or NumPy has wheels for both Python 3.11 and 3.15, so pip chooses theirs on 3.15.
+# Lock files contain only names and versions: no hosts, paths or kvstore itself.
 define freeze
 .make/lock/bin/python -m pip install --quiet --disable-pip-version-check --upgrade setuptools '$(1)' \
 && { echo '# $(2)'; .make/lock/bin/python -m pip freeze --all --exclude pip --exclude kvstore \
-	| sed -E -e "s/^uvloop==.*/& ; sys_platform == 'linux'/" \
-		-e "s/^(contourpy|numpy)==.*/& ; python_version < '3.15'/"; } > $(3)
+	| sed -E -e "s/^uvloop==.*/& ; sys_platform == 'linux'/"; } > $(3)
 endef
 
 $(RUN_STAMP): requirements.lock pyproject.toml $(C_SOURCES) | $(BIN)/python
@@ -346,7 +300,6 @@ $(RUN_STAMP): requirements.lock pyproject.toml $(C_SOURCES) | $(BIN)/python
 # The tests import a fraction of these modules, so Python compiles them on demand.
 $(DEV_STAMP): requirements/dev.lock pyproject.toml $(C_SOURCES) | $(BIN)/python
 	@echo 'Installing the pinned libraries and tools into $(VENV) …'
-	@$(PIP_INSTALL) --no-compile $(PINNED_PIP)
 	@$(PIP_INSTALL) --no-compile -r requirements/dev.lock
 	$(call install_self,$(BIN)/python)
 	@touch $@
@@ -364,25 +317,16 @@ $(ANSIBLE_STAMP): requirements/ansible.lock | $(ANSIBLE)/bin/python
 	@$(ANSIBLE)/bin/python -m pip install $(INSTALL_FLAGS) --constraint $< ansible-core ansible-lint
 	@touch $@
 
-# The oldest versions have wheels only for the oldest supported Python.
-$(LOWEST)/.stamp: pyproject.toml release/lowest.py $(C_SOURCES)
-	@echo 'Installing the oldest allowed libraries into $(LOWEST) …'
-	@python=$$($(call find_version,$(or $(PYTHON),3.11))) && "$$python" -m venv --clear $(LOWEST)
-	@$(LOWEST)/bin/python -m release.lowest > $(LOWEST)/requirements.txt
-	@$(LOWEST)/bin/python -m pip install $(INSTALL_FLAGS) --no-compile -r $(LOWEST)/requirements.txt
-	$(call install_self,$(LOWEST)/bin/python)
-	@touch $@
-
 # Override the interpreter with `make run PYTHON=/path/to/python3`.
 $(BIN)/python .make/lock/bin/python $(FUZZ)/bin/python $(BENCH)/bin/python $(DOCS)/bin/python $(ANSIBLE)/bin/python $(DIST)/bin/python $(GENERATORS)/bin/python:
 	@python="$(PYTHON)"; [ -n "$$python" ] || python=$$($(FIND_PYTHON)); \
 	if [ -z "$$python" ]; then \
-		echo 'kvstore requires Python 3.11 or newer, but none was found.' >&2; \
-		echo 'On Debian or Ubuntu: apt-get install python3 python3-venv. Elsewhere: python.org.' >&2; \
+		echo 'kvstore requires Python 3.15 or newer, but none was found.' >&2; \
+		echo 'Get it from your distribution, conda-forge or python.org.' >&2; \
 		echo 'To use another interpreter: make run PYTHON=/path/to/python3' >&2; exit 1; \
 	fi; \
-	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-		echo "$$python does not start or is older than Python 3.11, which kvstore needs." >&2; exit 1; }; \
+	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { \
+		echo "$$python does not start or is older than Python 3.15, which kvstore needs." >&2; exit 1; }; \
 	"$$python" -c 'import ensurepip, venv' 2>/dev/null || { \
 		version=$$("$$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])'); \
 		echo "$$python cannot create virtual environments: its venv or ensurepip module is missing." >&2; \

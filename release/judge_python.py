@@ -8,7 +8,7 @@ import importlib
 import sys
 import sysconfig
 
-VERSION_MIN = (3, 11)
+VERSION_MIN = (3, 15)
 
 if __name__ == "__main__":
     if sys.version_info < VERSION_MIN:

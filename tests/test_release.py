@@ -17,7 +17,6 @@ import kvstore
 from kvstore.version import KVSTORE_VERSION
 from release.build import CLIENT_FILES, ROOT, source_files
 from release.bundle import CHECKSUMS, main, write_checksums
-from release.lowest import lowest_requirements
 from release.versions import package_version, require_version, tree_versions
 
 OPTIONAL_IMPORTS = {"opentelemetry", "pydantic", "pydantic_settings"}
@@ -52,11 +51,6 @@ def test_client_wheel_has_every_module_that_it_imports() -> None:
 
 def test_client_has_the_same_bounds_as_the_product() -> None:
     assert set(dependencies("release/client.toml")) <= set(dependencies("pyproject.toml"))
-
-
-def test_lowest_set_pins_every_dependency() -> None:
-    pinned = {Requirement(line).name for line in lowest_requirements() if re.search(r"\S==", line)}
-    assert pinned == {Requirement(line).name for line in dependencies("pyproject.toml")}
 
 
 def test_workflow_publishes_only_after_the_tests_of_ci() -> None:

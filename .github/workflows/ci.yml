@@ -27,7 +27,7 @@ jobs:
         # The arguments of .ci/run, one job each. The first list covers its default targets.
         targets: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '["test", "test-newest", "types layers lint-ansible lint-ci lint-js release", "test-extended"]'
+          && '["test", "types layers lint-ansible lint-ci lint-js release", "test-extended"]'
           || '["test-release", "test-searches", "sim sim-mutants", "chaos client-chaos gateway-chaos", "fuzz etcdctl"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90

@@ -1,4 +1,4 @@
-"""Reads TOML 1.1 with tomli, and keeps the digits of floats."""
+"""Reads TOML 1.1 with tomllib, and keeps the digits of floats."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from typing import Any, Final
 
 import msgspec
-import tomli
+import tomllib
 
 from kvstore.documents.parsing.nested import (
     DEPTH_MAX,
@@ -21,7 +21,7 @@ from kvstore.documents.parsing.nested import (
 )
 
 PARTS_MAX: Final = 200_000
-"""The names and values in a file. tomli's compiled parser holds the GIL, for about 1 µs each."""
+"""The names and values in a file, which bound the time that parsing it takes."""
 
 _STRING_OR_COMMENT: Final = "|".join(
     (
@@ -43,13 +43,13 @@ def read_toml(text: str) -> Node:
         FormatError: The file is invalid.
     """
     syntax = re.sub(_STRING_OR_COMMENT, "", text)
-    # tomli's cost is quadratic in the number of parts of a dotted key.
+    # tomllib's cost is quadratic in the number of parts of a dotted key.
     if _DEEP_KEY.search(syntax):
         raise too_deep()
     if sum(map(syntax.count, "=,.[")) > PARTS_MAX:
         raise FormatError(f"a .toml file may have about {PARTS_MAX:,} names and values: split it")
     try:
-        return _node(tomli.loads(text, parse_float=_float))
+        return _node(tomllib.loads(text, parse_float=_float))
     except ValueError as error:
         problem = str(error).replace("Cannot overwrite a value", "duplicate key")
         if "\u00a0" in syntax:
