@@ -1,7 +1,5 @@
 """``python -m bench``: run the benchmarks, save their results and write RESULTS.md."""
 
-from __future__ import annotations
-
 import importlib
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The parts that RESULTS.md shows as one row. The others have a section."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

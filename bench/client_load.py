@@ -4,8 +4,6 @@
 its own process, so that no client is affected by another's threads or garbage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import http.client
@@ -16,7 +14,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -43,9 +41,9 @@ class ClientRun(msgspec.Struct, frozen=True):
         return self.calls / self.seconds
 
 
-Get: TypeAlias = Callable[[str], Any]
-Put: TypeAlias = Callable[[str, bytes], Any]
-Calls: TypeAlias = tuple[Get, Put]
+type Get = Callable[[str], Any]
+type Put = Callable[[str, bytes], Any]
+type Calls = tuple[Get, Put]
 """A client's get and put functions. With asyncio, both return awaitables."""
 
 

@@ -1,7 +1,5 @@
 """A cluster of three Consul servers on the loopback interface."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

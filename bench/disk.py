@@ -3,8 +3,6 @@
 During such a period all systems are equally disk-bound, so their ratio is meaningless.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Each part has its own file (``bench/results/<part>.json``), so that one part can
 report regenerated from all of them.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -5,8 +5,6 @@ systems receive identical bytes. Watchers are multiplexed over one gRPC connecti
 grpcio from the development environment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

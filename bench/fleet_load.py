@@ -1,7 +1,5 @@
 """Runs a fleet of programs that use etcd's Go client (``bench/kubernetes/fleet``)."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -1,7 +1,5 @@
 """The layers, tokens and registrations of a configuration fleet, in each system."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The traffic of the gateway benchmark: services with one API key, or users with their own JWTs."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
@@ -9,7 +7,7 @@ import secrets
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import jwt
 import msgspec
@@ -25,7 +23,7 @@ IN_FLIGHT: Final = 64
 KEY: Final = "a-key-of-the-benchmark"
 WARM_SECONDS: Final = 1.0
 
-Headers: TypeAlias = dict[str, str]
+type Headers = dict[str, str]
 
 _ISSUER: Final = "https://id.example.org/"
 _YEAR_2100: Final = 4_102_444_800

@@ -6,8 +6,6 @@ sends requests on a fixed schedule instead. It is written in Go because it share
 systems under test.
 """
 
-from __future__ import annotations
-
 import functools
 import statistics
 import subprocess
@@ -282,7 +280,7 @@ def build() -> Path:
     return PROGRAM
 
 
-def parse(text: str, kind: type[_Result]) -> _Result:
+def parse[Result: msgspec.Struct](text: str, kind: type[_Result]) -> _Result:
     """Parse the generator's RESULT line.
 
     Raises:
@@ -297,7 +295,7 @@ def parse(text: str, kind: type[_Result]) -> _Result:
     raise BenchError(f"the generator printed no result: {text[:200]!r}")
 
 
-def _run(
+def _run[Result: msgspec.Struct](
     kind: type[_Result], mode: Sequence[str], url: str, seconds: int, pids: Sequence[int]
 ) -> _Result:
     command = [str(build()), *mode, f"-address={urlsplit(url).netloc}", f"-seconds={seconds}"]

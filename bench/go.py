@@ -1,7 +1,5 @@
 """Builds the load generators and etcd from Go modules."""
 
-from __future__ import annotations
-
 import functools
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Helpers shared by the benchmark parts: starting systems, and statistics."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -93,7 +91,7 @@ def post_until_ok(
     while time.monotonic() < deadline:
         try:
             return post(system.urls[0], path, body, seconds_max)
-        except (OSError, BenchError):
+        except OSError, BenchError:
             system.check_alive()
             time.sleep(RETRY_SECONDS)
     raise BenchError(f"{system.name} did not respond within {seconds_max:.0f} s")

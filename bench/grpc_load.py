@@ -5,8 +5,6 @@ which is 200 even for gRPC errors. Writes are therefore verified against the sto
 against the number of bytes received.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import struct

@@ -1,7 +1,5 @@
 """A minimal HTTP client for setting up clusters and sampling their responses."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

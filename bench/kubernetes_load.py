@@ -1,7 +1,5 @@
 """Runs the Kubernetes load generator, which uses etcd's Go client."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """HTTP/JSON load generation with wrk."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

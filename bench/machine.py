@@ -1,7 +1,5 @@
 """Descriptions of the machine and software versions that a benchmark ran on."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import platform

@@ -1,7 +1,5 @@
 """Three-node clusters of ZooKeeper and NATS that sync every write."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 Only this module needs matplotlib, and it imports it lazily.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import io
 import re

@@ -6,8 +6,6 @@ neither the disk nor consensus, so any latency above a fraction of a millisecond
 waiting for the event loop or a CPU.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Memory, disk and CPU usage of a process."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

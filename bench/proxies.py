@@ -5,8 +5,6 @@ Each proxies ``/svc-00042/hello`` as ``/hello`` to one of two instances of the s
 others use configuration files. Each serves HTTP on its port, and TLS 1.3 on the next one.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -383,7 +381,7 @@ def status(port: int, path: str) -> int:
     try:
         connection.request("GET", path)
         return connection.getresponse().status
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return 0
     finally:
         connection.close()

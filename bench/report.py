@@ -1,7 +1,5 @@
 """Rendering of RESULTS.md: a summary, the common method, and a section or a row per part."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Sequence

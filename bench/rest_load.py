@@ -1,7 +1,5 @@
 """The REST workloads, their nearest equivalents in etcd and Consul, and the data that they read."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

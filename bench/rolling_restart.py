@@ -1,7 +1,5 @@
 """Restarts each node in turn under a fleet of clients, for the fleet part."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Paired throughput measurement: both systems stay running and are loaded alternately."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -135,7 +133,7 @@ def describe(run: Run) -> str:
     return summary + (", the leader changed" if run.leader_moved else "")
 
 
-def tables(results: Results[T], names: Sequence[str], where: str = "") -> list[Table]:
+def tables[T: Titled](results: Results[T], names: Sequence[str], where: str = "") -> list[Table]:
     """Return a table of rates and a table of latency, CPU time and errors.
 
     Args:
@@ -146,7 +144,7 @@ def tables(results: Results[T], names: Sequence[str], where: str = "") -> list[T
     return [_rates(results, names, where), _costs(results, names, where)]
 
 
-def comparison(results: Results[T], names: Sequence[str], caption: str) -> Table:
+def comparison[T: Titled](results: Results[T], names: Sequence[str], caption: str) -> Table:
     """Return one short table of rates, ratios and tail latencies. The caption reports errors."""
     header = ["workload", *(f"{name}/s" for name in names)]
     header += ["ratio", "range"] if len(names) == 2 else []
@@ -166,7 +164,7 @@ def comparison(results: Results[T], names: Sequence[str], caption: str) -> Table
     return Table(header=header, rows=rows, caption=caption)
 
 
-def _rates(results: Results[T], names: Sequence[str], where: str) -> Table:
+def _rates[T: Titled](results: Results[T], names: Sequence[str], where: str) -> Table:
     header = ["workload", *(cell for name in names for cell in (f"{name}/s", "spread"))]
     rows = []
     for case, by_name in results.items():
@@ -186,7 +184,7 @@ def _rates(results: Results[T], names: Sequence[str], where: str) -> Table:
     return Table(header=header, rows=rows, caption=where + "Successful responses per second.")
 
 
-def _costs(results: Results[T], names: Sequence[str], where: str) -> Table:
+def _costs[T: Titled](results: Results[T], names: Sequence[str], where: str) -> Table:
     columns = ("p50 ms", "p99 ms", "CPU µs", "errors")
     header = ["workload", *(f"{name} {column}" for name in names for column in columns)]
     rows = []
@@ -222,7 +220,7 @@ def ratios(by_name: Mapping[str, Sequence[Run]], names: Sequence[str]) -> list[f
     return [mine.rate / other.rate for mine, other in zip(ours_runs, theirs, strict=True)]
 
 
-def goals(results: Results[T], names: Sequence[str], where: str = "") -> list[Goal]:
+def goals[T: Titled](results: Results[T], names: Sequence[str], where: str = "") -> list[Goal]:
     """Return the goals of these cases, or none if only one system was measured.
 
     Args:
@@ -247,7 +245,7 @@ def goals(results: Results[T], names: Sequence[str], where: str = "") -> list[Go
     return case_goals
 
 
-def moved(results: Results[T]) -> list[str]:
+def moved[T: Titled](results: Results[T]) -> list[str]:
     """Return a note for each run in which the leader changed."""
     return [
         f"The leader of {name} changed in round {number} of {case.title}: "

@@ -9,8 +9,6 @@ As real instances do, each one dials without waiting for the others. A shared li
 would delay renewals past their TTL.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -24,7 +22,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from unittest import mock
 
 import uvloop
@@ -50,7 +48,6 @@ STARTING_MAX: Final = 16
 TLS_GROUP: Final = "prime256v1"
 """P-256. Some systems prefer P-384, whose handshakes cost four to six times as much."""
 
-T = TypeVar("T")
 counters: Final = Counter[str]()
 
 
@@ -150,7 +147,7 @@ async def _leave(registration: registry.AsyncRegistration) -> None:
     await registration.__aexit__(None, None, None)
 
 
-async def _retry(transport: HostTransport, attempt: Callable[[], Awaitable[T]]) -> T:
+async def _retry[T](transport: HostTransport, attempt: Callable[[], Awaitable[T]]) -> T:
     while True:
         with contextlib.suppress(KvError):
             return await attempt()

@@ -1,7 +1,5 @@
 """Runs the load generator for clusters with TLS and authentication, which uses etcd's Go client."""
 
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 from typing import Final

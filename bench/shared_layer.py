@@ -1,7 +1,5 @@
 """Delivers a change in one shared layer to many services, each with a layer of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The clusters under test, started with the same topology and their own default settings."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

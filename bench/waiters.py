@@ -1,7 +1,5 @@
 """Many REST clients that wait for a change, each on its own connection."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import struct

@@ -3,8 +3,6 @@
 The client wheel includes this module but not ``wal``, so it cannot use ``wal.durability``.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -6,8 +6,6 @@ name keeps its last addresses (RFC 8767). It loses them only if DNS reports that
 or, for one port, if a caller knows that the server there is new (``Resolver.expire``).
 """
 
-from __future__ import annotations
-
 import contextlib
 import encodings.idna  # noqa: F401 - its first use may find no free file descriptor
 import ipaddress
@@ -22,11 +20,9 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore._lazy import futures, is_ssl_error, ssl
-
-T = TypeVar("T")
 
 REFRESH_SECONDS: Final = 5.0
 """The age at which addresses are refreshed in the background."""
@@ -128,7 +124,7 @@ def _hides_outages() -> bool:
     """
     try:
         return _SOURCE_AFTER_DNS.search(_NSSWITCH.read_bytes()) is not None
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return False
 
 
@@ -141,7 +137,7 @@ def _dns_denies(host: str) -> bool:
         # The function has had its documented name only since glibc 2.34.
         search = getattr(library, "res_search", None) or library["__res_search"]
         h_errno = library["__h_errno_location"]
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return True  # Without glibc, the result of getaddrinfo stands.
     h_errno.restype = ctypes.POINTER(ctypes.c_int)
     response = ctypes.create_string_buffer(4096)
@@ -157,7 +153,7 @@ def _is_simulated() -> bool:
     """Return whether the caller runs on a simulated network, which connects by name."""
     try:
         return getattr(sys.modules["asyncio"].get_running_loop(), "has_own_network", False)
-    except (KeyError, AttributeError, RuntimeError):
+    except KeyError, AttributeError, RuntimeError:
         return False
 
 
@@ -325,7 +321,7 @@ class Resolver:
 RESOLVER: Final = Resolver()
 
 
-async def connect_any(
+async def connect_any[T](
     host: str, port: int, addresses: list[str], connect: Callable[[str], Awaitable[T]]
 ) -> T:
     """Call ``connect`` with each address until it succeeds. The caller limits the total time.

@@ -21,7 +21,7 @@ configuration]``, and a ``Configuration`` is four arrays of node IDs.
 
 import struct
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import google_crc32c
 import msgspec
@@ -97,7 +97,7 @@ class _ForwardProposalsFrame(Envelope, frozen=True, array_like=True, tag=9):
     proposals: list[tuple[int, bytes]]
 
 
-_Frame: TypeAlias = (
+_Frame = (
     RequestVote
     | RequestVoteReply
     | _AppendEntriesFrame

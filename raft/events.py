@@ -1,7 +1,5 @@
 """Events: the inputs to ``RaftNode.step``."""
 
-from typing import TypeAlias
-
 import msgspec
 
 from raft.messages import Message
@@ -101,7 +99,7 @@ class ProposeMembership(msgspec.Struct, frozen=True):
     configuration: Configuration
 
 
-Event: TypeAlias = (
+type Event = (
     Tick
     | Receive
     | Propose

@@ -4,8 +4,6 @@ Tests and the simulator run them after every step; ``RaftConfig.check_invariants
 production. The numbers refer to ``docs/internals/invariants.md``.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raft.codec import decode_configuration

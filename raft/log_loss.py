@@ -21,8 +21,6 @@ either from that leader, and contains them, or from a later one, whose voters no
 earlier leader.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from raft.messages import AppendEntriesReply

@@ -6,7 +6,7 @@ Every message carries its sender, receiver and the sender's term. ``raft/codec.p
 format.
 """
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 
@@ -17,10 +17,10 @@ INTEGER_MAX: Final = 2**63 - 1
 
 # These limits are enforced during decoding.
 _Range: Final = msgspec.Meta(ge=0, le=INTEGER_MAX)
-WireId: TypeAlias = Annotated[NodeId, msgspec.Meta(ge=1)]
-WireIndex: TypeAlias = Annotated[Index, _Range]
-WireTerm: TypeAlias = Annotated[Term, _Range]
-WireNumber: TypeAlias = Annotated[int, _Range]
+type WireId = Annotated[NodeId, msgspec.Meta(ge=1)]
+type WireIndex = Annotated[Index, _Range]
+type WireTerm = Annotated[Term, _Range]
+type WireNumber = Annotated[int, _Range]
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
@@ -137,7 +137,7 @@ class ReadIndexReply(Envelope, frozen=True, array_like=True, tag=12):
     ok: bool = True
 
 
-Message: TypeAlias = (
+type Message = (
     RequestVote
     | RequestVoteReply
     | AppendEntries

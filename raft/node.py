@@ -1,7 +1,5 @@
 """The public interface of the consensus core: ``RaftNode`` and its event dispatch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

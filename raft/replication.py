@@ -1,7 +1,5 @@
 """Log replication from the leader (Raft §5.3, §7) with flow control (thesis §10.2.1)."""
 
-from typing import TypeAlias
-
 from raft.errors import PeerError
 from raft.events import AnnounceCommit, PeerUnreachable, SnapshotSent
 from raft.leader import (
@@ -25,7 +23,7 @@ from raft.types import NO_NODE, Entry, Index, Term
 _SNAPSHOT_INSTALL_TIMEOUTS = 4
 
 
-_Batch: TypeAlias = tuple[Term | None, tuple[Entry, ...], int]
+type _Batch = tuple[Term | None, tuple[Entry, ...], int]
 """The preceding term (None if trimmed), the entries, and their size in bytes."""
 
 

@@ -4,8 +4,6 @@
 ``node.py``. Their effects accumulate in the core until ``Core.hand_out``.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Shared pytest configuration: plugins, Hypothesis profiles and common fixtures."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import logging

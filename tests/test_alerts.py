@@ -1,7 +1,5 @@
 """Consistency of the alerts, dashboards and runbooks with each other and with the CLI."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Static checks of the container files. ``tests/e2e/deployment/test_containers.py`` runs them."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

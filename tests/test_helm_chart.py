@@ -1,7 +1,5 @@
 """The chart renders valid Kubernetes manifests, and the plain manifests are up to date."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A release forms its cluster once, and runs each recovery once. See also ``tests/kubelet``."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

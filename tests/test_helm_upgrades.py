@@ -1,7 +1,5 @@
 """The chart's upgrade checks, with a fake `lookup`. `make kubernetes` uses a real API server."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

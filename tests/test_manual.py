@@ -1,7 +1,5 @@
 """The manual's links and navigation lead to existing pages and sections."""
 
-from __future__ import annotations
-
 import functools
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The scripts with which the playbook checks a cluster's folder and a service's port."""
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

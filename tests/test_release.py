@@ -1,7 +1,6 @@
 """The distributions declare what they need. ``make dist`` builds and runs them."""
 
 import ast
-import re
 import shutil
 import subprocess
 import sys
@@ -11,7 +10,6 @@ from pathlib import Path
 
 import pytest
 import yaml
-from packaging.requirements import Requirement
 
 import kvstore
 from kvstore.version import KVSTORE_VERSION

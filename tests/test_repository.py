@@ -1,7 +1,5 @@
 """Repository checks that no linter covers: lock files, make targets and banned patterns."""
 
-from __future__ import annotations
-
 import os
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """The systemd units are valid, and a node runs under their restrictions."""
 
-from __future__ import annotations
-
 import ctypes
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The tools that select, schedule, measure and skip tests."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

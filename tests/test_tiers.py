@@ -1,7 +1,5 @@
 """Every test runs in exactly one tier, and each tier has what it promises."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -35,8 +35,6 @@ other fields are 0. The result is a 32-byte struct io_event:
 ``res`` is the number of bytes written (0 for a sync), or a negated errno.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

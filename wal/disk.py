@@ -1,7 +1,5 @@
 """The operating system implementation of ``Disk``."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

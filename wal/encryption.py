@@ -13,8 +13,6 @@ nonce. A nonce therefore never repeats after a crash or a truncation, or in a cl
 payload carries its salt, so it stays readable when an earlier one is corrupt.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import struct
@@ -127,7 +125,7 @@ class Keyring:
         nonce = header[_PREFIX_BYTES:] + _NONCE_PADDING
         try:
             return cipher.decrypt(nonce, bytes(payload[_HEADER_BYTES:]), position)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise EncryptionKeyError(
                 f"{file} passes its checksums, but key {wanted.hex()} does not decrypt it: the key "
                 "is wrong, or the file was tampered with. The file was not changed; find the key "

@@ -4,8 +4,6 @@ etcd uses the same ``member/wal`` and ``member/snap`` layout and the same snapsh
 alone does not always identify a file's owner.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -54,13 +54,11 @@ entries are kept (Raft §7). This cannot be determined at recovery, because the 
 entry may have been removed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 import google_crc32c
 import msgspec
@@ -392,7 +390,7 @@ class Mark(msgspec.Struct, frozen=True):
     log_kept: bool
 
 
-Record: TypeAlias = Metadata | HardState | Mark | list[Entry]
+type Record = Metadata | HardState | Mark | list[Entry]
 """A decoded record. A list is a run of entries."""
 
 

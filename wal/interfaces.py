@@ -3,12 +3,10 @@
 ``wal/disk.py`` implements ``Disk`` for the operating system.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from wal.aio import open_direct
 from wal.durability import sync_data
@@ -126,7 +124,7 @@ class Disk(Protocol):
         """Start an executor whose thread has the given name."""
 
 
-Job: TypeAlias = tuple[Callable[[], Any], Callable[[Any], None]]
+type Job = tuple[Callable[[], Any], Callable[[Any], None]]
 """A job and its completion callback. ``Any`` stands in for the type variable of ``submit``."""
 
 

@@ -4,8 +4,6 @@ The hot path, writing and syncing a batch, bypasses the thread where AIO is avai
 (``wal/aio.py``).
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Sequence

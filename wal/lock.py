@@ -1,7 +1,5 @@
 """Directory locks that keep two nodes from sharing a data directory."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 These functions block, so use them only at startup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -9,8 +9,6 @@ The reserve is used for a small segment only when the log is stalled, because th
 compactions that free space must also go through the log.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -13,8 +13,6 @@ latest term, vote and highest acknowledged index are all known. There are two ca
   is marked, which makes the log complete again.
 """
 
-from __future__ import annotations
-
 import struct
 from contextlib import closing, suppress
 from typing import Final, cast
@@ -174,7 +172,7 @@ def _skip_covered(
             with closing(disk.open_to_read(path)) as file:
                 data = cast("bytes", _SegmentView(file, path))
                 first = _first_index(data, number, path, keys)
-        except (CorruptError, EncryptionKeyError, FormatError, RecordError):
+        except CorruptError, EncryptionKeyError, FormatError, RecordError:
             break
         if first > index:
             break

@@ -1,7 +1,5 @@
 """Reconstructs the Raft log and hard state from WAL records."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 import msgspec

@@ -7,8 +7,6 @@ periodically, in chunks, bypassing the page cache.
 These functions block, so run them on an I/O thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

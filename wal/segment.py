@@ -7,14 +7,12 @@ are not recycled, because torn write detection relies on zeros after the end of 
 earlier segments can be removed once a snapshot covers their entries.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -223,7 +221,7 @@ class Tail:
         return tail, partial(_roll, self.file, seal, ready, size, tail.frame(parts, length))
 
 
-Framed: TypeAlias = tuple[tuple[bytes, bytes], int]
+type Framed = tuple[tuple[bytes, bytes], int]
 """A batch's bytes, and its offset in the segment."""
 
 

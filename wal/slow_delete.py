@@ -43,7 +43,7 @@ def _is_sole_opener(descriptor: int) -> bool:
         # The kernel grants a write lease only to a file's sole opener.
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return False
     return True
 

@@ -30,8 +30,6 @@ that fails verification is renamed with a ``.corrupt`` suffix for inspection.
 Everything here blocks, so run it on an I/O thread while the event loop is serving.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager, suppress

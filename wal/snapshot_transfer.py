@@ -3,8 +3,6 @@
 Each member has its own keys, so a snapshot always travels as the bytes of an unencrypted file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -13,8 +13,6 @@ deletes, compactions). Once they are used up, the queue stalls until space is av
 of file descriptors is handled in the same way.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence

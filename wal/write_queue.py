@@ -1,7 +1,5 @@
 """The queue of pending writes, batch assembly, and the resulting shape of the log."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The benchmark parts. Each module provides ``measure(options, base_dir) -> Section``."""
 
-from __future__ import annotations
-
 import msgspec
 
 

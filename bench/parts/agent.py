@@ -1,7 +1,5 @@
 """Blocking queries at one ``kvstore agent``. Takes about 30 s."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import subprocess

@@ -1,14 +1,12 @@
 """Get and put rates of Python client libraries."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.metadata
 import statistics
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench import client_load
 from bench.client_load import ClientRun
@@ -43,7 +41,7 @@ requests and only checks that the response contains the value. CPU is the client
 per call.
 """
 
-Results: TypeAlias = Mapping[tuple[str, str, int], Sequence[ClientRun]]
+type Results = Mapping[tuple[str, str, int], Sequence[ClientRun]]
 """Runs in round order, keyed by client, call and number of callers."""
 
 

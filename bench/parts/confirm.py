@@ -1,7 +1,5 @@
 """Time for a change to reach 1,000 reporting instances and be confirmed. Takes about 30 seconds."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ under load. The points are therefore measured within seconds of each other, and 
 speed affects them equally.
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 from collections import defaultdict

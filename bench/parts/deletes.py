@@ -1,7 +1,5 @@
 """How long other writes wait while a large prefix is deleted. Takes about two minutes."""
 
-from __future__ import annotations
-
 import json
 import time
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """The cost of encryption at rest, as a ratio of put throughput. Takes about 20 s per round."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ Both systems run three nodes with the same timeouts. The leader receives SIGKILL
 puts to the two other nodes until one is acknowledged.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools
@@ -139,7 +137,7 @@ def _try_put(url: str) -> float | None:
     """Return the time at which a put was acknowledged, or None if it failed."""
     try:
         post(url, "/v3/kv/put", _put(KEY + b"/between", b"1"), PUT_SECONDS_MAX)
-    except (OSError, BenchError):
+    except OSError, BenchError:
         return None
     return time.monotonic()
 
@@ -154,7 +152,7 @@ def _restart_node(system: System, position: int, value: bytes) -> None:
                 system.wait_ready()
                 time.sleep(SETTLE_SECONDS)
                 return
-        except (OSError, BenchError):
+        except OSError, BenchError:
             system.check_alive()
         time.sleep(PAUSE_SECONDS)
     raise BenchError(f"{system.name}: the restarted node did not catch up")

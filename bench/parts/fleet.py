@@ -2,8 +2,6 @@
 rolling restart of the nodes. Takes about 20 minutes.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

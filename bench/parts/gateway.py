@@ -1,7 +1,5 @@
 """Overhead of the gateway, compared with nginx, HAProxy, Traefik and Envoy."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import threading
@@ -11,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
-from typing import Final, TypeAlias
+from typing import Final
 
 from bench.figures import Goal, Section, Table
 from bench.gateway_load import IN_FLIGHT, KEY, Workload, connected, signed_in_users
@@ -65,7 +63,7 @@ Through kvstore, the median time from registering a service to its first respons
 {new}.{absent}
 """
 
-Results: TypeAlias = Mapping[str, Sequence[Run]]
+type Results = Mapping[str, Sequence[Run]]
 """Runs in round order, keyed by gateway name."""
 
 

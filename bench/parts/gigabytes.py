@@ -3,8 +3,6 @@
 Needs 16 GB of memory and 40 GB of disk. Each step runs once, and takes a few minutes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The memory of kvstore and etcd after the same writes. Takes a few minutes."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A Kubernetes API server workload. Takes about 15 minutes."""
 
-from __future__ import annotations
-
 import statistics
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Put latency at a fixed rate, measured from the scheduled send time. Takes about two minutes."""
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 from collections.abc import Mapping, Sequence

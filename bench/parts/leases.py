@@ -1,7 +1,5 @@
 """Lease renewal rate with 10,000 leases. Takes about 90 seconds."""
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 from collections import defaultdict

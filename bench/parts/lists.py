@@ -4,8 +4,6 @@ Clients such as Kubernetes and the console read a list one page at a time, at th
 first page, while other clients write. Each page starts after the last key of the previous one.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

@@ -4,8 +4,6 @@ Each system runs as a single node. It is filled, loaded with fixed-rate puts dur
 compactions, then stopped cleanly and restarted.
 """
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing import get_context

@@ -1,12 +1,10 @@
 """kvstore, etcd, ZooKeeper and NATS, each with its usual Go client. Takes about 6 minutes."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import mean, median
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -57,7 +55,7 @@ version of a key. kvstore and etcd keep every version, because nothing compacts 
 kvstore cluster holds the puts of both its clients. The data is therefore unequal; see
 [Memory with equal data](#memory-with-equal-data)."""
 
-Results: TypeAlias = Mapping[str, Sequence[Mapping[str, float]]]
+type Results = Mapping[str, Sequence[Mapping[str, float]]]
 """The figures of each system, in round order. Only the last round has ``memory``."""
 
 

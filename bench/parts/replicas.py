@@ -1,7 +1,5 @@
 """The leader's CPU per put with 10,000 watchers on two read replicas. Takes 30 s per round."""
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """The REST requests of services, beside etcd and Consul. Takes about two minutes per round."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Mapping, Sequence

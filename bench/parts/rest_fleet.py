@@ -3,8 +3,6 @@
 The clients are in ``bench/kubernetes/restfleet``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 Each system runs as a single node with automatic compaction.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """How many instances of ``kvstore run`` a cluster holds through a change and a rolling restart."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Throughput and fairness over gRPC with TLS and authentication. Takes two minutes per round."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ The server is timed from process start, with no data, to the first acknowledged 
 timed as a whole process against a running node.
 """
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import subprocess

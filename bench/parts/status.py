@@ -1,7 +1,5 @@
 """The cost of one service's rollout status as the fleet around it grows. Takes about a minute."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median

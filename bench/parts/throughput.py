@@ -1,7 +1,5 @@
 """Request throughput of the leader over HTTP/JSON and gRPC."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Event rate, delay and CPU cost with 1,000 watchers. Takes about four minutes."""
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 from collections.abc import Callable, Mapping, Sequence

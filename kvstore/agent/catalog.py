@@ -1,7 +1,5 @@
 """The ``/v1/catalog`` and ``/v1/health`` endpoints, which read ``services/``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

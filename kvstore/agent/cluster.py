@@ -1,7 +1,5 @@
 """The agent's access to the cluster, always with a caller's token."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -261,7 +259,7 @@ class Cluster:
                     async with session.get(f"{url}/health", ssl=tls or True) as response:
                         if response.ok:
                             return url
-                except (aiohttp.ClientError, TimeoutError):
+                except aiohttp.ClientError, TimeoutError:
                     continue
         return ""
 

@@ -1,7 +1,5 @@
 """The files that carry an agent's state across a restart. See docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from typing import Final, Literal
@@ -48,7 +46,7 @@ def last_address(path: Path) -> str | None:
     """Return the address that the agent last advertised with this data directory, if any."""
     try:
         return (path / _ADDRESS).read_text()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

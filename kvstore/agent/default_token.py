@@ -1,7 +1,5 @@
 """The token of callers that send no credential."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable

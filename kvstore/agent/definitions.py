@@ -1,10 +1,8 @@
 """The service and check definitions that clients register."""
 
-from __future__ import annotations
-
 import encodings.idna  # noqa: F401 - its first use may find no free file descriptor
 import re
-from typing import Annotated, Any, Final, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, Literal
 from urllib.parse import SplitResult, urlsplit
 
 import msgspec
@@ -17,8 +15,8 @@ CHECKS_MAX: Final = 32
 """The maximum number of checks per service."""
 DEFINITION_BYTES_MAX: Final = 64 * 1024
 
-CheckStatus: TypeAlias = Literal["passing", "warning", "critical"]
-_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=WEIGHT_MAX)]
+type CheckStatus = Literal["passing", "warning", "critical"]
+type _Count = Annotated[int, msgspec.Meta(ge=0, le=WEIGHT_MAX)]
 _TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A method or header name (RFC 9110 §5.6.2)."""
 _FEATURES: Final = {
@@ -32,9 +30,6 @@ _DEFAULTS: Final = {"namespace": "default", "partition": "default", "outputmaxsi
 
 class Definition(msgspec.Struct, omit_defaults=True):
     """The base class of request bodies. Fields are named as in Consul's API."""
-
-
-D = TypeVar("D", bound=Definition)
 
 
 class CheckDefinition(Definition):
@@ -145,7 +140,7 @@ class CheckUpdate(Definition):
 _NESTED: Final[dict[str, type[Definition]]] = {"Check": CheckDefinition, "Weights": ServiceWeights}
 
 
-def parse_body(body: bytes, kind: type[D]) -> D:
+def parse_body[D: Definition](body: bytes, kind: type[D]) -> D:
     """Parse a request body.
 
     Raises:

@@ -1,7 +1,5 @@
 """The agent's error responses, which are plain text as in Consul."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -5,14 +5,12 @@ is instead the revision at which the agent first read the result. A forgotten re
 current revision, which costs its clients one extra response but never lowers their index.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
-from typing import Final, TypeAlias
+from typing import Final
 
 RESULTS_MAX: Final = 100_000
 
-Results: TypeAlias = dict[bytes, tuple[bytes, int]]
+Results = dict[bytes, tuple[bytes, int]]
 """The digest and the index of the latest result, by the digest of its query."""
 
 

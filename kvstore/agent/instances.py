@@ -4,8 +4,6 @@ An agent writes an ordinary registration, which is draining while a check is cri
 that only Consul has are JSON in ``metadata.consul``.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -229,7 +227,7 @@ def decode_instance(item: KeyValue) -> Instance | None:
     metadata = {name: value for name, value in record.metadata.items() if name != MARK}
     try:
         extension = msgspec.json.decode(metadata.pop(AGENT_STATE, ""), type=_Extension)
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         extension = _without_agent(record, host.strip("[]"))
     service = extension.service
     service.Name, service.Tags = record.service, list(record.tags)

@@ -5,8 +5,6 @@ an instance is gone when a caller reads its service, and asks a member why with 
 ``client/recipes/kept.py`` decides whether such an instance may be used.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The ``/v1/kv`` endpoints."""
 
-from __future__ import annotations
-
 import posixpath
 from functools import partial
 from typing import Final

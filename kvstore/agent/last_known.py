@@ -1,7 +1,5 @@
 """Problems that a restart must keep, because the agent cannot look them up during an outage."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

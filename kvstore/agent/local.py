@@ -1,7 +1,5 @@
 """The ``/v1/agent`` and ``/v1/status`` endpoints."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Members return their list only to a user, so the agent tries each token that it has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterable

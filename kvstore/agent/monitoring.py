@@ -1,7 +1,5 @@
 """The agent's ``/health`` and ``/metrics``, which need no token and so name no prefix."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

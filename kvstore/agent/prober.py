@@ -1,7 +1,5 @@
 """Probes with Consul's rules: each on a new connection, following redirects to a 2xx status."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import string
@@ -51,7 +49,7 @@ class Prober:
                 return result
             try:
                 check = _redirected(check, result)
-            except (AgentError, ValueError):
+            except AgentError, ValueError:
                 return ProbeResult(fault="health check was redirected to an invalid URL")
         return ProbeResult(fault=f"health check stopped after {REQUESTS_MAX} redirects")
 

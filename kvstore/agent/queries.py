@@ -1,7 +1,5 @@
 """Reads with an index, and blocking queries."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

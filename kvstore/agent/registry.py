@@ -1,7 +1,5 @@
 """The services registered with this agent, and the leases that keep their keys alive."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hmac
@@ -314,7 +312,7 @@ class Registry:
         try:
             await self._publish(new)
             await self._save(new)
-        except (KvError, OSError):
+        except KvError, OSError:
             if old is not None:
                 old.published = b""
                 old.changed.set()

@@ -1,7 +1,5 @@
 """The token, parameters and path of a request, and the declaration of a route."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, NamedTuple

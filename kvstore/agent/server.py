@@ -1,7 +1,5 @@
 """The agent's HTTP server: request guards, routing, startup and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

@@ -4,8 +4,6 @@ A watch only signals that a range changed. Each query then reads with its own to
 with different permissions can share it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,9 +1,7 @@
 """Makes a change from a command: in a member if it can, or else with the same engine here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
@@ -19,8 +17,8 @@ if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
     from kvstore.types.rows import RequestT, ResponseT, Rpc
 
-Retry: TypeAlias = Callable[[Callable[[], Any]], Any]
-Progress: TypeAlias = Callable[[int, int], None]
+type Retry = Callable[[Callable[[], Any]], Any]
+type Progress = Callable[[int, int], None]
 
 VIOLATIONS_SHOWN_MAX: Final = 100
 

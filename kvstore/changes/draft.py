@@ -1,7 +1,5 @@
 """A source's plan, with what the engine needs to check and commit it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A reader treats a layer without keys as lost, and keeps its last good values. Th
 empty key that equals the layer's prefix, makes the removal take effect instead.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore import types as t

@@ -6,8 +6,6 @@ scheduling and the audit log therefore apply, and a member and a command can bot
 Notices are collected before any check rejects, so a rejected plan can still be shown whole.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore import types as t

@@ -1,7 +1,5 @@
 """The check that keeps a change to the gateway's documents from admitting the wrong callers."""
 
-from __future__ import annotations
-
 from kvstore import types as t
 from kvstore.changes.errors import conflict, how_to_force
 from kvstore.errors import ErrorKind

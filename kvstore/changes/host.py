@@ -1,7 +1,5 @@
 """The program in which the engine runs: a member, or a command whose server cannot run it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 

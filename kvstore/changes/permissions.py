@@ -1,7 +1,5 @@
 """Permission checks that send writes which the store authorizes but never executes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

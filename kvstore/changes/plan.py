@@ -1,7 +1,5 @@
 """A plan: the planner's changes, with the policies and rollouts that they must respect."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The engine's steps for a source that needs a plan: plan, check, and commit or plan again."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """A client's view of the prefix policies, for masking secrets and for checks before a write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The checks that keep a change from harming the known readers of its documents."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import AsyncIterator, Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Reads the stored keys that a plan is based on, with their secret values."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from kvstore import types as t

@@ -1,7 +1,5 @@
 """The rollouts and instances that a command must account for when it reads or changes keys."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, NamedTuple

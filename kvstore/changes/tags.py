@@ -1,7 +1,5 @@
 """The entity tag of a prefix's stored keys, and the conditions that requests make with it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

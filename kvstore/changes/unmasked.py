@@ -1,7 +1,5 @@
 """The check and the advice for confidential values that no secret policy covers."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 

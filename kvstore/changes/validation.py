@@ -1,7 +1,5 @@
 """Checks a plan against the schemas of its prefix policies before anything is written."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -3,10 +3,8 @@
 A command may send a transaction twice, but its conditions hold only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.errors import keys_changed
@@ -24,7 +22,7 @@ BYTES_MAX: Final = 1024 * 1024
 ATTEMPTS_MAX: Final = 3
 """How often a batch with busy keys is tried before it is halved."""
 
-Changes: TypeAlias = Sequence[PlannedChange]
+type Changes = Sequence[PlannedChange]
 
 
 async def split(host: Host, changes: Changes) -> list[Changes]:

@@ -1,7 +1,5 @@
 """``kvstore explain``: the origin of each value in a merged document, or two documents' diff."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -3,8 +3,6 @@
 Subcommands are imported on demand, so that ``kvstore get`` does not wait for the server's modules.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The ``kvstore policy`` commands."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable
@@ -202,7 +200,7 @@ def list_(client: Client, prefix: str) -> None:
     """List all policies, or those that apply to keys under PREFIX."""
     response = client.policy_list(encoded(prefix))
     rules = rules_by_prefix(response.policies).values()
-    rows = map(_row, response.policies, rules, response.used_bytes)
+    rows = map(_row, response.policies, rules, response.used_bytes, strict=False)
     show(response, lambda: write_table(_HEADERS, rows))
     note_skipped(response.skipped)
 

@@ -1,7 +1,5 @@
 """``kvstore readers``: the clients and instances that read the keys under a prefix."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """``kvstore revert``: undo one revision, or return a prefix to an earlier state."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The ``kvstore version``, ``options`` and ``help`` commands."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

@@ -1,11 +1,9 @@
 """The asyncio high-level client."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from kvstore.client.browse import (
     AsyncChildren,
@@ -50,7 +48,7 @@ if TYPE_CHECKING:
 
 
 T = TypeVar("T")
-OnLost: TypeAlias = Callable[[], object] | None
+type OnLost = Callable[[], object] | None
 
 
 class AsyncItems(Pages, AsyncIteratorBase[Item]):

@@ -1,8 +1,6 @@
 """Helpers shared by the low-level client's method groups."""
 
-from __future__ import annotations
-
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -14,8 +12,6 @@ from kvstore.errors import Code, KvError
 from kvstore.types import OPEN_END
 from kvstore.types.rows import RequestT, ResponseT, Rpc
 
-S = TypeVar("S", bound=msgspec.Struct)
-
 
 def prefix_end(prefix: Data) -> bytes:
     """Return the ``range_end`` that selects all keys under ``prefix``, or all keys if empty."""
@@ -23,7 +19,7 @@ def prefix_end(prefix: Data) -> bytes:
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else OPEN_END
 
 
-def record(kind: type[S], **fields: Any) -> S:
+def record[S: msgspec.Struct](kind: type[S], **fields: Any) -> S:
     """Build a message whose bytes fields may hold strings, which the codec encodes."""
     return kind(**fields)
 

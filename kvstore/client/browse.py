@@ -1,7 +1,5 @@
 """Directory-style listings, key history, and lookup of revisions by time."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta

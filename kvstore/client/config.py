@@ -3,8 +3,6 @@
 Each source is a dictionary of strings whose keys are the command line's flag names.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping

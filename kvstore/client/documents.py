@@ -1,7 +1,5 @@
 """The request that stores a configuration file, or a patch, under a prefix."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Mapping, Sequence

@@ -1,14 +1,12 @@
 """The ``connect`` and ``aconnect`` entry points."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from kvstore.client.async_store import AsyncStore
 from kvstore.client.config import CONFIG_VARIABLE, from_environment, merge, seconds, split_user
@@ -19,8 +17,6 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls, TlsOption
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ClusterTracker
-
-T = TypeVar("T", bound=Failover[Any])
 
 
 def connect(
@@ -156,7 +152,7 @@ def _resolve(
     return SettingsFiles(complete, path, tls=tls)
 
 
-def _following(kind: Callable[..., T], files: SettingsFiles) -> T:
+def _following[T: Failover[Any]](kind: Callable[..., T], files: SettingsFiles) -> T:
     """Create a transport that follows the files and the cluster's members."""
     settings = files.settings
     urls = settings.urls if "endpoints" in files.values else None

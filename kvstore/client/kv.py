@@ -1,7 +1,5 @@
 """Key operations shared by ``Store`` and ``AsyncStore``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any

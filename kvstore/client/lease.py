@@ -1,7 +1,5 @@
 """Leases that renew automatically and report when they may have expired."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import math

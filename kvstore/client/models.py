@@ -1,7 +1,5 @@
 """The result types of the high-level client, and paginated range reads."""
 
-from __future__ import annotations
-
 from typing import Any, Final, TypeVar, overload
 
 import msgspec

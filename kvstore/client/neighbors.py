@@ -3,8 +3,6 @@
 It reads with the caller's permissions, and finds no neighbor that the caller may not read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Conditions and operations for ``Store.txn``."""
 
-from __future__ import annotations
-
 import kvstore.types as t
 from kvstore.client.lease import BaseLease
 from kvstore.client.models import range_of

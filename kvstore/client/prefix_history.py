@@ -1,7 +1,5 @@
 """The history of a prefix: its changes, its past states, and reverting to one."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """A settings source for pydantic-settings. Importing this module requires that package."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

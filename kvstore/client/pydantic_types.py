@@ -1,7 +1,5 @@
 """Optional support for pydantic, which is imported only for a type that already uses it."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import enum

@@ -1,7 +1,5 @@
 """Loads a client's connection settings, and loads them again when their files change."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Server-side search, with results streamed as they are found."""
 
-from __future__ import annotations
-
 import http
 from collections import deque
 from typing import Any, Final

@@ -1,12 +1,10 @@
 """The synchronous high-level client."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from kvstore.client.browse import (
     Children,
@@ -46,7 +44,7 @@ from kvstore.client.watch.status import OnStatus
 from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
 
 T = TypeVar("T")
-OnLost: TypeAlias = Callable[[], object] | None
+type OnLost = Callable[[], object] | None
 
 
 class Items(Pages, BlockingIterator[Item]):

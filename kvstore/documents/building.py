@@ -1,7 +1,5 @@
 """Builds the object that a reader gets from some layers, with the types of their schemas."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import filterfalse
 from typing import Any

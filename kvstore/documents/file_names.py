@@ -12,8 +12,6 @@ A file's name alone determines its key, regardless of other files. Names also sa
 rules of Windows, macOS and Git.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Final

@@ -7,8 +7,6 @@ A hint is stored with a key's version as ``kind:rank:slashes:flags``, without tr
     server.port                   8080    :k::dotted
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache

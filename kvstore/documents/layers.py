@@ -1,7 +1,5 @@
 """The assembly of layered keys into one JSON document, as a policy's schema reads them."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import weakref

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from kvstore.documents.properties import ItemPath, item_steps, spellings_in
 from kvstore.documents.schema_shape import type_name
@@ -17,7 +17,7 @@ class Item(NamedTuple):
     is_untyped: bool = False
 
 
-_Changes: TypeAlias = "dict[Any, _Changes | Item]"
+type _Changes = "dict[Any, _Changes | Item]"
 """Items, nested by their indexes and field names."""
 
 
@@ -83,7 +83,7 @@ def _nested(items: Iterable[Item], tick: Callable[[], None]) -> _Changes:
     return root
 
 
-def _updated(base: Any, changes: "_Changes | Item", tick: Callable[[], None]) -> Any:
+def _updated(base: Any, changes: _Changes | Item, tick: Callable[[], None]) -> Any:
     tick()
     if isinstance(changes, Item):
         return _typed_like(base, changes.value) if changes.is_untyped else changes.value

@@ -8,8 +8,6 @@
 Every reader of layers skips an empty key that ends with a slash, as one of Consul's folders.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -14,8 +14,6 @@ In JSON and YAML, a name holds either a value or other names. In a flat format, 
     ids: [1, 2]    ids[1]: 3          ids: [1, 3]        the same; Spring rejects such a gap
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
@@ -26,7 +26,7 @@ _SMALL_OBJECT_NAMES: Final = 1024
 _SMALL_OBJECT_CHARACTERS: Final = 64 * 1024
 _SCALARS: Final = frozenset({str, int, float, WrittenFloat, bool, type(None)})
 
-_Tick: TypeAlias = Callable[[], None]
+type _Tick = Callable[[], None]
 
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
 _DOTENV_UNQUOTED: Final = re.compile(r"(?![\s\ufeff'\"`])[^#\n\u2028\u2029]*(?<![\s\ufeff])")

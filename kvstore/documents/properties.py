@@ -17,7 +17,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore.documents.values import DEPTH_MAX
 from kvstore.documents.variable_names import (
@@ -27,8 +27,8 @@ from kvstore.documents.variable_names import (
     with_separator,
 )
 
-Path: TypeAlias = tuple[str, ...]
-ItemPath: TypeAlias = tuple[str | int, ...]
+type Path = tuple[str, ...]
+type ItemPath = tuple[str | int, ...]
 """A path that may lead into lists."""
 
 INDEX: Final = re.compile(r"(\[[0-9]{1,9}\])\.?")

@@ -1,7 +1,5 @@
 """Finds the formats in which a prefix can no longer be read, by building what readers would get."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import reduce

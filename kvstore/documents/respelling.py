@@ -4,8 +4,6 @@ The document is read as YAML 1.2, and written again. For example, the name ``404
 ``"404"``, and ``.inf`` a string.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -45,7 +43,7 @@ def _yaml_roots(data: bytes) -> list[Node]:
             parse_json(text, lambda: None)
             return []
         return [document.root for document in read_yaml(text)]
-    except (FormatError, YamlError, ValueError):
+    except FormatError, YamlError, ValueError:
         return []
 
 

@@ -1,7 +1,5 @@
 """The JSON types that a model expects at each key, read from its JSON Schema."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final

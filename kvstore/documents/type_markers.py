@@ -8,13 +8,11 @@ turns hints into markers for exports, and describes writes of markers.
 Other code learns at most that a key is a marker, and which key it belongs to.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import accumulate
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.marker_format import DOTTED, FOLDER, TypeMarker, marker_of, markers_of
@@ -32,7 +30,7 @@ _DOCUMENTS: Final = (b"gateway/", b"services/")
 _LEVELS_MAX: Final = 16
 """How deep to look for the prefix of a properties file."""
 
-_KeyTest: TypeAlias = Callable[[bytes], bool]
+type _KeyTest = Callable[[bytes], bool]
 
 
 def is_marker(key: bytes, value: bytes = b"") -> bool:

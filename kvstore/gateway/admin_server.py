@@ -4,8 +4,6 @@ Any worker may receive a scrape, so each publishes its counters to shared memory
 and the worker that handles the request sums them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

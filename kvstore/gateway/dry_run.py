@@ -4,11 +4,9 @@ Shared by ``kvstore gateway explain`` and the nodes' ``/v1/gateway`` API. Throug
 maps the relevant keys under ``services/`` and ``gateway/`` to their values.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -42,8 +40,8 @@ from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyVa
 if TYPE_CHECKING:
     from kvstore.gateway.config.last_known_good import Versions
 
-Stored: TypeAlias = dict[bytes, bytes]
-AuthResult: TypeAlias = Consumer | GatewayError | None
+type Stored = dict[bytes, bytes]
+type AuthResult = Consumer | GatewayError | None
 
 _NO_KEYS: Final = (
     "This API does not fetch issuer keys. Specify the consumer instead, or run 'kvstore gateway "

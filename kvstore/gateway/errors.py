@@ -37,7 +37,7 @@ class GatewayError(msgspec.Struct, frozen=True, gc=False):
         """Whether the status is a client or server error."""
         return self.status >= HTTPStatus.BAD_REQUEST
 
-    def for_public(self, request_id: str) -> "GatewayError":
+    def for_public(self, request_id: str) -> GatewayError:
         """Return the error without any name, address or cause from behind the gateway."""
         # The title of a 401 says only what is wrong with the client's own credentials.
         is_own = self.status == HTTPStatus.UNAUTHORIZED and self.foreign is None

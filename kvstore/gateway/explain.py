@@ -4,8 +4,6 @@ The routing table decides with lookups. This module checks each route and instan
 that it can give a reason for each. Tests verify that the two agree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The gateway's listening sockets, their options and their TLS configuration."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -5,8 +5,6 @@ resolved and repeated slashes are merged (RFC 3986 §6.2.2). Ambiguous paths are
 a client could bypass a rule for ``/admin`` with a spelling that only the instance recognizes.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import quote

@@ -6,8 +6,6 @@ a relevant change. Every write uses space until compaction, so traffic alone cha
 the counts of its services change every second (``telemetry/instance_traffic.py``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

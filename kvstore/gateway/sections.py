@@ -3,8 +3,6 @@
 Scalars stay strings, so a group named ``no`` or ``0123`` is not a boolean or a number.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from contextlib import contextmanager

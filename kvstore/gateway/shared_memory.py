@@ -8,8 +8,6 @@ Neither side blocks. The writer fills the inactive half and then makes it active
 A reader sees a torn half only if it is slower than two writes, and the checksum detects that.
 """
 
-from __future__ import annotations
-
 from mmap import mmap
 from typing import Final
 from zlib import crc32

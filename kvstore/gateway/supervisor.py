@@ -1,7 +1,5 @@
 """The supervisor that forks worker processes and restarts them when they exit."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

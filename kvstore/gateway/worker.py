@@ -1,7 +1,5 @@
 """A gateway worker process, which follows the store and serves client connections."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -89,7 +89,7 @@ EXIT_REMOVED = 5
 
 
 def real_environment(
-    config: "ServerConfig",
+    config: ServerConfig,
     loop: asyncio.AbstractEventLoop,
     tls: Port | None = None,
     incoming_peers_max: int = INCOMING_MAX,
@@ -122,7 +122,7 @@ def real_environment(
     )
 
 
-def _tls_ports(config: "ServerConfig", loop: asyncio.AbstractEventLoop) -> Ports:
+def _tls_ports(config: ServerConfig, loop: asyncio.AbstractEventLoop) -> Ports:
     """Load the client and peer TLS settings. ``--auto-tls`` writes to the data directory.
 
     Raises:
@@ -145,7 +145,7 @@ class CallRecorder:
         self.tracing: TracingSettings | None = None
         self.spans: Exporter[Span] | None = None
 
-    def open(self, config: "ServerConfig") -> None:
+    def open(self, config: ServerConfig) -> None:
         """Open the audit log and start the span exporter, if they are configured.
 
         Raises:
@@ -197,7 +197,7 @@ class CallRecorder:
 
 
 async def run(
-    config: "ServerConfig",
+    config: ServerConfig,
     *,
     stop: asyncio.Event | None = None,
     on_ready: Callable[[Node], None] | None = None,
@@ -234,7 +234,7 @@ async def run(
 
 
 async def _run(
-    config: "ServerConfig",
+    config: ServerConfig,
     records: CallRecorder,
     stop: asyncio.Event,
     on_ready: Callable[[Node], None],
@@ -332,7 +332,7 @@ async def _open(
     return None if opened.cancelled() else opened.result()
 
 
-def _api_limits(config: "ServerConfig", files: FdShares) -> ApiLimits:
+def _api_limits(config: ServerConfig, files: FdShares) -> ApiLimits:
     return ApiLimits(
         max_request_bytes=config.max_request_bytes,
         max_txn_ops=config.max_txn_ops,

@@ -1,7 +1,5 @@
 """Drives the leader's rollouts, and rolls back a paused one whose canary fails."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Member addresses of the form ``NAME=HOST[:CLIENT_PORT[:PEER_PORT]]``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from ipaddress import ip_address

@@ -4,8 +4,6 @@ The private key stays in the cluster's directory, so that neither the machine th
 backups nor a removed member can read them.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvstore.client.config import BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE

@@ -4,8 +4,6 @@ It has the subject and key of ``ca.pem``, so it verifies the same server certifi
 clients keep ``ca.pem``, which stays valid when a member is added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from ipaddress import ip_network
 from pathlib import Path

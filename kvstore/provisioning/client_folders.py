@@ -1,7 +1,5 @@
 """The clients' folders in a cluster's directory, which follow changes of the members' addresses."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The files that ``kvstore init`` generates, and safe ways to write them."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The ``.gitignore`` that keeps a cluster's keys and passwords out of Git."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final

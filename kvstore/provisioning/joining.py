@@ -1,7 +1,5 @@
 """``kvstore init member``: keeps a cluster's directory in step with a membership change."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

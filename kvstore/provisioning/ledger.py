@@ -3,8 +3,6 @@
 A renewal overwrites a certificate that stays valid, so a revocation cannot rely on the folders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime

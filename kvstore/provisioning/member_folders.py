@@ -4,8 +4,6 @@ DIR/.replaced/NAME/      a replacement of this member has begun
 DIR/.replaced/NAME/1/    its former folder; higher numbers are newer
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ OpenSSL rejects every certificate of a CA that has no list. The file therefore h
 trusted CA, and a port uses it only if none is missing.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection, Mapping, Sequence

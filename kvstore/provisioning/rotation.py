@@ -3,8 +3,6 @@
 Each step of a rotation writes the CA's own files last, so an interrupted step can be repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final

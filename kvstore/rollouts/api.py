@@ -1,9 +1,7 @@
 """The calls of the Rollouts service. All are idempotent."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import kvstore.types as t
 from kvstore.client import is_transient
@@ -12,8 +10,6 @@ from kvstore.client.recipes.config_view import is_unsupported
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.rows import RequestT, ResponseT, Rpc
-
-T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.2
 OUTAGE_SECONDS_MAX: Final = 300.0
@@ -37,7 +33,7 @@ class Rollouts(Protocol):
         """Act on a rollout, and return it."""
 
 
-async def through_outage(
+async def through_outage[T](
     api: Rollouts, call: Callable[[], Awaitable[T]], say: Callable[[str], None]
 ) -> tuple[T, bool]:
     """Repeat a call while the cluster is unavailable. Return its result, and whether it was."""
@@ -54,7 +50,7 @@ async def through_outage(
             await api.pause(POLL_SECONDS)
 
 
-async def after_takeover(
+async def after_takeover[T](
     api: Rollouts, call: Callable[[], Awaitable[T]], say: Callable[[str], None]
 ) -> T:
     """Repeat a call until the lease of a killed command has expired."""

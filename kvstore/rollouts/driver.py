@@ -1,7 +1,5 @@
 """Drives a rollout: feeds observations to the state machine, and performs its effects."""
 
-from __future__ import annotations
-
 import kvstore.types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rollouts import messages

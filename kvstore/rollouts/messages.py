@@ -1,7 +1,5 @@
 """The English for a rollout's findings and progress. It is only displayed, and never parsed."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The I/O that a rollout's driver and its follower share."""
 
-from __future__ import annotations
-
 import abc
 import contextlib
 import math

@@ -29,15 +29,13 @@ entry. Its commands have consecutive sequences and are applied in order, each at
 import enum
 from collections.abc import Callable, Mapping, Sequence
 from types import GenericAlias
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
 import kvstore.types as t
 from kvstore.errors import CommandError
 from kvstore.types.base import masked
-
-T = TypeVar("T")
 
 FORMAT: Final = 1
 RUN_FORMAT: Final = 2
@@ -53,7 +51,7 @@ SYSTEM_AUTH_REVISION: Final = -1
 EXEMPT: Final = -1
 """The policy revision of a write that policies do not apply to, such as an instance report."""
 
-Hints: TypeAlias = tuple[tuple[bytes, str], ...]
+Hints = tuple[tuple[bytes, str], ...]
 """Keys and their new hints."""
 
 
@@ -262,7 +260,7 @@ class TokenRotation(t.Record):
     overlap_ends_at: t.Int64
 
 
-Body: TypeAlias = (
+type Body = (
     t.PutRequest
     | t.DeleteRangeRequest
     | t.TxnRequest
@@ -511,7 +509,7 @@ def decode_run(command: Command) -> list[Body]:
     return _decode_with(_decode_run, command)
 
 
-def _decode_with(decoders: Mapping[int, Callable[[msgspec.Raw], T]], command: Command) -> T:
+def _decode_with[T](decoders: Mapping[int, Callable[[msgspec.Raw], T]], command: Command) -> T:
     decoder = decoders.get(command.kind)
     if decoder is None:
         raise CommandError(f"unknown command kind {command.kind}; upgrade this member")

@@ -1,7 +1,5 @@
 """The in-memory server's private file system."""
 
-from __future__ import annotations
-
 import errno
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """Pytest fixtures. Add ``pytest_plugins = ["kvstore.testing.fixtures"]`` to conftest.py."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

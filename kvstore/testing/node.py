@@ -1,7 +1,5 @@
 """A real single-member node that runs in a thread, without sockets or a disk."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

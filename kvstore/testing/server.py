@@ -1,7 +1,5 @@
 """The in-memory server and its clients."""
 
-from __future__ import annotations
-
 from kvstore.client import AsyncStore, Store
 from kvstore.client.transport.base import TIMEOUT_SECONDS
 from kvstore.client.transport.token import credentials

@@ -1,7 +1,5 @@
 """Client transports that connect to an in-memory server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
@@ -238,7 +236,7 @@ class MemoryTransport(Transport):
         """Sleep on the server's clock."""
         try:
             self._server.run(asyncio.sleep(seconds))
-        except (ConnectionError, CancelledError):
+        except ConnectionError, CancelledError:
             # The server has stopped, and so has its clock.
             await super().pause(seconds)
 

@@ -1,7 +1,5 @@
 """The certificate authority (CA) of a cluster that ``kvstore init`` created."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -216,7 +214,7 @@ def certificates_in(path: Path) -> list[x509.Certificate]:
     """Return the certificates in a file, or none if it is missing or invalid."""
     try:
         return x509.load_pem_x509_certificates(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return []
 
 

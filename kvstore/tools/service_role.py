@@ -1,7 +1,5 @@
 """The role that a service gets together with its credential."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

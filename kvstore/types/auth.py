@@ -1,6 +1,6 @@
 """Messages of the Auth service: users, roles, permissions and tokens."""
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import msgspec
 
@@ -23,7 +23,7 @@ class PermissionType(ResponseEnum):
     READWRITE = 2
 
 
-AnyPermissionType: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": PermissionType})]
+AnyPermissionType = Annotated[int, msgspec.Meta(extra={"wire": PermissionType})]
 
 
 class Permission(FrozenRecord, frozen=True):

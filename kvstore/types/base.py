@@ -1,7 +1,7 @@
 """Base classes, integer wire types and records shared by all messages."""
 
 import enum
-from typing import Annotated, ClassVar, Final, NewType, TypeAlias
+from typing import Annotated, ClassVar, Final, NewType
 
 import msgspec
 
@@ -9,9 +9,9 @@ Revision = NewType("Revision", int)
 LeaseId = NewType("LeaseId", int)
 MemberId = NewType("MemberId", int)
 
-Int64: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": "int64"})]
-Uint64: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": "uint64"})]
-Uint32: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": "uint32"})]
+Int64 = Annotated[int, msgspec.Meta(extra={"wire": "int64"})]
+Uint64 = Annotated[int, msgspec.Meta(extra={"wire": "uint64"})]
+Uint32 = Annotated[int, msgspec.Meta(extra={"wire": "uint32"})]
 
 OPEN_END: Final = b"\0"
 """The ``range_end`` that selects every key from ``key`` onward."""

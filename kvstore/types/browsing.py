@@ -1,7 +1,7 @@
 """Messages for kvstore's extensions to etcd: listing, search, key history and timestamps."""
 
 import enum
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import msgspec
 
@@ -16,7 +16,7 @@ class SearchPlace(enum.IntEnum):
     VALUES = 2
 
 
-AnySearchPlace: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": SearchPlace})]
+AnySearchPlace = Annotated[int, msgspec.Meta(extra={"wire": SearchPlace})]
 
 
 class ChildrenRequest(Record):

@@ -1,10 +1,10 @@
 """Messages of the Cluster service, which manages membership."""
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from kvstore.types.base import FrozenRecord, Record, ResponseHeader, Uint64, numbered
 
-ReplicaFlag: TypeAlias = Annotated[bool, numbered(100)]
+ReplicaFlag = Annotated[bool, numbered(100)]
 """An extension to etcd's messages, numbered far from etcd's own fields."""
 
 

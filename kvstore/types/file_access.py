@@ -5,8 +5,6 @@ Only an instance knows its program's user and its files' modes, so it applies th
 that would stay readable as secrets, so that a member can warn before a change.
 """
 
-from __future__ import annotations
-
 import shlex
 import stat
 from collections.abc import Collection, Iterable, Sequence

@@ -4,8 +4,6 @@ The options are stored in ``metadata``. A check that depends on them is stored t
 reader which ignores the options does not run a different check.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final, TypeVar
@@ -100,7 +98,7 @@ def stored_health(metadata: Mapping[str, Any]) -> str:
     return value if is_moved and isinstance(value, str) else ""
 
 
-def as_stored(record: _Record) -> _Record:
+def as_stored[Record: msgspec.Struct](record: _Record) -> _Record:
     """Move a registration's health check options into its metadata.
 
     Raises:
@@ -125,7 +123,7 @@ def as_stored(record: _Record) -> _Record:
     return type(record)(**fields | ({"metadata": metadata} if metadata else {}))
 
 
-def from_stored(record: _Record) -> _Record:
+def from_stored[Record: msgspec.Struct](record: _Record) -> _Record:
     """Reverse ``as_stored``. Invalid options stay in the metadata."""
     fields = msgspec.structs.asdict(record)
     metadata = dict(fields.pop("metadata") or {})

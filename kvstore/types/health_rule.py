@@ -70,7 +70,7 @@ def results_in(record: KeyValue) -> CheckResults | None:
     """Parse a gateway's record. One without a lease is a copy, which no gateway updates."""
     try:
         return _decode(record.value) if record.lease else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -120,7 +120,7 @@ class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
             return PASSING
         return FAILING if key in self.last_failing else UNCHECKED
 
-    def within(self, prefix: bytes, newest: int) -> "Verdicts":
+    def within(self, prefix: bytes, newest: int) -> Verdicts:
         """Return the part about the keys under a prefix that were created up to a revision.
 
         It stays equal while only other services change.

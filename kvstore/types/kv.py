@@ -1,7 +1,7 @@
 """Messages of the KV service: ranges, puts, deletes, transactions and compaction."""
 
 import enum
-from typing import Annotated, ClassVar, TypeAlias
+from typing import Annotated, ClassVar
 
 import msgspec
 
@@ -46,10 +46,10 @@ class CompareTarget(enum.IntEnum):
 
 
 # proto3 enums are open, so request fields accept any number and are interpreted where used.
-AnySortOrder: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": SortOrder})]
-AnySortTarget: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": SortTarget})]
-AnyCompareResult: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": CompareResult})]
-AnyCompareTarget: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": CompareTarget})]
+AnySortOrder = Annotated[int, msgspec.Meta(extra={"wire": SortOrder})]
+AnySortTarget = Annotated[int, msgspec.Meta(extra={"wire": SortTarget})]
+AnyCompareResult = Annotated[int, msgspec.Meta(extra={"wire": CompareResult})]
+AnyCompareTarget = Annotated[int, msgspec.Meta(extra={"wire": CompareTarget})]
 
 
 class RangeRequest(Record):
@@ -143,7 +143,7 @@ class RequestOp(Record):
     request_range: RangeRequest | None = None
     request_put: PutRequest | None = None
     request_delete_range: DeleteRangeRequest | None = None
-    request_txn: "TxnRequest | None" = None
+    request_txn: TxnRequest | None = None
 
 
 class TxnRequest(Record):
@@ -162,7 +162,7 @@ class ResponseOp(Record):
     response_range: RangeResponse | None = None
     response_put: PutResponse | None = None
     response_delete_range: DeleteRangeResponse | None = None
-    response_txn: "TxnResponse | None" = None
+    response_txn: TxnResponse | None = None
 
 
 class TxnResponse(Record):

@@ -1,7 +1,7 @@
 """Messages of the Maintenance service: alarms, status, hashes, snapshots and leadership."""
 
 import enum
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import msgspec
 
@@ -35,8 +35,8 @@ class AlarmAction(enum.IntEnum):
 
 
 # proto3 enums are open, so request fields accept any number and are interpreted where used.
-AnyAlarmType: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": AlarmType})]
-AnyAlarmAction: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": AlarmAction})]
+AnyAlarmType = Annotated[int, msgspec.Meta(extra={"wire": AlarmType})]
+AnyAlarmAction = Annotated[int, msgspec.Meta(extra={"wire": AlarmAction})]
 
 
 class AlarmMember(FrozenRecord, frozen=True):
@@ -239,7 +239,7 @@ class DowngradeAction(enum.IntEnum):
     CANCEL = 2
 
 
-AnyDowngradeAction: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": DowngradeAction})]
+AnyDowngradeAction = Annotated[int, msgspec.Meta(extra={"wire": DowngradeAction})]
 
 
 class DowngradeRequest(Record):

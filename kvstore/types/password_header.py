@@ -33,5 +33,5 @@ def decode_password_header(value: str | None) -> AuthenticateRequest | None:
     try:
         data = base64.b64decode(value.removeprefix(_SCHEME), validate=True)
         return AuthenticateRequest(*msgspec.json.decode(data, type=tuple[str, str]))
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return None

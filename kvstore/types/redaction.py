@@ -104,6 +104,6 @@ def _forms(value: bytes) -> list[str]:
         # The value may be JSON, whose strings the application has unescaped.
         try:
             forms.append(str(json.loads(text)))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return forms
     return forms

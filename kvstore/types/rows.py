@@ -4,7 +4,7 @@ This package ships with the client, so a row names its rules as data. Higher lay
 """
 
 import enum
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -113,7 +113,7 @@ class Rest(NamedTuple):
     path: str
 
 
-class GrpcMethod(msgspec.Struct, Generic[RequestT, ResponseT], frozen=True):
+class GrpcMethod[RequestT: Record, ResponseT: Record](msgspec.Struct, frozen=True):
     """A method of a gRPC service.
 
     Attributes:
@@ -155,5 +155,5 @@ class Rpc(GrpcMethod[RequestT, ResponseT], frozen=True, kw_only=True):
         return self.effect in (Effect.READ, Effect.RENEWAL)
 
 
-Row: TypeAlias = Rpc[Any, Any]
+Row = Rpc[Any, Any]
 """Any RPC."""

@@ -162,7 +162,7 @@ def merge_registration(before: bytes, after: bytes) -> bytes:
         if not is_marked or _name(new, "draining") in new:
             return after
         return mark_draining(after)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return after
 
 

@@ -2,12 +2,10 @@
 
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.types.base import KeyValue
 from kvstore.types.service_instance import CACHED_BYTES_MAX, CACHED_MAX, stored_instance
-
-T = TypeVar("T")
 
 PASSING: Final = "passing"
 """It passes its health check, or has none."""
@@ -70,7 +68,7 @@ def passing_statuses(present: Iterable[str], *, or_failing: bool = False) -> fro
     return _UNDRAINED if or_failing else _TIERS[-1]
 
 
-def select_passing(
+def select_passing[T](
     instances: Iterable[T], statuses: Sequence[str], *, or_failing: bool = False
 ) -> list[T]:
     """Return those of a service's instances that may receive traffic."""

@@ -13,8 +13,6 @@ Go package ``client/v3/naming/endpoints``. The value is in one of these common f
 ====================================================  ==========================================
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping
@@ -110,7 +108,7 @@ def stored_instance(key: bytes, value: bytes) -> ServiceInstance | None:
     try:
         _, service, name = key.decode().split("/", 2)
         instance = parse_instance(service, name, decode_stored(value, "the value"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return instance if service and name else None
 

@@ -31,7 +31,7 @@ class Traffic(Record):
     rejections: Int64 = 0
     latencies: list[Int64] = []
 
-    def __add__(self, other: "Traffic") -> "Traffic":
+    def __add__(self, other: Traffic) -> Traffic:
         return Traffic(
             self.requests + other.requests,
             self.failures + other.failures,
@@ -39,7 +39,7 @@ class Traffic(Record):
             [a + b for a, b in zip_longest(self.latencies, other.latencies, fillvalue=0)],
         )
 
-    def __sub__(self, other: "Traffic") -> "Traffic":
+    def __sub__(self, other: Traffic) -> Traffic:
         return Traffic(
             self.requests - other.requests,
             self.failures - other.failures,

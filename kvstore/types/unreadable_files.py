@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.types.file_access import ACCESS_PATHS_MAX, FileAccess
 from kvstore.types.reports import InstanceReport
@@ -21,7 +21,7 @@ HIDDEN_WORKERS_WARNING: Final = (
 )
 """Replaces ``worker_warnings`` for instances that a writer may not see. It quotes no report."""
 
-_Describe: TypeAlias = Callable[[FileAccess, list[bytes]], str]
+type _Describe = Callable[[FileAccess, list[bytes]], str]
 """Returns the problem of an instance with this access and these prefixes, or an empty string."""
 
 

@@ -1,7 +1,7 @@
 """Messages of the Watch service."""
 
 import enum
-from typing import Annotated, ClassVar, TypeAlias
+from typing import Annotated, ClassVar
 
 import msgspec
 
@@ -31,7 +31,7 @@ class EventType(ResponseEnum):
 
 
 # proto3 enums are open, so request fields accept any number and are interpreted where used.
-AnyFilterType: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": FilterType})]
+AnyFilterType = Annotated[int, msgspec.Meta(extra={"wire": FilterType})]
 
 
 class Event(FrozenRecord, frozen=True):

@@ -4,12 +4,10 @@
 """
 
 from copy import copy as shallow_copy
-from typing import NoReturn, TypeVar
-
-E = TypeVar("E", bound=BaseException)
+from typing import NoReturn
 
 
-def copy_of(error: E) -> E:
+def copy_of[E: BaseException](error: E) -> E:
     """Return a copy of an error without its frames, to store or to raise in its place.
 
     A raised error refers to every frame that it passes, and so to the object that stores it.

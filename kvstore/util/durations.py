@@ -1,7 +1,5 @@
 """Parses and formats durations: Go's, such as ``1h30m``, ``1.5s`` and ``0``, and days (``1d``)."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 from functools import lru_cache

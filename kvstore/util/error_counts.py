@@ -23,18 +23,18 @@ class ErrorCount(NamedTuple):
         """The share of failures, which is 0 without requests."""
         return self.failures / max(self.requests, 1)
 
-    def without(self, part: "ErrorCount") -> "ErrorCount":
+    def without(self, part: ErrorCount) -> ErrorCount:
         """Subtract a count."""
         return ErrorCount(self.requests - part.requests, self.failures - part.failures)
 
-    def exceeds(self, other: "ErrorCount", margin: float, evidence_min: float) -> bool:
+    def exceeds(self, other: ErrorCount, margin: float, evidence_min: float) -> bool:
         """Return whether the share of failures is higher by a margin, with this G statistic."""
         if self.share < other.share + margin:
             return False
         apart = _log_likelihood(self) + _log_likelihood(other)
         return 2 * (apart - _log_likelihood(total((self, other)))) >= evidence_min
 
-    def is_clearly_above(self, other: "ErrorCount") -> bool:
+    def is_clearly_above(self, other: ErrorCount) -> bool:
         """Like ``exceeds``, with the minimums for the counts of a single gateway process."""
         if not other.failures:
             # Without this, an instance that gets nearly all the traffic could never be judged.

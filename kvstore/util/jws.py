@@ -5,8 +5,6 @@ size limit, a single encoding per token, no critical extensions, and strict JSON
 Callers validate the claims themselves, because they cache tokens and use an injected clock.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
@@ -65,7 +63,7 @@ def has_valid_signature(token: bytes, key: Any, algorithm: str) -> bool:
 
     try:
         _jws().decode_complete(token, key, algorithms=[algorithm])
-    except (PyJWTError, RecursionError):
+    except PyJWTError, RecursionError:
         return False
     return True
 

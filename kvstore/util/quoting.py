@@ -1,7 +1,5 @@
 """Quoting and escaping of keys and values for display."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

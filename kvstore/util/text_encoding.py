@@ -5,8 +5,6 @@ because a wrong guess would silently alter the data. webencodings loads its code
 decoding needs no file descriptor.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF32_BE, BOM_UTF32_LE
 from contextlib import suppress
 

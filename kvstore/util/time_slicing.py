@@ -7,11 +7,11 @@ production and a seeded step count in simulation, so pure packages depend on nei
 
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol, TypeVar
 
 T = TypeVar("T")
 
-Sliced: TypeAlias = Generator[None, None, T]
+Sliced = Generator[None, None, T]
 """Work that yields between slices and returns its result."""
 
 
@@ -79,7 +79,7 @@ class CountedBudget:
         return self._remaining <= 0
 
 
-def finish(work: Sliced[T], budget: Budget) -> T:
+def finish[T](work: Sliced[T], budget: Budget) -> T:
     """Run sliced work to completion without pausing, as at startup and in tests."""
     while True:
         budget.renew()

@@ -1,7 +1,5 @@
 """A run waits for a busy disk, but only up to a limit."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from bench import disk

@@ -1,7 +1,5 @@
 """Tables and goals of the fleet benchmark."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from bench.fleet_load import State

@@ -1,7 +1,5 @@
 """Parsing of the Go generator's output, and the tables and goals derived from it."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Statistics and goals of the memory, revisions, scaling and failover benchmarks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

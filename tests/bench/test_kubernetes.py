@@ -1,7 +1,5 @@
 """Tables and goals of the Kubernetes benchmark."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench import generator, kubernetes_load

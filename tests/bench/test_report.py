@@ -1,7 +1,5 @@
 """Rendering of RESULTS.md from the saved results."""
 
-from __future__ import annotations
-
 import pytest
 
 import bench.__main__ as harness

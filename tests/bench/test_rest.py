@@ -1,7 +1,5 @@
 """Validation, pairing and goals of the REST benchmark."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

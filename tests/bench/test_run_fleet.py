@@ -1,7 +1,5 @@
 """The benchmark's instances make the same calls as a real ``kvstore run``."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

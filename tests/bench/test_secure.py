@@ -1,7 +1,5 @@
 """Tables and goals of the benchmark with TLS and authentication."""
 
-from __future__ import annotations
-
 from bench.load import Run
 from bench.parts import secure
 from bench.secure_load import Load, Result

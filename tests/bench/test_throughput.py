@@ -1,7 +1,5 @@
 """Medians, ratios and goals of throughput runs, and detection of false successes."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

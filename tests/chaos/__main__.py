@@ -1,7 +1,5 @@
 """``make chaos MINUTES=n``: inject faults into a real cluster under a mixed workload."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

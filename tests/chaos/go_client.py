@@ -1,7 +1,5 @@
 """etcd's Go client as a workload: its built-in retries must never duplicate a write."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Unbuffered per-process journals that survive when the process is killed."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from pathlib import Path

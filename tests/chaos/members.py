@@ -1,7 +1,5 @@
 """The member processes of a chaos run, and cluster-wide checks."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import shutil

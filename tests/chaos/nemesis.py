@@ -1,7 +1,5 @@
 """The fault injection loop of the client and gateway chaos runs."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import time

@@ -1,7 +1,5 @@
 """Runs the simulator's workloads against real processes and records a ``History``."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random
@@ -86,7 +84,7 @@ class RemoteMember:
         except KvError as error:
             raise error_for(error.code, error.message, safe=False) from error
 
-    async def stream(self, method: str, request: Any) -> AsyncGenerator[Any, None]:
+    async def stream(self, method: str, request: Any) -> AsyncGenerator[Any]:
         """Yield the responses of a streaming call.
 
         Raises:

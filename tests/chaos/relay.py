@@ -13,8 +13,6 @@ is delayed along with everything behind it. Connections can also be cut.
 ``RelayProcess`` starts the relay process and calls the methods of ``Relay`` in it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
@@ -29,7 +27,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Concatenate, Final, ParamSpec, TypeAlias, TypeVar, get_type_hints
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar, get_type_hints
 
 import msgspec
 
@@ -42,8 +40,8 @@ _FROM = re.compile(rb"\r\nkvstore-from: *([0-9a-f]+)", re.IGNORECASE)
 
 P = ParamSpec("P")
 T = TypeVar("T")
-Address: TypeAlias = tuple[str, int]
-Direction: TypeAlias = tuple[str, str]
+type Address = tuple[str, int]
+type Direction = tuple[str, str]
 """Source and target member. "" is an unknown member, such as one that has not joined yet."""
 
 
@@ -235,7 +233,7 @@ async def _main(seed: int) -> None:
         name, values = msgspec.json.decode(line)
         method = getattr(relay, name)
         hints = list(get_type_hints(method).values())
-        response = await method(*map(msgspec.convert, values, hints))
+        response = await method(*map(msgspec.convert, values, hints, strict=False))
         sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
         sys.stdout.buffer.flush()
 

@@ -1,7 +1,5 @@
 """Statistics that show how much a run exercised."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import Counter

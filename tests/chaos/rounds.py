@@ -4,8 +4,6 @@ Checking is superlinear in the length of the history, so each round is checked s
 with an unknown outcome may still apply in a later round, but only to its own round's keys.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """Setup and teardown shared by all chaos runs."""
 
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

@@ -5,8 +5,6 @@ that can go down, and may have a small disk that can fill up. Nothing outlives t
 namespaces, the run reports and skips the faults that need them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os
@@ -56,7 +54,7 @@ def _run(*command: str) -> None:
 def _works(*command: str) -> bool:
     try:
         _run(*command)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """Tests for classifying a failed call as rejected or of unknown outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from random import Random

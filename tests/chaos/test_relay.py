@@ -1,7 +1,5 @@
 """The relay delivers all data in order under any network conditions."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

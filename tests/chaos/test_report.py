@@ -1,7 +1,5 @@
 """Tests for the chaos report and the fault schedule."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """The sandbox's network loses packets only when a test injects a fault."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from pathlib import Path

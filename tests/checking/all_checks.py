@@ -1,7 +1,5 @@
 """Runs all history checkers."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from tests.checking import leases, linearizability, locks, permissions, watches

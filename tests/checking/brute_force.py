@@ -1,7 +1,5 @@
 """A brute-force reference checker that tries every order of a few calls."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ revision was written by a call of unknown outcome, a call whose response does no
 wrote, a lock or campaign that enqueued or gave up, or a lease expiry.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any

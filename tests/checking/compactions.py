@@ -4,8 +4,6 @@ Like every call, a compaction is ordered by its header revision. It precedes a r
 before the read was called, or if its revision is lower than the read's header revision.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The at-most-once check for clients that retry on their own and write each key in one call."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 All times are in seconds, on a clock shared by all clients.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from math import inf
 from typing import Any

@@ -8,8 +8,6 @@ Lease IDs can be reused, so a promise applies to an expiry only if no other gran
 them. A grant of unknown outcome may apply at any later time.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import inf
 from typing import TYPE_CHECKING

@@ -11,8 +11,6 @@ returns the same response at each revision, and that each revision comes from on
 expiry. ``leases.py`` checks the timing of expiries.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ caller acquires the lock while another holds it, meaning that the other acquired
 started to release it, and has lease time left by its own clock.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import partial
 from itertools import pairwise

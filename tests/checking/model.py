@@ -4,9 +4,7 @@ Executing a call against a revision returns the correct response and changes, wi
 state.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import astuple
@@ -37,7 +35,7 @@ class LeaseEnd(msgspec.Struct, frozen=True):
     lease: int
 
 
-Request: TypeAlias = PutRequest | DeleteRangeRequest | TxnRequest | RangeRequest | LeaseEnd
+type Request = PutRequest | DeleteRangeRequest | TxnRequest | RangeRequest | LeaseEnd
 
 
 def execute(past: Past, revision: int, request: Request) -> tuple[Any, list[KeyValue]]:

@@ -1,7 +1,5 @@
 """Reconstructs the state at each revision from its events."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from operator import attrgetter

@@ -11,11 +11,9 @@ watches. A partitioned or paused member may do so until it catches up, so this a
 the first fault (``History.calm_until``). After that, only revisions are compared.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -61,13 +59,13 @@ ROOT_CALLS = (
     "auth_disable",
 )
 
-Fact: TypeAlias = tuple[str, ...] | tuple[str, str, bytes, bytes]
+type Fact = tuple[str, ...] | tuple[str, str, bytes, bytes]
 """One of ("off",), ("has", user, role), ("password", user, password), ("read", role, key, range
 end) or ("write", ...).
 """
 OFF: Fact = ("off",)
 """Authentication is disabled."""
-Need: TypeAlias = tuple[str, bytes, bytes]
+type Need = tuple[str, bytes, bytes]
 """A required permission: "read" or "write", and a range."""
 
 

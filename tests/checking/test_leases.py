@@ -1,7 +1,5 @@
 """Tests for the lease checker."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for the linearizability checker."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence

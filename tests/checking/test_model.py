@@ -1,7 +1,5 @@
 """The reference model agrees with the real state machine."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from hypothesis import given

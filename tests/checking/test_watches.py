@@ -1,7 +1,5 @@
 """Tests for the watch checker."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The error that checkers raise, and the table of checkers."""
 
-from __future__ import annotations
-
 
 class ViolationError(AssertionError):
     """A guarantee was violated.

@@ -6,8 +6,6 @@ create or cancel request. A stream may end at any time, but not within a revisio
 fragments. Events lost to compaction must be reported.
 """
 
-from __future__ import annotations
-
 from itertools import zip_longest
 from math import inf
 from typing import TYPE_CHECKING

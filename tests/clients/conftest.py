@@ -1,7 +1,5 @@
 """Fixtures that run each client suite against a three-node cluster and against etcd."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Requests to the real programs that read rendered files."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

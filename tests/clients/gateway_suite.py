@@ -3,8 +3,6 @@
 A Go program registers itself with etcd's ``client/v3/naming/endpoints`` package.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

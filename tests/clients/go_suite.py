@@ -1,7 +1,5 @@
 """Tests of etcd's Go client against a three-node cluster and etcd: ``make client-go``."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Final

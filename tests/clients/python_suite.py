@@ -3,8 +3,6 @@
 ``tests/kvstore/testing`` runs the same suite against the in-memory server in every test run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Builds the Spring service once for all tests that run it."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ The clients start once, with the permissions that docs/guides/consul.md recommen
 then runs three times: after startup, after the leader is killed, and after the agent is killed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -181,7 +179,7 @@ class System:
                 connection.request("GET", path, headers={"Host": host})
                 response = connection.getresponse()
                 body = response.read().decode().strip()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
         return body if response.status == 200 else None
 

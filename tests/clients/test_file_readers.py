@@ -1,7 +1,5 @@
 """The real Traefik and Spring Boot read the files that ``apply`` and ``curl`` have stored."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

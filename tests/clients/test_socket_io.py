@@ -1,7 +1,5 @@
 """Socket.IO with its default settings, through two gateways to three instances."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack, suppress
 from functools import partial

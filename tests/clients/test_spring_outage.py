@@ -1,7 +1,5 @@
 """Unmodified Spring Boot starts from the agent's URL while the whole cluster is down."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, suppress
 from pathlib import Path
 

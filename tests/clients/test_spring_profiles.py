@@ -1,7 +1,5 @@
 """Real Spring Boot binds the same values from a file's profiles as from the configuration URL."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import json

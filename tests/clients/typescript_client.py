@@ -1,7 +1,5 @@
 """Runs Node.js on the generated TypeScript client."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -5,8 +5,6 @@ To record the part of it that a release's docs show, run this on the release's c
     python -m tests.compatibility.surface > tests/compatibility/documented_names.txt
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import functools
@@ -73,7 +71,7 @@ def _signature(value: Any) -> str:
     """Format a signature without types. An optional parameter ends in ``=``."""
     try:
         parameters = inspect.signature(value).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return ""
     plain = [
         each.replace(annotation=each.empty, default=each.empty if each.default is each.empty else 0)

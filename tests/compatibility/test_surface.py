@@ -1,7 +1,5 @@
 """The names that the previous release's docs show still exist, apart from ``REMOVED``."""
 
-from __future__ import annotations
-
 import inspect
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Compare kvstore with etcd on seeded call sequences: ``python -m tests.conformance``."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Generated calls, with revisions that are resolved against each server when sent."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Server fixtures for the conformance tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -7,8 +7,6 @@ Calls for which the newer behavior stores different data are never generated, be
 would diverge. Separate tests make those calls against kvstore alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

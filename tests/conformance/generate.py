@@ -5,8 +5,6 @@ Requests are derived from the message types. ``_GIVEN`` specifies how often a fi
 fields.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Other calls (invalid JSON, unknown paths) go over HTTP to both servers.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator
@@ -103,7 +101,7 @@ class GrpcServer(Server):
         lines = body.split(b"\n") if row.shape is Shape.BIDI_STREAM else [body]
         try:
             messages = [json_format.ParseDict(json.loads(line), made()) for line in lines]
-        except (ValueError, TypeError, AttributeError, json_format.ParseError):
+        except ValueError, TypeError, AttributeError, json_format.ParseError:
             return super().reply(call, body, token)
         requests = [message.SerializeToString() for message in messages]
         return GrpcReply(self._channel, row, requests, token)

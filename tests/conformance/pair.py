@@ -1,7 +1,5 @@
 """Runs a call sequence against both servers and finds the first response that differs."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Sequence

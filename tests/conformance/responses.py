@@ -1,7 +1,5 @@
 """Responses, and normalization of the fields that always differ between servers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

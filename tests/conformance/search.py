@@ -1,21 +1,17 @@
 """Runs seeds until a response differs, then shrinks the failing sequence."""
 
-from __future__ import annotations
-
 import difflib
 import json
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from tests.conformance.calls import Call
 from tests.conformance.generate import sequence
 from tests.conformance.pair import Failure, Pair
 from tests.conformance.responses import Response
 from tests.conformance.servers import Server
-
-T = TypeVar("T")
 
 FRESH_EVERY: Final = 100
 """Servers are replaced after this many sequences, so that some start on an uncompacted store."""
@@ -71,7 +67,7 @@ class Search:
         """Run one sequence on the current servers."""
         try:
             return self._current_pair().run(calls)
-        except (AssertionError, OSError):
+        except AssertionError, OSError:
             # An earlier sequence may have broken the servers, so retry on new ones.
             self._close_pair()
             return self._current_pair().run(calls)
@@ -91,7 +87,7 @@ class Search:
         self._pair = None
 
 
-def shortest(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
+def shortest[T](items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
     """Shrink a failing sequence by halving (Zeller's ddmin).
 
     Args:

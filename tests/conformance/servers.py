@@ -1,7 +1,5 @@
 """A server under comparison: a real process on free loopback ports, called over HTTP."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -60,7 +58,7 @@ class HttpReply:
         try:
             response = self._connection.getresponse()
             body = response.read()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return Response(0, "the connection was closed without a response")
         finally:
             self._connection.close()

@@ -1,7 +1,5 @@
 """Watch events grouped by watcher. Servers may batch events differently, but not reorder them."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from tests.conformance.calls import Call

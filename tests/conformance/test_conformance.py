@@ -1,7 +1,5 @@
 """A short run of the comparison with etcd; ``make conformance`` runs more seeds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

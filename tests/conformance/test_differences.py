@@ -1,7 +1,5 @@
 """One test per row of the differences table, checking that kvstore follows the newer etcd."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

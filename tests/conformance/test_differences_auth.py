@@ -1,7 +1,5 @@
 """Tests of the known differences in users and permissions."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the known differences in the JSON that etcd's gateway accepts and rejects."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.calls import Call

@@ -1,7 +1,5 @@
 """Tests of sequence generation and shrinking."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Root file systems that stand in for a registry's images, for both Docker and Podman."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import io

@@ -6,8 +6,6 @@ it. When the engine's first process exits, the kernel removes the containers' pr
 networks with it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

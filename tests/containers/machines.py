@@ -3,8 +3,6 @@
 They run Debian 12, whose glibc is older than the archive's.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

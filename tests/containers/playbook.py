@@ -1,7 +1,5 @@
 """An operator who runs the Ansible playbook with the commands of the documentation."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, Final

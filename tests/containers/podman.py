@@ -4,8 +4,6 @@ Its settings and storage are separate from the machine's. A network namespace wi
 the host, so bridges, firewall rules and published ports stay inside it.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """A copy of the repository, in which the documentation's Compose commands are typed."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

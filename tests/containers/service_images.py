@@ -3,8 +3,6 @@
 No registry is needed: BusyBox is the program, and each image imitates a family of base images.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from typing import Final

@@ -1,7 +1,5 @@
 """The release archive is installed, maintained and restored as documented, under real systemd."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The image and the Compose file work as documented, in real containers."""
 
-from __future__ import annotations
-
 import base64
 import os
 import platform

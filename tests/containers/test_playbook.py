@@ -1,7 +1,5 @@
 """The Ansible playbook installs, upgrades and updates machines with real systemd and sshd."""
 
-from __future__ import annotations
-
 import base64
 import re
 import shlex

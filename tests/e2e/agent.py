@@ -1,7 +1,5 @@
 """A ``kvstore agent`` process, and a minimal client for Consul's HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

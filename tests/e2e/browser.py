@@ -2,8 +2,6 @@
 cookies.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from http.client import HTTPResponse

@@ -1,7 +1,5 @@
 """A cluster of real processes on free loopback ports."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

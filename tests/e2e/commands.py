@@ -1,7 +1,5 @@
 """Helpers that run the ``kvstore`` command, to completion or as a long-running process."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

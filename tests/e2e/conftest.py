@@ -1,7 +1,5 @@
 """Cluster fixtures. A failed test shows the log tails of its nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ It differs from a new process in its command line and environment under /proc, a
 server's hash seed and memory pages. Tests start processes through ``launcher.py``.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import math

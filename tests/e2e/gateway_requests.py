@@ -1,7 +1,5 @@
 """Requests to a gateway process that may be down."""
 
-from __future__ import annotations
-
 from urllib.error import HTTPError
 from urllib.request import urlopen
 

@@ -1,7 +1,5 @@
 """A cluster that runs from the files of ``kvstore init``."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import ssl

@@ -5,8 +5,6 @@
 behind ``strace``, ``unshare`` or a shell, for example, or one with a ``sitecustomize`` hook.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Commands that add and restore the members of a real cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Linux namespaces that isolate a test from the machine."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Sequence

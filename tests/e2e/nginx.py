@@ -1,7 +1,5 @@
 """An nginx reverse proxy for a node, running as one foreground process."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import socket

@@ -6,8 +6,6 @@ further worker starts its next file only after half a core has been idle for a s
 files start first, so that the run does not end with one of them running alone.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

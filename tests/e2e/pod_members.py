@@ -1,7 +1,5 @@
 """Helpers for the members that run in pods."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import Any

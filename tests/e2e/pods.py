@@ -5,8 +5,6 @@ from the files. This module emulates what Kubernetes and Docker add: DNS names, 
 and restarts.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

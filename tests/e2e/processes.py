@@ -1,7 +1,5 @@
 """Real node processes that tests can start, stop, pause and kill."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
@@ -10,7 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import cache, partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
@@ -19,8 +17,6 @@ from kvstore.client import Client, Tls
 from kvstore.types import StatusResponse
 from tests.e2e.forking import ROOT
 from tests.e2e.launcher import Process, launch, parse
-
-T = TypeVar("T")
 
 ETCD: Final = shutil.which("etcd")
 READY_LINE: Final = b"ready to serve client requests"
@@ -51,7 +47,7 @@ def stores(directory: Path, text: str) -> bool:
     return any(text.encode() in each for each in contents)
 
 
-def wait_for(
+def wait_for[T](
     what: str, poll: Callable[[], T | None], seconds: float, *, interval: float = POLL_SECONDS
 ) -> T:
     """Poll until the callback returns a result, and return it. Use this instead of sleeping.

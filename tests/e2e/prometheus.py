@@ -1,7 +1,5 @@
 """A real Prometheus that scrapes real nodes, with the rules in deploy/ scaled down to seconds."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

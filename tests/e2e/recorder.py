@@ -1,7 +1,5 @@
 """Writers that record the outcome of each write, and a check of that record against the nodes."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Sequence

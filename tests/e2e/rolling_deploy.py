@@ -1,7 +1,5 @@
 """The servers, clients and load of a rolling deploy that follows the guide."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

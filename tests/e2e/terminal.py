@@ -1,7 +1,5 @@
 """A pseudo-terminal for testing interactive programs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

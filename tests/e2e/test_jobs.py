@@ -3,8 +3,6 @@
 These are the only end-to-end tests in ``make test``, so they need no program other than Python.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor

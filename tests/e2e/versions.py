@@ -1,7 +1,5 @@
 """Checkouts of earlier versions, and a cluster whose members switch between versions."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import subprocess

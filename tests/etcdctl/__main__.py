@@ -1,7 +1,5 @@
 """Run every etcdctl subcommand in every cluster configuration: ``python -m tests.etcdctl``."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the etcdctl script against kvstore and etcd in each cluster configuration."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Each section runs commands and records their output. Results that cannot match b
 are checked with assertions instead.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

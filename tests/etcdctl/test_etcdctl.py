@@ -3,8 +3,6 @@
 CI runs three configurations; ``make etcdctl`` runs all.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

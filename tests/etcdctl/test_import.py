@@ -1,7 +1,5 @@
 """Tests of importing keys with their history, leases, users and roles from etcd."""
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Iterator

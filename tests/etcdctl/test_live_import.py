@@ -1,7 +1,5 @@
 """A running etcd comes over, and its clients one after the other: no write is lost."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import signal

@@ -1,7 +1,5 @@
 """Tests of mirroring from etcd to kvstore and back during writes and restarts."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

@@ -1,7 +1,5 @@
 """Tests that ``kvstore`` and ``etcdctl`` print the same output and parse the same input."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Helpers that run etcdctl, either to completion or until interrupted."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

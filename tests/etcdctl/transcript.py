@@ -1,7 +1,5 @@
 """Transcripts of etcdctl commands and their output, normalized for comparison."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

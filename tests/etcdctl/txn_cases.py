@@ -1,7 +1,5 @@
 """Expected results of parsing transaction lines, checked against our parser and etcdctl."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # The text after `put KEY` in a transaction, mapped to the value that etcdctl stores.

@@ -1,7 +1,5 @@
 """Start a node, fuzz its API and report schema violations: ``python -m tests.fuzz``."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -3,8 +3,6 @@
 Schemathesis itself generates requests from the schemas and validates unary responses.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

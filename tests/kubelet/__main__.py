@@ -1,7 +1,5 @@
 """Runs the checks on the cluster of a kubeconfig, or else on a confined node of their own."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -3,8 +3,6 @@
 pytest does not collect a file of this name by default, so only ``make test-kubernetes`` runs it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Faults on the node that ``node.sh`` has created. They never run on another cluster."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

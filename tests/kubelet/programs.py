@@ -1,7 +1,5 @@
 """The programs that the checks run in pods: ``python -c SOURCE FUNCTION ARGUMENT…``."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A Helm release in its own namespace, driven only through helm and kubectl."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

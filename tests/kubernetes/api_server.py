@@ -1,7 +1,5 @@
 """A real kube-apiserver on loopback, with its state in a cluster under test."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Installs and upgrades the chart on a real API server. There is no kubelet, so hooks are off."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three members with mutual TLS for clients and peers, and a kube-apiserver on top of them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """kube-apiserver keeps its acknowledged writes and its watches while leaders are killed."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

@@ -3,8 +3,6 @@
 The listener's own limits (bodies, connections, idle time) are tested in ``tests/e2e``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

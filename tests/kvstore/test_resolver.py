@@ -1,7 +1,5 @@
 """The resolver, and the clients that connect through it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -3,8 +3,6 @@
 The simulator (``tests/sim``) covers mid-write crashes and message reordering.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """A harness that feeds events to one node and collects its effects."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from typing import Any, TypeVar

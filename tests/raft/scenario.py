@@ -4,8 +4,6 @@ In each file of ``scenarios/``, a line starting with ``>`` is a command, followe
 did. ``play`` runs the commands and returns the expected file contents.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Any

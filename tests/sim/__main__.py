@@ -1,7 +1,5 @@
 """``python -m tests.sim``: run seeds, replay one, or minimize a failure."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

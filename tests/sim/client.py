@@ -1,7 +1,5 @@
 """A cluster client that makes one call at a time and records it in the history."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import itertools

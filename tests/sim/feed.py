@@ -1,7 +1,5 @@
 """Client-side helpers for streaming calls, mainly watch streams."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 In runs with automatic replacement, the operator steps in only if a member fails to start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

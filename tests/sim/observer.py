@@ -3,8 +3,6 @@
 It wraps methods on each node instance, so the product needs no hooks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """An operator that uses an ordinary simulated client."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Profiles, which set the size, workloads and fault mix of a run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

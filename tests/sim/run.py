@@ -1,7 +1,5 @@
 """Runs one seed, minimizes a failing seed, or runs a campaign of many."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

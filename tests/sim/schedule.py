@@ -1,7 +1,5 @@
 """A run's fault schedule: plain data drawn from the seed, to print, minimize and replay."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 Each situation is counted in the step in which it occurs, so a waiting fault can fire right there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 

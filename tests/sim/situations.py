@@ -5,8 +5,6 @@ reports the counts and the situations never reached. A fault can wait for a situ
 and fire in the same step.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests for the simulator's faults."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from types import SimpleNamespace

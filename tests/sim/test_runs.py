@@ -1,7 +1,5 @@
 """Seeds of every profile pass all checkers, and runs are deterministic."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for the simulator's workloads and the history that they record."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import inf
 

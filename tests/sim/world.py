@@ -1,7 +1,5 @@
 """One simulation run: the cluster, its clients, the faults and the final checks."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """An async adapter for the sync client, so that one test suite covers both clients."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

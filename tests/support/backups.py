@@ -1,7 +1,5 @@
 """A small state machine and its backup files."""
 
-from __future__ import annotations
-
 import hashlib
 
 from kvstore.member.node.backup.file import padded

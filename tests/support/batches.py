@@ -1,7 +1,5 @@
 """Imitates servers that lack some calls."""
 
-from __future__ import annotations
-
 from kvstore.errors import Code, KvError
 from kvstore.types import calls
 

@@ -1,7 +1,5 @@
 """Builds a small bbolt database like etcd's, for corruption tests."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count

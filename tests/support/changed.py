@@ -1,7 +1,5 @@
 """Prints the test files for the changes since a commit, for ``make test-changed``."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Each manifest records a digest of its sources, so tests can detect a stale one without helm.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

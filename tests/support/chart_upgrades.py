@@ -1,7 +1,5 @@
 """Chart upgrades and their expected outcomes, run with a fake lookup and against kube-apiserver."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Scenarios that both stores must pass against any server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

@@ -4,8 +4,6 @@ A run is determined by its seed. Each member is a ``Process`` on the virtual loo
 power cut, ``stop`` is SIGTERM and ``pause`` is SIGSTOP.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

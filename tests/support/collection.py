@@ -4,8 +4,6 @@ Every worker collects for itself, and most files have only long tests or none. A
 which. A test that this would hide from its own run fails in the other one, so none drops out.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Generator
 from functools import cache
@@ -58,7 +56,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     """Keep the hidden tests, even if ``-m`` deselects them."""
     collected = list(items)
     yield

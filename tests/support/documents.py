@@ -1,7 +1,5 @@
 """Strategies for merged documents, and checks of their formats."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -7,8 +7,6 @@ exited during the test, so a shared cluster counts toward the last test that use
 records. The table only decides the order in which files start, so it need not be current.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """A sample etcd configuration file."""
 
-from __future__ import annotations
-
 
 def read_nothing(path: str) -> bytes:
     raise AssertionError(f"{path} was read")

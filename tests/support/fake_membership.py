@@ -1,7 +1,5 @@
 """A fake client for membership changes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from kvstore.errors import ErrorKind

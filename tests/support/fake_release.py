@@ -1,7 +1,5 @@
 """A Helm release without an API server."""
 
-from __future__ import annotations
-
 import base64
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A grpcio server that acts as a service instance."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

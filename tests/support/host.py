@@ -1,7 +1,5 @@
 """One in-memory cluster member: its machine and the process that runs on it."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """Detects whether this system can sync a file without a thread."""
 
-from __future__ import annotations
-
 from wal.aio import SystemCalls
 
 

@@ -1,7 +1,5 @@
 """Marks the test parameters that ``make test`` leaves out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Helpers that destroy a member's data and check that the cluster recovers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

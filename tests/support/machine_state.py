@@ -1,7 +1,5 @@
 """Strategies for valid commands, and the observable state that they produce."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from kvstore.errors import KvError

@@ -9,8 +9,6 @@ I/O jobs never run on their own. Without ``schedule``, they wait for ``run_next`
 the simulator model disk latency.
 """
 
-from __future__ import annotations
-
 import errno
 import sys
 from collections import deque

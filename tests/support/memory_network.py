@@ -1,7 +1,5 @@
 """The production peer network over in-memory TCP, with frame and snapshot faults."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
@@ -114,7 +112,7 @@ async def ask_members(urls: Sequence[str]) -> list[ClusterView]:
         try:
             async with asyncio.timeout(QUERY_SECONDS_MAX):
                 response = await ask(url, b"GET /kvstore/cluster HTTP/1.1\r\n\r\n")
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return None
         return decode_view(response.partition(b"\r\n\r\n")[2]) if response else None
 

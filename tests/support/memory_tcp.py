@@ -5,8 +5,6 @@ delivers data in order, in chunks of any size, or breaks. A cut direction holds 
 retransmission would.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """A fake DNS for the process's resolver."""
 
-from __future__ import annotations
-
 import socket
 import threading
 

@@ -1,7 +1,5 @@
 """An operator that changes the membership, retrying until each change succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
@@ -54,7 +52,7 @@ class Operator:
                 return []
             try:
                 response = await self._ask("member_list", MemberListRequest(linearizable=True))
-            except (KvError, ProcessLostError):
+            except KvError, ProcessLostError:
                 await asyncio.sleep(PAUSE_SECONDS)
             else:
                 members: list[Member] = response.members

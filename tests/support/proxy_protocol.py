@@ -1,7 +1,5 @@
 """Builds PROXY protocol headers."""
 
-from __future__ import annotations
-
 import struct
 
 SIGNATURE = bytes.fromhex("0d0a0d0a000d0a515549540a")

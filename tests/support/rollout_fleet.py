@@ -1,7 +1,5 @@
 """A fleet of instances that follow rollouts in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

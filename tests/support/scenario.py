@@ -1,7 +1,5 @@
 """Runs coroutine tests against a cluster in virtual time, once per seed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A stand-in for the service manager that restarts a member in production."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -12,8 +12,6 @@ Mark          Command                 Tests
 ============  ======================  ========================================================
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path

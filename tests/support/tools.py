@@ -1,7 +1,5 @@
 """Skips a test if a program that it needs is missing or too old."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

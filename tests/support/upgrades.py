@@ -1,7 +1,5 @@
 """Scenarios on an in-process cluster that was created by an earlier version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any

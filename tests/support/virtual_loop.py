@@ -9,8 +9,6 @@ is killed (SIGKILL), and all of them wait while it is paused (SIGSTOP). Each pro
 clock, which may drift or stop during a pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import heapq
@@ -336,7 +334,7 @@ def _current_if_none(context: contextvars.Context | None) -> contextvars.Context
     return contextvars.copy_context() if context is None else context
 
 
-def run_virtual(work: Callable[[VirtualLoop], Coroutine[Any, Any, T]], seconds_max: float) -> T:
+def run_virtual[T](work: Callable[[VirtualLoop], Coroutine[Any, Any, T]], seconds_max: float) -> T:
     """Run a coroutine on a new virtual loop.
 
     Args:

@@ -1,7 +1,5 @@
 """Polls for a condition in a coroutine. Blocking code uses ``tests.e2e.processes.wait_for``."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A watch client that pulls responses from the service and sleeps until woken."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

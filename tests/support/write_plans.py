@@ -1,7 +1,5 @@
 """A prefix to which write plans are applied, and a reference for JSON Merge Patch."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A client that writes keys and records the outcome of each write."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Records the outcomes of write-once keys and compares them with a member's data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from kvstore.errors import KvError, UnknownOutcomeError

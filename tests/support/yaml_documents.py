@@ -1,7 +1,5 @@
 """Strategies for documents that are hard to write as YAML."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.support.documents import TRICKY, numbers

@@ -1,7 +1,5 @@
 """Helpers that write logs and reopen them after corruption."""
 
-from __future__ import annotations
-
 from random import Random
 
 from raft.types import Entry, HardState, Index, NodeId, SnapshotMeta, Term

@@ -1,7 +1,5 @@
 """Shared helpers for testing a log on the crash-simulating memory disk."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import time

@@ -1,7 +1,5 @@
 """Tests that AIO syncs stay ordered with threaded jobs and are never skipped."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Tests that any crash preserves acknowledged writes and recovers only requested states."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from random import Random

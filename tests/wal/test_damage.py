@@ -2,8 +2,6 @@
 acknowledged data.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for corruption before an intact tail: term, vote and last index survive, or open fails."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """Tests that direct writes produce the same file contents as buffered writes."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

@@ -1,7 +1,5 @@
 """Tests for the encoding of batches and records, and for corruption detection."""
 
-from __future__ import annotations
-
 import struct
 
 import google_crc32c

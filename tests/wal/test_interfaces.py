@@ -1,7 +1,5 @@
 """Tests that the real and memory disks share a protocol, and for the simulated crashes."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

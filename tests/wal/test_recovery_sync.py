@@ -1,7 +1,5 @@
 """Tests that recovered data is made durable, even if the last process left it unsynced."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from random import Random

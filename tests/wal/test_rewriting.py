@@ -1,7 +1,5 @@
 """Tests that rewriting entries never loses them, even if interrupted."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

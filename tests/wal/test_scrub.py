@@ -1,7 +1,5 @@
 """Tests that scrubbing finds all corruption and that rewriting the log repairs it."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for writing, verifying, selecting, receiving and pruning snapshot files."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from random import Random

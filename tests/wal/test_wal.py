@@ -1,7 +1,5 @@
 """Tests for opening, writing and closing a log: ordering, group commit and batching."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 

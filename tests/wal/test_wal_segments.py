@@ -1,7 +1,5 @@
 """Tests for snapshot marks, segment removal, and failing or full disks."""
 
-from __future__ import annotations
-
 import errno
 import os
 from random import Random

@@ -1,7 +1,5 @@
 """The last good document of each token, encrypted on disk. See docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import hmac
 import logging
 import os
@@ -392,7 +390,7 @@ class Copies:
             content = path.read_bytes().removeprefix(_MAGIC)
             plain = Keyring(owner.key).decrypt(content, name.encode(), name)
             payload = msgspec.msgpack.decode(plain, type=_Payload)
-        except (FileNotFoundError, EncryptionKeyError, msgspec.DecodeError):
+        except FileNotFoundError, EncryptionKeyError, msgspec.DecodeError:
             log.warning("the copy %s is missing or corrupt; the next read replaces it", path)
             self._delete([name])
             return None

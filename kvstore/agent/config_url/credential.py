@@ -1,7 +1,5 @@
 """The credential of a request for a configuration document."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Callable, Mapping

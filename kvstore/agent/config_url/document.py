@@ -1,7 +1,5 @@
 """A member's successful response to ``GET /v1/config``."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

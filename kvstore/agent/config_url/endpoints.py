@@ -4,8 +4,6 @@ Responses are relayed as bytes, because only members have the schemas that shape
 members are always tried first, so a copy only gives a caller what it has already received.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Error bodies with the fields of a member's REST errors."""
 
-from __future__ import annotations
-
 import encodings.unicode_escape  # noqa: F401 - its first use may find no free file descriptor
 
 import msgspec

@@ -1,7 +1,5 @@
 """Keeps the copies current, and deletes those whose access has been revoked."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -5,8 +5,6 @@ agent then probes the late one. If that responds, most agents return to it and g
 that a busy member's whole load does not move to the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random
@@ -191,7 +189,7 @@ class Members:
             self.last_revision = revision_of(reply) or self.last_revision
         return reply
 
-    async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes, None]:
+    async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes]:
         """Yield the body of one member's successful response as it arrives, after an empty chunk.
 
         Raises:

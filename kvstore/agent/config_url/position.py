@@ -1,7 +1,5 @@
 """A cluster's position, which distinguishes a revocation from a loss of data."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 
@@ -67,6 +65,6 @@ async def read_position(members: Members, url: str, seconds: float) -> Position 
             body = b"".join([chunk async for chunk in members.stream(url, AUTH_STATUS)])
         # The JSON API writes 64-bit integers as strings.
         status = msgspec.json.decode(body, type=_AuthStatus, strict=False)
-    except (UnavailableError, TimeoutError, msgspec.DecodeError):
+    except UnavailableError, TimeoutError, msgspec.DecodeError:
         return None
     return Position(status.header.cluster_id, status.header.revision, status.auth_revision)

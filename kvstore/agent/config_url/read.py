@@ -1,7 +1,5 @@
 """A caller's request to the agent's ``/v1/config``, ``/v1/instances/`` or ``/v1/services``."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Final

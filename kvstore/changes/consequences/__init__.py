@@ -5,10 +5,8 @@ through the ordinary API as the caller, so it reveals nothing that the caller ca
 works with etcd. A check that cannot read what it needs reports it as a warning.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
@@ -25,7 +23,7 @@ __all__ = [
     "summary_of",
 ]
 
-Action: TypeAlias = KeyChanges | t.Record
+type Action = KeyChanges | t.Record
 
 WARNINGS_MAX: Final = 100
 """The maximum number of warnings about one action."""

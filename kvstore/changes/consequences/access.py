@@ -1,7 +1,5 @@
 """Warnings about who loses which access when users, roles, tokens or issuers change."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final

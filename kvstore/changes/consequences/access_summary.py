@@ -1,7 +1,5 @@
 """Summaries of changes to users, roles, tokens and issuers, for ``--dry-run`` and the console."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kvstore import types as t

@@ -1,7 +1,5 @@
 """The effects of a change on the requests that auth services admit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, AuthService

@@ -1,7 +1,5 @@
 """The keys that an action writes and deletes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 

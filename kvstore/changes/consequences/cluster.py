@@ -1,7 +1,5 @@
 """Warnings about removing members and clearing alarms."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Final
 

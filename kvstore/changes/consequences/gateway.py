@@ -1,9 +1,7 @@
 """Warnings about deleting, renaming or editing the gateway's routes, consumers and issuers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.consequences.auth_services import auth_service_plan, auth_service_warnings
@@ -41,7 +39,7 @@ from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_names
 
-_Credential: TypeAlias = tuple[str, object]
+type _Credential = tuple[str, object]
 
 _KIND: Final = t.NoticeKind.GATEWAY
 _TOKEN_SUBJECT: Final = "token subject"  # noqa: S105 - a label

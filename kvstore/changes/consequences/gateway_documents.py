@@ -1,9 +1,7 @@
 """The gateway's documents before and after a change. Each is read and parsed once per action."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
@@ -20,8 +18,6 @@ from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.routing.routes import Routes
 from kvstore.gateway.routing.table import RoutingTable
-
-D = TypeVar("D")
 
 
 class History:
@@ -46,7 +42,7 @@ async def _new_cache(_: Reader) -> dict[object, Any]:
     return {}
 
 
-async def parsed(
+async def parsed[D](
     reader: Reader, parse: Callable[[str, bytes], D], name: str, value: bytes
 ) -> D | None:
     """Return a document, or None if it is invalid."""
@@ -60,7 +56,7 @@ async def parsed(
     return document
 
 
-async def _in_effect(
+async def _in_effect[D](
     reader: Reader, prefix: str, parse: Callable[[str, bytes], D], stored: Mapping[bytes, bytes]
 ) -> dict[str, D]:
     documents = {}
@@ -74,14 +70,14 @@ async def _in_effect(
     return documents
 
 
-async def stored_documents(
+async def stored_documents[D](
     reader: Reader, prefix: str, parse: Callable[[str, bytes], D]
 ) -> dict[str, D]:
     """Return the documents of one type that are in effect, by name."""
     return await _in_effect(reader, prefix, parse, await reader.under(prefix.encode()))
 
 
-async def changed_documents(
+async def changed_documents[D](
     reader: Reader, changes: KeyChanges, prefix: str, parse: Callable[[str, bytes], D]
 ) -> tuple[dict[str, D], dict[str, D | None]]:
     """Return the documents that stop being in effect, and the new ones (None if deleted)."""

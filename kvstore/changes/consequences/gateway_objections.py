@@ -4,8 +4,6 @@ A notice of the kind ``INVALID_DOCUMENT`` is about a document that must be corre
 kind ``UNINTENDED_ACCESS`` is about an effect that the change does not state, which can be forced.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 

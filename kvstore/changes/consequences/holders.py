@@ -1,7 +1,5 @@
 """The users, service tokens and issuer mappings that have roles."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from kvstore import types as t

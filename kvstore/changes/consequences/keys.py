@@ -1,7 +1,5 @@
 """Warnings about writing, renaming and deleting keys, directly or by revoking their lease."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterator
 from typing import Final

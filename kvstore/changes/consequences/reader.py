@@ -1,7 +1,5 @@
 """Read access to a cluster with the caller's permissions, for the checks of one action."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 

@@ -1,7 +1,5 @@
 """Warnings about draining, deregistering or overwriting the last instances of a service."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Mapping
 
 from kvstore.changes.consequences.changes import KeyChanges

@@ -3,8 +3,6 @@
 ``file_layers`` are the prefixes whose keys an instance reads as files.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -1,11 +1,9 @@
 """Assigns file paths to keys so that no two collide on any file system."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.documents.file_names import VALUE, escape_case, parts_of
 from kvstore.documents.type_markers import is_marker
@@ -15,7 +13,7 @@ NAME_BYTES_MAX: Final = 200
 PATH_BYTES_MAX: Final = 1_000
 """macOS allows 1,024 bytes, including the parent folders."""
 
-_Entries: TypeAlias = list[tuple[list[str], bytes]]
+type _Entries = list[tuple[list[str], bytes]]
 
 
 def paths_of(keys: Iterable[bytes]) -> dict[bytes, str | None]:

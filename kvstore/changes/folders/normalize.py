@@ -6,8 +6,6 @@ rejected, because clients would misread it. Values that need any of these use ``
 the file name.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Converts between keys and a folder's files, without any I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 They need no plan, and so no read permission, and never conflict with another write.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Plans a copy or a rename of keys in one revision, with their types."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from kvstore import types as t

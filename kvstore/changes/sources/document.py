@@ -1,7 +1,5 @@
 """Plans an upload, a patch or an edit of a prefix's document."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final

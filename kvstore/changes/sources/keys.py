@@ -1,7 +1,5 @@
 """Plans the changes that make a prefix match a set of keys, as from a folder or a commit."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -4,8 +4,6 @@ The edit is planned against the keys that its author saw, so a secret whose mask
 no change. Each change then moves onto the current keys.
 """
 
-from __future__ import annotations
-
 from kvstore import types as t
 from kvstore.changes.errors import ChangeConflictError
 from kvstore.changes.host import Host

@@ -1,7 +1,5 @@
 """Plans the return of a prefix to an earlier state, from its history or from a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Plans the inverse of one revision."""
 
-from __future__ import annotations
-
 from kvstore import types as t
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import ChangeConflictError, is_too_large, some_keys

@@ -1,7 +1,5 @@
 """The ``kvstore doctor`` command."""
 
-from __future__ import annotations
-
 import shutil
 import textwrap
 from typing import Final

@@ -1,7 +1,5 @@
 """The ``kvstore status`` and ``endpoint`` commands, which query each endpoint in turn."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Sequence

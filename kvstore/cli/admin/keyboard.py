@@ -1,7 +1,5 @@
 """Keyboard input for full-screen terminal commands."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import select

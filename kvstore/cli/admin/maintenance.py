@@ -1,7 +1,5 @@
 """``kvstore compaction``, ``defrag``, ``repair-times``, ``move-leader`` and ``downgrade``."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The table that ``kvstore status`` shows at a terminal."""
 
-from __future__ import annotations
-
 from kvstore.cli.admin.top import HEADS, row
 from kvstore.cli.common.output import counted, write_table
 from kvstore.health.models import ClusterHealth, MemberHealth

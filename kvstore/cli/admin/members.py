@@ -1,7 +1,5 @@
 """The ``kvstore member`` commands."""
 
-from __future__ import annotations
-
 import click
 
 from kvstore.changes.permissions import check_root

@@ -1,7 +1,5 @@
 """``kvstore top``: a live view of the members, and of the heaviest clients and prefixes."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The heaviest clients and prefixes for ``kvstore top``, added up over the members."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple

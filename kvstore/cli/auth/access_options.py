@@ -1,7 +1,5 @@
 """``--read`` and ``--write``, which give a new token or certificate a role of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

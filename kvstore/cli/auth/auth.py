@@ -1,7 +1,5 @@
 """The ``kvstore auth`` and ``user`` commands."""
 
-from __future__ import annotations
-
 import sys
 
 import click

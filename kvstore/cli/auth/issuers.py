@@ -1,8 +1,6 @@
 """The ``kvstore issuer`` commands."""
 
-from __future__ import annotations
-
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final
 from urllib.parse import quote
 
 import click
@@ -28,7 +26,6 @@ from kvstore.types import (
 _FORMS: Final = ("simple", "json")
 _UNSETTABLE: Final = ("keys", "keys-ca", "subject-claim", "client-id", "client-secret", "scope")
 
-R = TypeVar("R", TrustedIssuer, SignIn)
 
 _subject = click.option(
     "--subject", metavar="PATTERN", default="", help="The JWT's subject. * matches any text."
@@ -133,7 +130,7 @@ def set_(
     _store(client, new, f"Issuer {name} set")
 
 
-def _with(record: R, **options: object) -> R:
+def _with[R: (TrustedIssuer, SignIn)](record: R, **options: object) -> R:
     """Return a record with the options that were given."""
     return replace(record, **{name: value for name, value in options.items() if value is not None})
 

@@ -1,7 +1,5 @@
 """The ``kvstore role`` commands."""
 
-from __future__ import annotations
-
 import click
 
 from kvstore.changes.grants import check_grant

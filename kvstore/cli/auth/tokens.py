@@ -1,7 +1,5 @@
 """The ``kvstore token`` commands."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final
 

@@ -4,15 +4,13 @@
 public key to each client's folder. Commands therefore look beside their configuration file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os
 import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -22,8 +20,6 @@ from kvstore.cli.common.param_types import with_options
 from kvstore.client import Client
 from kvstore.client.config import BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE, CONFIG_VARIABLE
 from kvstore.errors import ConfigError, KvError
-
-T = TypeVar("T")
 
 
 class Encryption(NamedTuple):
@@ -71,7 +67,7 @@ class Encryption(NamedTuple):
         )
 
 
-def encryption_options(function: Callable[..., T]) -> Callable[..., T]:
+def encryption_options[T](function: Callable[..., T]) -> Callable[..., T]:
     """Add ``--encrypt-to`` and ``--plaintext``. The command gets them as ``encryption``."""
 
     @functools.wraps(function)

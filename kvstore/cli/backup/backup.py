@@ -1,7 +1,5 @@
 """The ``kvstore backup`` command: scheduled, verified backups with metrics."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

@@ -1,7 +1,5 @@
 """The encryption keys of commands that read or create a data directory."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

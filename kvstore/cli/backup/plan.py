@@ -1,7 +1,5 @@
 """The plan of a restore: the new cluster's members, and whose credentials it gets."""
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime
 from typing import Final

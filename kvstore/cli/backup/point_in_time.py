@@ -1,7 +1,5 @@
 """The options that replay a log on top of a backup, for ``snapshot restore`` and ``recover``."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

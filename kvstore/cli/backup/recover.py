@@ -1,7 +1,5 @@
 """The ``kvstore recover`` command, which rebuilds a cluster from a backup or a survivor."""
 
-from __future__ import annotations
-
 import os
 import random
 import secrets

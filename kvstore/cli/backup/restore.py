@@ -1,7 +1,5 @@
 """Helpers that create a data directory from a file, for ``snapshot restore`` and ``import``."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

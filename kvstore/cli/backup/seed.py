@@ -1,7 +1,5 @@
 """The forms of ``kvstore recover`` that restore one member and let the others join it."""
 
-from __future__ import annotations
-
 import os
 import random
 import secrets
@@ -165,7 +163,7 @@ def restore_backup(
     try:
         with disk_errors(file):
             backup = read(disk, file, check_hash=True, keys=keys)
-    except (click.ClickException, KvstoreError):
+    except click.ClickException, KvstoreError:
         print(f"{config.name} is stopped, and its data is unchanged.", file=sys.stderr)
         raise
     access.carry_out(backup.machine, keys)

@@ -3,8 +3,6 @@
 ``save`` contacts a member. ``status`` and ``restore`` work offline, on a file or a URL.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,10 +1,8 @@
 """``--from-backup``: a backup as the source of ``revert`` and ``export``."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -20,7 +18,6 @@ if TYPE_CHECKING:
     from kvstore.documents.planning.listing import Listing
     from kvstore.member.node.backup.streams import Read
 
-T = TypeVar("T")
 
 PROGRESS_BYTES: Final = 50_000_000
 """Progress is reported after each such part of a backup."""
@@ -59,7 +56,7 @@ class BackupSource(NamedTuple):
         return listing, Policies(policies)
 
 
-def backup_options(function: Callable[..., T]) -> Callable[..., T]:
+def backup_options[T](function: Callable[..., T]) -> Callable[..., T]:
     """Add ``--from-backup`` and its keys. The command gets them as ``backup``, or else None."""
 
     @functools.wraps(function)

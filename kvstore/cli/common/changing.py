@@ -1,7 +1,5 @@
 """Makes a command's change through the engine, and prints the engine's notices."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Final
 

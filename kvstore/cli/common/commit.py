@@ -1,7 +1,5 @@
 """Confirms a change that a command has previewed, and reports the progress of a large one."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Prints the warnings about an action before it is sent, with or without ``--dry-run``."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING

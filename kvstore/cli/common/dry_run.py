@@ -3,8 +3,6 @@
 A preview fails with the same error as the real command whenever that error is predictable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

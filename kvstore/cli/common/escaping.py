@@ -1,7 +1,5 @@
 """Helpers that display keys and values on one terminal line, without control sequences."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

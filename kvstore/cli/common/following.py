@@ -4,8 +4,6 @@ A command such as ``kvstore run`` can outlive its token, its certificates and th
 started with. A ``ClusterTracker`` reloads those files and discovers replacement members.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from functools import partial

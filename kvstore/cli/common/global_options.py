@@ -4,15 +4,13 @@ They match etcdctl's global flags. A flag takes precedence over its ``KVSTORE_â€
 takes precedence over its ``ETCDCTL_â€¦`` variable and then the ``--config`` file.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import math
 import re
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -23,8 +21,6 @@ from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer
 from kvstore.errors import ConfigError, KvError
 from kvstore.tools.errors import NoHealthReportError
-
-T = TypeVar("T")
 
 PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
 """Environment variable prefixes, in order of precedence."""
@@ -414,7 +410,7 @@ def current_options() -> GlobalOptions:
     return options
 
 
-def client_command(function: Callable[..., T]) -> Callable[..., T]:
+def client_command[T](function: Callable[..., T]) -> Callable[..., T]:
     """Pass a connected client to a command as its first argument."""
 
     @functools.wraps(function)

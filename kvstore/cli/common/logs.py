@@ -1,7 +1,5 @@
 """Log formatting: one line per record, as text or JSON."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

@@ -1,20 +1,16 @@
 """The ``--message`` and ``--emergency`` options of the commands that write keys."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from kvstore.client import attributed
 
-T = TypeVar("T")
 
-
-def message_option(function: Callable[..., T]) -> Callable[..., T]:
+def message_option[T](function: Callable[..., T]) -> Callable[..., T]:
     """Add ``-m`` and ``--emergency``, which are sent with the command's writes.
 
     The command receives the message too if it has a ``message`` parameter or ``**options``.

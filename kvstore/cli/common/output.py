@@ -1,7 +1,5 @@
 """Prints responses in the selected etcdctl-compatible format."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """``--write-out=fields``: one ``"Name" : value`` per line, with etcdctl's field names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import kvstore.types as t

@@ -4,8 +4,6 @@ They follow the Go client rather than the API's JSON: integers and enums are num
 responses use different field names.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import re

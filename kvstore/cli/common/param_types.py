@@ -1,7 +1,5 @@
 """Argument types and options shared by the client commands."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
@@ -15,7 +13,7 @@ from kvstore.types import OPEN_END
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def with_options(command: F, options: Sequence[Callable[[F], F]]) -> F:
+def with_options[F: Callable[..., Any]](command: F, options: Sequence[Callable[[F], F]]) -> F:
     """Add options to a command, in the order in which its help should list them."""
     for option in reversed(options):
         command = option(command)

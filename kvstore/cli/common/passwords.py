@@ -1,7 +1,5 @@
 """Password input from a prompt, a pipe or the environment."""
 
-from __future__ import annotations
-
 import sys
 from io import BufferedIOBase
 from typing import cast

@@ -7,8 +7,6 @@ value only after ``=`` (``--prefix=false``); any other option otherwise takes th
 Arguments are normalized before click parses them, so that click sees only one spelling.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final

@@ -1,11 +1,8 @@
 """Table layouts. Each takes rows of text, of which the first holds the headers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TypeAlias
 
-Rows: TypeAlias = Sequence[Sequence[str]]
+type Rows = Sequence[Sequence[str]]
 
 
 def with_borders(rows: Rows) -> list[str]:

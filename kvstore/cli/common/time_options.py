@@ -1,7 +1,5 @@
 """The ``--revision`` and ``--time`` options, for reading past values."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, time, timedelta
 from typing import Any, Final
 
@@ -24,7 +22,7 @@ def parse_time(text: str) -> datetime:
         if ":" in text[:3]:
             return datetime.combine(now, time.fromisoformat(text.zfill(5)), now.tzinfo)
         return datetime.fromisoformat(text).astimezone()
-    except (ValueError, OverflowError, click.BadParameter):
+    except ValueError, OverflowError, click.BadParameter:
         message = f"{text!r} is not a time such as '2026-12-22 14:03', 14:03 (today) or 10m (ago)"
         raise click.BadParameter(message) from None
 

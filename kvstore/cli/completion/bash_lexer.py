@@ -6,8 +6,6 @@ Readline replaces only part of the last word: the text after an open quote, or e
 Sources: QUOTING in bash(1); readline's ``_rl_find_completion_word``.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Completion candidates at the cursor: commands, options, and names from the store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

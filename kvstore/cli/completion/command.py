@@ -1,7 +1,5 @@
 """The ``kvstore completion`` scripts, and the hidden command that they call on each Tab."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import Final
@@ -103,7 +101,7 @@ def complete(ctx: click.Context, shell: str, typed: tuple[str, ...]) -> None:
     # An error message would corrupt the line being edited.
     try:
         response = write(root, typed)
-    except (click.ClickException, KvstoreError):
+    except click.ClickException, KvstoreError:
         return
     sys.stdout.buffer.write(response.encode("utf-8", "surrogateescape"))
 

@@ -1,10 +1,8 @@
 """Looks up names in the store for shell completion, with tight size and time limits."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import click
 
@@ -34,7 +32,7 @@ class Name(NamedTuple):
     is_partial: bool = False
 
 
-Source: TypeAlias = Callable[[Client, str, Sequence[str]], Iterable[Name]]
+type Source = Callable[[Client, str, Sequence[str]], Iterable[Name]]
 """Lists candidates, given the typed prefix and the preceding arguments."""
 
 
@@ -55,7 +53,7 @@ def names(
                 name for name in source(client, typed, arguments) if name.text.startswith(typed)
             )
             return list(itertools.islice(matches, NAMES_MAX + 1))
-    except (KvstoreError, click.ClickException, OSError):
+    except KvstoreError, click.ClickException, OSError:
         return []
 
 

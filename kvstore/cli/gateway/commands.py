@@ -1,7 +1,5 @@
 """The ``kvstore gateway`` command group and its default command, ``run``."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import mmap

@@ -1,7 +1,5 @@
 """``kvstore gateway apply | diff | get | delete``: manage routes, consumers and issuers."""
 
-from __future__ import annotations
-
 import difflib
 import sys
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """``kvstore gateway consumer``: create consumers and API keys."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

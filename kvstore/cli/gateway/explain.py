@@ -1,7 +1,5 @@
 """``kvstore gateway explain``: show how a request would be routed, without sending it."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

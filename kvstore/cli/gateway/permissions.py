@@ -1,7 +1,5 @@
 """Reads and writes whose permission errors name the keys that the user needs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 

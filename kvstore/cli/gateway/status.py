@@ -1,7 +1,5 @@
 """``kvstore gateway status``: show services, instances and gateways."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

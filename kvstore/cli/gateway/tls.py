@@ -1,16 +1,12 @@
 """The TLS options of ``kvstore gateway``, for clients and for instances."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
 from kvstore.shared.http.tls.settings import TlsSettings
-
-T = TypeVar("T")
 
 _PAIR_FILES: Final = {
     "--cert-file": "Certificate chain for https addresses (PEM). Repeat it to select by server "
@@ -28,7 +24,7 @@ _INSTANCE_FILES: Final = {
 }
 
 
-def tls_options(function: Callable[..., T]) -> Callable[..., T]:
+def tls_options[T](function: Callable[..., T]) -> Callable[..., T]:
     """Add the listener TLS options, passed to the command as ``tls``."""
 
     @functools.wraps(function)
@@ -73,7 +69,7 @@ def tls_options(function: Callable[..., T]) -> Callable[..., T]:
     return decorated
 
 
-def instance_tls_options(function: Callable[..., T]) -> Callable[..., T]:
+def instance_tls_options[T](function: Callable[..., T]) -> Callable[..., T]:
     """Add the instance TLS options, passed to the command as ``instance_tls``."""
 
     @functools.wraps(function)

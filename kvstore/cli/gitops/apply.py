@@ -1,7 +1,5 @@
 """The ``kvstore apply`` command."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Sequence

@@ -1,10 +1,8 @@
 """The options and checks shared by ``diff`` and ``apply``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from msgspec.structs import replace
@@ -21,8 +19,6 @@ from kvstore.tools.gitops.source_plan import SourcePlan
 from kvstore.tools.gitops.sources import ReadOptions, read_keys
 from kvstore.util.quoting import some_of
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 keys_only_option: Final = click.option(
     "--keys-only", is_flag=True, help="Show keys but not their values, which may be secret."
 )
@@ -37,7 +33,7 @@ no_types_option: Final = click.option(
 )
 
 
-def source_options(command: F, *, required: bool = True) -> F:
+def source_options[F: Callable[..., Any]](command: F, *, required: bool = True) -> F:
     """Add the ``DIR`` argument and the options that ``read_source`` uses."""
     metavar, path = "DIR" if required else "[DIR]", click.Path(path_type=Path)
     options = [

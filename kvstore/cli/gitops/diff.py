@@ -1,7 +1,5 @@
 """The ``kvstore diff`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from functools import partial

@@ -1,7 +1,5 @@
 """The ``kvstore init`` command group and its default command, ``cluster``."""
 
-from __future__ import annotations
-
 import secrets
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The commands that install a new cluster from the release archive, as in the deployment guide."""
 
-from __future__ import annotations
-
 import platform
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A write that replaces only the version that was read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

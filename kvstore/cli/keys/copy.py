@@ -1,7 +1,5 @@
 """``kvstore cp`` and ``mv``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

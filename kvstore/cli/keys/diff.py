@@ -1,7 +1,5 @@
 """Line-based diffs of values, for display in a terminal."""
 
-from __future__ import annotations
-
 import difflib
 import zlib
 from collections.abc import Iterator, Sequence

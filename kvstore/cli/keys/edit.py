@@ -1,7 +1,5 @@
 """``kvstore edit``: edit a value without overwriting concurrent changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

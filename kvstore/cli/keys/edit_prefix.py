@@ -1,7 +1,5 @@
 """``kvstore edit --prefix``: edit a prefix as one YAML file, as the console does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple

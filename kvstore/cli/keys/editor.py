@@ -1,7 +1,5 @@
 """Temporary files that the user edits in an external editor."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """``kvstore get``, which starts quickly because it imports nothing that writes need."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping
 from datetime import datetime

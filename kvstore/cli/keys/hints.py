@@ -3,8 +3,6 @@
 Callers show them only at a terminal, so that scripts make no more requests than with etcdctl.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 

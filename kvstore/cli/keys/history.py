@@ -1,7 +1,5 @@
 """``kvstore history``: list the changes of a key or prefix, and restore a key."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterator, Sequence

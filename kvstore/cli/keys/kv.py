@@ -1,7 +1,5 @@
 """``kvstore put`` and ``del``. ``kvstore txn`` parses its requests with these options."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """``kvstore lease``: grant, revoke, keep-alive, timetolive, list."""
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import partial

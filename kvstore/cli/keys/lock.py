@@ -1,7 +1,5 @@
 """``kvstore lock`` and ``kvstore elect``."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -4,8 +4,6 @@ A change made by only one side is accepted. Overlapping or adjacent changes are 
 conflict markers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

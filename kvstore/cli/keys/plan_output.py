@@ -1,7 +1,5 @@
 """Prints the changes of a plan, as diffs or as JSON."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any, Final

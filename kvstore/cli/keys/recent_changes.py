@@ -1,7 +1,5 @@
 """``kvstore history --since``: list the revisions since a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """``get --time`` for a time that only a policy's retained history still covers."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import kvstore.types as t

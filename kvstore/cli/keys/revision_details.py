@@ -1,7 +1,5 @@
 """The time, author and message of a revision, as ``kvstore history`` prints them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import datetime

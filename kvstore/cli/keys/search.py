@@ -1,7 +1,5 @@
 """``kvstore search``: server-side search of keys and values."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator

@@ -1,11 +1,9 @@
 """``kvstore tree``: keys as a hierarchy, with counts computed by the server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import click
 
@@ -47,7 +45,7 @@ class Branch:
             self.omitted = self.keys - sum(child.keys or 1 for child in self.children)
 
 
-Ask: TypeAlias = Callable[[bytes, int], tuple[list[Child], bool]]
+type Ask = Callable[[bytes, int], tuple[list[Child], bool]]
 """Fetches a limited number of a prefix's children, and reports whether more exist."""
 
 

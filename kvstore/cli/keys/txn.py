@@ -9,8 +9,6 @@ The syntax is etcdctl's: three sections, each ended by an empty line::
     put key1 "created"
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import BinaryIO, Final

@@ -7,8 +7,6 @@ that etcdctl would silently ignore is rejected.
 Sources: etcdctl's ``Argify`` and ``ParseCompare``; Go's ``strconv.Unquote`` and ``fmt.Sscanf``.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

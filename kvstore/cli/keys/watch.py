@@ -1,7 +1,5 @@
 """``kvstore watch``: print changes, and optionally run a command for each."""
 
-from __future__ import annotations
-
 import functools
 import os
 import sys

@@ -1,7 +1,5 @@
 """The ``kvstore import`` command."""
 
-from __future__ import annotations
-
 import contextvars
 import threading
 import time

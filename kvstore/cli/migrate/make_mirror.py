@@ -1,7 +1,5 @@
 """The ``kvstore make-mirror`` command."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Connection options for the second cluster of a command that copies between two."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

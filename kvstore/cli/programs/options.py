@@ -1,11 +1,9 @@
 """The options that ``run`` and ``render`` share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -14,10 +12,8 @@ from kvstore.documents.output import VARIABLE_FORMATS
 from kvstore.documents.variable_names import SEPARATOR, SEPARATORS, with_separator
 from kvstore.tools.programs.default_name import default_name
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def feed_options(command: F, *, requires_prefix: bool = True) -> F:
+def feed_options[F: Callable[..., Any]](command: F, *, requires_prefix: bool = True) -> F:
     """Add ``--prefix``, ``--optional``, ``--instance`` and ``--no-report`` to a command."""
     command = click.option(
         "--no-report", is_flag=True, help="Do not report results or take part in rollouts."
@@ -42,7 +38,7 @@ def feed_options(command: F, *, requires_prefix: bool = True) -> F:
     )(command)
 
 
-def separator_option(command: F) -> F:
+def separator_option[F: Callable[..., Any]](command: F) -> F:
     """Add ``--env-separator`` to a command."""
     return click.option(
         "--env-separator",

@@ -1,7 +1,5 @@
 """``kvstore render``: generate a file from a template or in a format, and keep it up to date."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """``kvstore run``: run a command with keys in its configuration files or its environment."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os
@@ -67,7 +65,7 @@ class _SignalType(click.ParamType[int]):
             self.fail(f"Windows cannot send {value!r}, only TERM", param, ctx)
         try:
             return signal.Signals(int(text)) if text.isdecimal() else signal.Signals[f"SIG{text}"]
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             self.fail(f"{value!r} is not a signal such as HUP or TERM", param, ctx)
 
 

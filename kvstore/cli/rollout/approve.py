@@ -1,7 +1,5 @@
 """The review of a rollout that awaits approval."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The ``kvstore rollout`` commands."""
 
-from __future__ import annotations
-
 import math
 import os
 import secrets

@@ -1,7 +1,5 @@
 """The options of the commands that start a rollout."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

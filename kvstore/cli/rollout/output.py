@@ -1,7 +1,5 @@
 """Text and JSON output for ``kvstore rollout``."""
 
-from __future__ import annotations
-
 import sys
 
 import msgspec
@@ -78,7 +76,7 @@ def write_instances(status: t.RolloutStatusResponse) -> None:
         rows = [[name, *rest] for name, _, *rest in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for *cells, state in rows:
-        print(*map(str.ljust, cells, widths), state, sep="  ")
+        print(*map(str.ljust, cells, widths, strict=False), state, sep="  ")
 
 
 def write_history(rollouts: list[t.Rollout], *, values: bool) -> None:

@@ -1,7 +1,5 @@
 """The rollout of a single key, and ``put`` with ``--rollout``."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The ``kvstore cluster`` command, which runs a local cluster."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

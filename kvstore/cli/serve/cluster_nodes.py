@@ -1,7 +1,5 @@
 """The nodes of a local cluster: their ports, command lines and status."""
 
-from __future__ import annotations
-
 import http.client
 import shlex
 import sys

@@ -1,14 +1,12 @@
 """The output of ``kvstore cluster``: a live table on a terminal, and plain lines elsewhere."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Self, TypeAlias
+from typing import Self
 
 from kvstore.cli.serve.cluster_nodes import LocalNode, NodeState
 from kvstore.cli.serve.processes import NodeProcess
 
-Rows: TypeAlias = Sequence[tuple[LocalNode, NodeProcess, NodeState]]
+type Rows = Sequence[tuple[LocalNode, NodeProcess, NodeState]]
 """Each node with its process and its current status."""
 
 

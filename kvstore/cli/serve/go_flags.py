@@ -1,7 +1,5 @@
 """Go-style flags, where ``-name n1`` means ``--name n1``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

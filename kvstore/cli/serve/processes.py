@@ -1,7 +1,5 @@
 """Child processes that log to a file, and are monitored and stopped by process ID."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The ``kvstore serve`` command. Its options are generated from the table of settings."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

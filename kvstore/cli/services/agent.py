@@ -1,7 +1,5 @@
 """The ``agent`` command."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

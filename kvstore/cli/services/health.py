@@ -1,7 +1,5 @@
 """The members' verdicts on services, as ``service list`` and ``gateway status`` show them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import Any

@@ -1,10 +1,8 @@
 """The options that describe an instance, shared by ``service register`` and ``run``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -12,8 +10,6 @@ from kvstore.cli.common.global_options import SECONDS, DurationType, TtlType
 from kvstore.cli.common.text_type import Text
 from kvstore.tools.programs.registration import DRAIN_SECONDS
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _Pair(Text):
@@ -120,7 +116,7 @@ _OPTIONS: Final = (
 )
 
 
-def instance_options(command: F) -> F:
+def instance_options[F: Callable[..., Any]](command: F) -> F:
     """Add the options that ``Registrar`` takes, except the instance's address and name."""
     for option in reversed(_OPTIONS):
         command = option(command)

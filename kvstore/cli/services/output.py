@@ -1,7 +1,5 @@
 """Text and JSON output for ``kvstore service list`` and ``watch``."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections import Counter

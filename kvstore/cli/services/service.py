@@ -1,7 +1,5 @@
 """``kvstore service``: register, drain, deregister, list and watch service instances."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

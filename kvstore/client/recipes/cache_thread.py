@@ -1,7 +1,5 @@
 """The thread that accesses a cache file, so that a hung disk does not stop the program."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -1,7 +1,5 @@
 """The file that holds an instance's last accepted values. See docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import logging
 import os
 import zlib
@@ -131,7 +129,7 @@ class ConfigCache:
             return view.revision < newest_revision and (
                 view.revision < self._read().revision <= newest_revision
             )
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def _read(self) -> _Content:
@@ -144,7 +142,7 @@ class ConfigCache:
             if zlib.crc32(file.content) != file.crc32:
                 raise ValueError("it is corrupt: the checksum does not match")
             content = msgspec.json.decode(file.content, type=_Content)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise ValueError("it is corrupt, or is not a cache file") from None
         if (prefixes := [layer.prefix for layer in content.layers]) != self._prefixes:
             raise ValueError(f"it is for other prefixes: {', '.join(map(quote_key, prefixes))}")

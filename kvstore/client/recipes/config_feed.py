@@ -1,7 +1,5 @@
 """A feed of an instance's configuration, which reports whether each version was applied."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -1,7 +1,5 @@
 """The background work that keeps an instance's report stored."""
 
-from __future__ import annotations
-
 import functools
 import logging
 import os

@@ -1,7 +1,5 @@
 """The values of an instance at one revision, and the ways to read them from a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import http
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The parts of the policies that a client needs to build the same document as a member."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How an instance leaves: the wait for its drain, and a deregistration that outlasts an outage."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A key that exists while a process runs, and is rewritten if it is deleted or expires."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Status records published by running gateways, and a helper to wait until they apply a change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
@@ -84,7 +82,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         name = item.key_bytes.removeprefix(GATEWAYS.encode()).decode(errors="replace")
         try:
             return msgspec.structs.replace(item.json(cls), name=name)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
     @property

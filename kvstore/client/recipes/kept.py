@@ -13,14 +13,12 @@ An instance that its reader saw passing starts as ``PASSING``, which leaves no g
 failing if it registers again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -37,7 +35,7 @@ PROBE_SECONDS: Final = 1.0
 TIME_IS_UP: Final = "it has not registered again"
 REMOVED: Final = "it was drained, deregistered, replaced or revoked"
 
-TlsContexts: TypeAlias = Callable[[Probe], Awaitable[ssl.SSLContext]]
+type TlsContexts = Callable[[Probe], Awaitable[ssl.SSLContext]]
 
 
 class KeptState(enum.Enum):

@@ -4,8 +4,6 @@ The keys have etcd's layout (``name/`` followed by the lease ID in hexadecimal),
 languages wait in the same queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

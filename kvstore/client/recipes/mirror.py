@@ -1,7 +1,5 @@
 """A local mapping that follows a prefix and keeps serving while the cluster is unavailable."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import os

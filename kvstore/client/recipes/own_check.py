@@ -1,7 +1,5 @@
 """The health check that a registration runs on its own instance."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

@@ -5,14 +5,12 @@ connection, or through a gateway's pools. On a new HTTP/1 connection, only the r
 read, because health endpoints are often scripts that send a wrong length or an endless body.
 """
 
-from __future__ import annotations
-
 import errno
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from functools import cache
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.http1 import HttpConnection
@@ -88,7 +86,7 @@ class ProbeResult(NamedTuple):
     fault: str = ""
 
 
-Send: TypeAlias = Callable[[Probe], Awaitable[ProbeResult]]
+type Send = Callable[[Probe], Awaitable[ProbeResult]]
 """Sends a probe's request within its timeout, or raises ``OSError``."""
 
 

@@ -1,7 +1,5 @@
 """Work queues, and work that runs once across all clients."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The service registry: one leased key ``services/<service>/<instance>`` per instance."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math
@@ -153,7 +151,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             record = msgspec.json.decode(normalized(item.key_bytes, item.value), type=cls)
             record = msgspec.structs.replace(record, name=name, status=status)
             return from_stored(record) if record.metadata else record
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return cls(name=name, address=item.value.decode(errors="replace"), status=status)
 
 

@@ -9,8 +9,6 @@ running registration restores a deleted key together with its drain, under a lea
 If the key comes back drained, another process is running. Otherwise, the drain ends.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any, Final
 

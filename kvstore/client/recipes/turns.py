@@ -1,7 +1,5 @@
 """An instance's side of restart turns, which travel in its reports."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import math

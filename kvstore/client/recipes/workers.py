@@ -1,7 +1,5 @@
 """Recognizes the worker processes of one program, and notices how a process exits."""
 
-from __future__ import annotations
-
 import atexit
 import hashlib
 import os
@@ -74,7 +72,7 @@ def _program_secret() -> bytes | None:
         import ctypes  # Some builds of Python lack it.
 
         getauxval = ctypes.CDLL(None).getauxval
-    except (OSError, ValueError, IndexError, ImportError, AttributeError):
+    except OSError, ValueError, IndexError, ImportError, AttributeError:
         return None
     getauxval.restype, getauxval.argtypes = ctypes.c_void_p, [ctypes.c_ulong]
     address = getauxval(_AT_RANDOM)

@@ -1,7 +1,5 @@
 """The Auth service: users, roles and permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import kvstore.types as t

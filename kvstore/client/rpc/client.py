@@ -1,7 +1,5 @@
 """The low-level client, assembled from one method group per API service."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Self

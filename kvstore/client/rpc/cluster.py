@@ -1,7 +1,5 @@
 """The Cluster service: listing and changing members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import kvstore.types as t

@@ -1,7 +1,5 @@
 """The Lock and Election services."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math

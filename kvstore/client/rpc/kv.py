@@ -1,7 +1,5 @@
 """The KV and Watch services."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import kvstore.types as t

@@ -1,7 +1,5 @@
 """The Lease service."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import kvstore.types as t

@@ -1,7 +1,5 @@
 """The Maintenance service: status, alarms, snapshots and leadership transfer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

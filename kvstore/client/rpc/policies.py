@@ -1,7 +1,5 @@
 """The Policies service, and the history of rollouts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Streaming responses: one JSON line per message, on a dedicated connection."""
 
-from __future__ import annotations
-
 import functools
 import http
 import socket

@@ -1,7 +1,5 @@
 """The low-level synchronous watch."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from typing import Self

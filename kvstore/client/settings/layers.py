@@ -1,7 +1,5 @@
 """The prefixes that configuration is read from."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from kvstore.client.recipes.config_feed import ConfigView

@@ -1,7 +1,5 @@
 """A typed object that follows the cluster and keeps its last good value."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 import os
@@ -10,7 +8,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.recipes.workers import failure_of
@@ -34,7 +32,7 @@ CATCH_UP_SECONDS: Final = 1.0
 CATCH_UP_POLL_SECONDS: Final = 0.002
 
 
-class BaseLiveSettings(Generic[T]):
+class BaseLiveSettings[T]:
     """The base class of live settings. ``Store.settings`` documents the arguments.
 
     Attributes:

@@ -1,9 +1,7 @@
 """One interface to pydantic models, dataclasses and msgspec structs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -12,14 +10,12 @@ from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.settings.layers import describe_violations
 from kvstore.documents.schema_shape import Shape
 
-T = TypeVar("T")
-
 ERRORS_MAX: Final = 10
 _FROM_VALIDATORS: Final = ("value_error", "assertion_error", "type_error")
 """The pydantic error types whose messages come from the application's own validators."""
 
 
-class Model(Generic[T]):
+class Model[T]:
     """The type of an application's settings.
 
     Raises:

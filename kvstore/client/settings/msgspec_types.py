@@ -1,7 +1,5 @@
 """Support for dataclasses and structs, whose fields may also be paths or IP addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import PurePath
 from typing import Any, Final

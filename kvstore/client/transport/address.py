@@ -1,7 +1,5 @@
 """An endpoint's URL, and the IP address that is in use for it."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """The asyncio transport: HTTP/1.1 over asyncio streams."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
@@ -262,7 +260,7 @@ class LoopState:
         with contextlib.suppress(StopIteration):
             self._finalizer.asend(None).send(None)
 
-    async def _close_at_shutdown(self) -> AsyncGenerator[None, None]:
+    async def _close_at_shutdown(self) -> AsyncGenerator[None]:
         try:
             yield
         finally:

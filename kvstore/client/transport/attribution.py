@@ -1,7 +1,5 @@
 """The message and the Git commit that are recorded with a write."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from contextvars import ContextVar, Token

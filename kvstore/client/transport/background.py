@@ -1,7 +1,5 @@
 """Whether the running code is one of the client's background loops, or belongs to the caller."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from contextvars import Context, ContextVar, copy_context

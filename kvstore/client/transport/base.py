@@ -13,8 +13,6 @@ The coroutines here do no I/O themselves; subclasses provide it. The synchronous
 instead of suspending, so its coroutines finish in a single step (see ``sync_bridge.run``).
 """
 
-from __future__ import annotations
-
 import contextlib
 import http
 import math
@@ -25,7 +23,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Protocol
 
 import msgspec
 
@@ -98,7 +96,6 @@ POLICY_PROBE: Final = (
 """A cheap request that only the members that record messages support."""
 PROBE_SECONDS: Final = 1.0
 
-A = TypeVar("A", bound=Address)
 Rest = Callable[[float], Awaitable[bool]]
 """Sleeps for a number of seconds, and returns False if the background work should stop."""
 
@@ -176,7 +173,7 @@ def headers(token: str) -> dict[str, str]:
     return result | {"Authorization": token} if token else result
 
 
-class Failover(ABC, Generic[A]):
+class Failover[A: Address](ABC):
     """The base transport. It sends requests to the first endpoint that works and stays with it.
 
     Its settings are fixed, unless ``follow`` gives it a tracker.

@@ -15,8 +15,6 @@ a background loop, and a whole pool of them for a caller. Otherwise, a burst wou
 unreachable member in batches of ``CONNECTIONS_MAX``, until it runs out of time.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from typing import Final

@@ -1,7 +1,5 @@
 """A duplex connection and a signal for the synchronous client."""
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket
@@ -56,7 +54,7 @@ class BlockingDuplex:
             events = selectors.EVENT_READ | self._send()
             try:
                 return self._socket.recv(CHUNK_BYTES)
-            except (BlockingIOError, ssl.SSLWantReadError):
+            except BlockingIOError, ssl.SSLWantReadError:
                 pass
             except ssl.SSLWantWriteError:
                 events |= selectors.EVENT_WRITE
@@ -74,7 +72,7 @@ class BlockingDuplex:
             self._unsent = self._unsent or self._posted.popleft()
             try:
                 sent = self._socket.send(self._unsent)
-            except (BlockingIOError, ssl.SSLWantWriteError):
+            except BlockingIOError, ssl.SSLWantWriteError:
                 return selectors.EVENT_WRITE
             except ssl.SSLWantReadError:
                 return 0

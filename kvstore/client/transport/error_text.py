@@ -1,7 +1,5 @@
 """Short descriptions of connection errors."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

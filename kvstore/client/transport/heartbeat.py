@@ -5,8 +5,6 @@ keep-alives and health results, and watches its key. That is so without reports,
 while reports are rejected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A minimal HTTP/1.1 client, shared by the synchronous and asyncio transports."""
 
-from __future__ import annotations
-
 import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator

@@ -5,13 +5,11 @@ accepts) and bytes as base64. A string in a bytes field is encoded as UTF-8. Dec
 integers as strings or numbers and enums by name or number, and ignores unknown fields.
 """
 
-from __future__ import annotations
-
 import binascii
 import enum
 import functools
 from collections.abc import Callable
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -20,9 +18,7 @@ from kvstore.types.calls import PREFIXES
 from kvstore.types.rows import Row
 from kvstore.types.schema import Field, FieldKind, fields_of
 
-R = TypeVar("R", bound=msgspec.Struct)
-
-Data: TypeAlias = str | bytes | bytearray | memoryview
+Data = str | bytes | bytearray | memoryview
 """A key, value or name. Strings are encoded as UTF-8."""
 
 
@@ -98,7 +94,7 @@ def to_object(message: msgspec.Struct) -> dict[str, Any]:
     return content
 
 
-def decode(message: type[R], body: bytes) -> R:
+def decode[R: msgspec.Struct](message: type[R], body: bytes) -> R:
     """Decode a response.
 
     Raises:
@@ -112,7 +108,7 @@ def decode(message: type[R], body: bytes) -> R:
         ) from error
 
 
-def from_object(message: type[R], content: Any) -> R:
+def from_object[R: msgspec.Struct](message: type[R], content: Any) -> R:
     """Build a message from decoded JSON.
 
     Raises:

@@ -5,8 +5,6 @@ Requiring a leader detects only partitions, and etcd's WebSocket proxy drops tha
 linearizable read on the same member detects all three.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from kvstore.client.transport.address import Address

@@ -1,11 +1,9 @@
 """The order in which a client tries its endpoints, and the pauses between its attempts."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Iterator, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 PAUSES_SECONDS: Final = (0.05, 0.1, 0.2, 0.4)
 PAUSE_SECONDS_MAX: Final = 0.5
@@ -14,10 +12,8 @@ BACKOFF_MAX: Final = 4
 LEAVING_SHARE: Final = 0.25
 """The chance that a client moves away from a member that is alive, but was too busy for a call."""
 
-T = TypeVar("T")
 
-
-class EndpointOrder(Generic[T]):
+class EndpointOrder[T]:
     """A client stays on the endpoint that worked last, and tries the others when that one fails.
 
     The others follow in list order, or in a random order that changes with each move, so that the
@@ -68,12 +64,12 @@ def leaves_busy_member() -> bool:
     return _random() < LEAVING_SHARE
 
 
-def _rotated(order: list[T], first: T) -> list[T]:
+def _rotated[T](order: list[T], first: T) -> list[T]:
     position = order.index(first) if first in order else 0
     return order[position:] + order[:position]
 
 
-def _shuffled(endpoints: Sequence[T]) -> list[T]:
+def _shuffled[T](endpoints: Sequence[T]) -> list[T]:
     return sorted(endpoints, key=lambda _: _random())
 
 

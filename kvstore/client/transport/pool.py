@@ -1,7 +1,5 @@
 """Blocking connections and a bounded per-endpoint pool for the synchronous client."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

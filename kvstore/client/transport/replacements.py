@@ -11,8 +11,6 @@ A list counts only if its sender advertises the URL at which the client reached 
 behind a proxy or a tunnel, where the advertised URLs may be unreachable or lead elsewhere.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 from collections.abc import Awaitable, Callable, Iterable, Sequence

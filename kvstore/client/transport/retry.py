@@ -2,8 +2,6 @@
 applied.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any, Final
 

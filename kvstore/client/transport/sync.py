@@ -1,7 +1,5 @@
 """The synchronous transport."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -4,13 +4,11 @@ Each object is written once, as coroutines. These base classes add the methods f
 ``for``, or for ``async with`` and ``async for``.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from kvstore._lazy import logging
 from kvstore.client.transport.background import as_caller
@@ -18,7 +16,7 @@ from kvstore.client.transport.background import as_caller
 T = TypeVar("T")
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that blocks instead of suspending, and return its result."""
     try:
         work.send(None)
@@ -72,7 +70,7 @@ class AsyncScope(Scope):
         await self._end(error)
 
 
-class Producer(ABC, Generic[T]):
+class Producer[T](ABC):
     """An object that produces a sequence of values."""
 
     @abstractmethod

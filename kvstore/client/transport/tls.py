@@ -1,9 +1,6 @@
 """Client TLS settings."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -81,7 +78,7 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
             raise TlsError(f"the files {self.cert_file} and {self.key_file} {problem}") from error
 
 
-TlsOption: TypeAlias = "Tls | ssl.SSLContext"
+type TlsOption = "Tls | ssl.SSLContext"
 
 
 def context_of(tls: TlsOption | None) -> ssl.SSLContext:

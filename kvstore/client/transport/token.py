@@ -1,7 +1,5 @@
 """A client's credentials, and the token that its threads share."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Keeps a long-running client's endpoints, TLS context and credentials up to date."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A sans-I/O WebSocket client (RFC 6455)."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

@@ -1,9 +1,7 @@
 """The high-level watch: individual changes, with optional resynchronization."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from kvstore.client.models import Change, Resynced, quote_key
 from kvstore.client.transport.base import Failover
@@ -21,7 +19,7 @@ from kvstore.errors import KvError
 C = TypeVar("C", bound=Change | Resynced)
 
 
-class BaseChanges(Generic[C]):
+class BaseChanges[C: Change | Resynced]:
     """The base class of watch iterators. ``Store.watch`` documents the arguments."""
 
     def __init__(

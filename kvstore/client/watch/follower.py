@@ -1,9 +1,7 @@
 """The list-then-watch loop behind watches, mirrors and the gateway's cache."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore.client.models import Change, Pages, Resynced, change_of
 from kvstore.client.transport.base import Failover, Rest
@@ -15,7 +13,7 @@ from kvstore.types import WatchCreateRequest
 
 RETRY_SECONDS: Final = 1.0
 
-Apply: TypeAlias = Callable[[Resynced | list[Change]], None]
+type Apply = Callable[[Resynced | list[Change]], None]
 """Called with a snapshot of the range, or with the changes of one or more whole revisions."""
 
 

@@ -4,8 +4,6 @@ This module does no I/O and takes no locks. Requests for the server are queued i
 server assigns the watch IDs and responds to requests in order.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

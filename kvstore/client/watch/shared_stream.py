@@ -5,8 +5,6 @@ others only briefly: its watch is then canceled, and resumes from its position o
 caught up.
 """
 
-from __future__ import annotations
-
 import http
 import math
 import threading

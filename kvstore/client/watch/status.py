@@ -1,10 +1,8 @@
 """Status reporting for watches and mirrors."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore._lazy import logging
 from kvstore.client.transport.sync_bridge import run_callback
@@ -13,7 +11,7 @@ from kvstore.errors import KvError
 IDLE_SECONDS: Final = 4.0
 """How long a watch may be silent before its member is checked."""
 
-OnStatus: TypeAlias = Callable[[KvError | None], object]
+type OnStatus = Callable[[KvError | None], object]
 """Called with the error when a watch or mirror goes stale, and with None when it resumes."""
 
 

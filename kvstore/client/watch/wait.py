@@ -1,7 +1,5 @@
 """Helpers that wait for a change in the store, across member failures and leader loss."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.client.transport.base import Failover

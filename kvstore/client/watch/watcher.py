@@ -1,7 +1,5 @@
 """The watch that resumes after failures, shared by the synchronous and asyncio clients."""
 
-from __future__ import annotations
-
 import http
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NoReturn
@@ -297,7 +295,7 @@ class ResumingWatch:
         deadline = self._call_clock() + seconds
         try:
             header = await self._create(endpoint, body, token, seconds)
-        except (OSError, StreamLost):
+        except OSError, StreamLost:
             if not self.closed:
                 endpoint.abandon(endpoint.ip)
             raise

@@ -1,7 +1,5 @@
 """Parses the document in a request, within limits that bound a member's work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

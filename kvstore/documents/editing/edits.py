@@ -1,7 +1,5 @@
 """Applies a merge patch, or an edited text, to a stored document. Other leaves stay as they are."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from kvstore.documents.editing.stored import Tree, leaves_of, tree_of

@@ -1,7 +1,5 @@
 """The document that a ``ConfigApplyRequest`` asks for, given the stored keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

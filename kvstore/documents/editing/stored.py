@@ -4,10 +4,8 @@ Unlike the merged document, the text is lossless: ``1.10`` keeps its digits, a k
 ``app.yaml`` is not expanded, and no schema applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -29,7 +27,7 @@ class ShapeError(Exception):
     """Some keys do not form one document. The message never quotes a value."""
 
 
-Tree: TypeAlias = "dict[bytes, Tree | Leaf]"
+type Tree = "dict[bytes, Tree | Leaf]"
 
 
 def document_keys(prefix: bytes, listing: Listing) -> Listing:

@@ -1,7 +1,5 @@
 """Stores a request's document as one key, which keeps its comments and every other byte."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

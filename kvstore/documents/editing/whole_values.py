@@ -3,8 +3,6 @@
 The object stays in its key and its format, because other programs read that key as a file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

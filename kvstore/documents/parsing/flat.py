@@ -1,7 +1,5 @@
 """Parsers for the formats with one ``name=value`` per line: ``.env`` and ``.properties``."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections import defaultdict

@@ -3,8 +3,6 @@
 ``configparser`` reports no line numbers, and rejects names before the first section.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A JSON parser that keeps the text of numbers, duplicate names and their lines."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

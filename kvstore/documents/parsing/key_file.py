@@ -13,8 +13,6 @@ Scalars are read as strings, exactly as written: ``on``, ``1.10``, ``0755`` and 
 converted. Hints are comments.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """A document's leaf, and its conversion to and from a typed value that keeps its digits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

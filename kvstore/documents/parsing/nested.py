@@ -1,11 +1,9 @@
 """The tree that every format is parsed into, and its conversion to keys."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore.documents.values import UNQUOTED_MARK, parse_scalar
 from kvstore.util.quoting import escape_bytes
@@ -55,8 +53,8 @@ class Table(NamedTuple):
         return next((entry.value for entry in self.entries if entry.name == name), None)
 
 
-Node: TypeAlias = "Scalar | Table | list[Node]"
-NamePath: TypeAlias = tuple[bytes, ...]
+type Node = "Scalar | Table | list[Node]"
+type NamePath = tuple[bytes, ...]
 
 
 class FormatError(Exception):

@@ -5,8 +5,6 @@ the chosen profiles, or those that they include. Later documents override the pr
 set.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Detects the format of a single file, and reads its keys."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

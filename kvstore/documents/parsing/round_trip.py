@@ -1,7 +1,5 @@
 """Finds the types that a file's keys need, and the parts that cannot be read back."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Readers for the JSON that ``consul kv export`` and ``etcdctl get -w json`` print."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Syntax checks for values whose key ends in ``.json``, ``.yaml`` or ``.yml``."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,12 +1,10 @@
 """Reads TOML 1.1 with tomllib, and keeps the digits of floats."""
 
-from __future__ import annotations
-
 import re
+import tomllib
 from typing import Any, Final
 
 import msgspec
-import tomllib
 
 from kvstore.documents.parsing.nested import (
     DEPTH_MAX,

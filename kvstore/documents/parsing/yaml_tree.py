@@ -1,7 +1,5 @@
 """Converts a YAML document to the tree from which nested keys are made."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The evidence of which versions a source has seen: an export's baseline or stamp, or Git."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Computes the changes that bring a store to a desired state, and splits them into transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 

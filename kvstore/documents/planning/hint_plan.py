@@ -4,8 +4,6 @@ Writing only a hint still changes a key's author, wakes watchers and aborts roll
 unchanged value is therefore written only if the source retypes or moves it, or on request.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple

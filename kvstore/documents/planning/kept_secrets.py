@@ -5,8 +5,6 @@ deletes it by name. If the whole prefix is secret, the source is the file of the
 replaces them like any other keys.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence

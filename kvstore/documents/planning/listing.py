@@ -1,7 +1,5 @@
 """The stored state that a plan is based on."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Chooses the ranks that put keys in a file's order, changing as few stored ranks as possible."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Checks the document that a plan results in, rather than the file that it came from."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import Final

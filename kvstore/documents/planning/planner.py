@@ -4,8 +4,6 @@ The CLI, REST, the console and the Python client all plan with ``plan_changes``,
 its messages must not assume a command line.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -10,8 +10,6 @@
     a file with server/port  server.port       sets server/port, which overrides the whole file
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -82,7 +80,7 @@ def _whole_file_members(stored: Sequence[Leaf]) -> list[Leaf]:
         return []
     try:
         document = with_digits(parse_file(file.value, format_of_value(file.value), lambda _: None))
-    except (FormatError, ValueError):
+    except FormatError, ValueError:
         return []
     return list(members_of(document, ())) if isinstance(document, dict) else []
 

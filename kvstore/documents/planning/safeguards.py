@@ -1,7 +1,5 @@
 """Rules that keep ``--prune`` from deleting keys by mistake."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The keys that a prefix should have."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A file cannot show everything about a key. For example, an export quotes an unty
 may inherit a number type from an earlier layer, and it writes the Boolean ``True`` as ``true``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 from kvstore.documents.layers import EXTENSIONS
@@ -76,7 +74,7 @@ def _is_expanded_as(original: Leaf, group: Sequence[Leaf]) -> bool:
         content = {original.path[-1].decode(): parse_document(original.value.decode())}
         shown = members_of(content, original.path[:-1])
         return _values_by_path(shown) == _values_by_path(group)
-    except (UnicodeError, ParseError):
+    except UnicodeError, ParseError:
         return False
 
 

@@ -14,8 +14,6 @@ A fast hash is enough because 32 random bytes cannot be guessed. Keys are looked
 lookup time reveals nothing about other keys.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import urlsafe_b64encode
 from datetime import UTC, datetime

@@ -16,8 +16,6 @@ The services behind those routes still trust the passed headers, and may have ot
 document that is invalid is therefore scanned for the headers that it may have meant.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from typing import Final, Protocol

@@ -14,14 +14,12 @@ they are passed through too. The gateway's own keys and passwords must not be, s
 checked, and a key that is known but invalid is rejected.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 from base64 import b64decode
 from collections.abc import Iterable, Mapping, Sequence
 from math import inf
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn
 from zlib import crc32
 
 import msgspec
@@ -66,7 +64,7 @@ class KeyRefresh(msgspec.Struct, frozen=True, gc=False):
     otherwise: Consumer | GatewayError | None
 
 
-PendingAuth: TypeAlias = PasswordCheck | KeyRefresh
+type PendingAuth = PasswordCheck | KeyRefresh
 """Slow work that ``ConsumerRegistry`` must complete before a request can be authenticated."""
 
 

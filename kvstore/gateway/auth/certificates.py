@@ -12,8 +12,6 @@ The TLS layer has already verified the certificate. A document identifies it by 
 Both sources are normalized to strings such as ``dns:shop.internal``.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ With ``claims: {headers: {tenant: org.id}}`` in its issuer's document, a token t
 ``{"org": {"id": "acme"}}`` yields ``x-consumer-claim-tenant: acme``.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -15,8 +15,6 @@
 All fields are optional. The consumer's name is the last segment of the key.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -4,8 +4,6 @@
 ``ConsumerRegistry.complete`` checks the password in a thread or fetches the issuer's keys.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

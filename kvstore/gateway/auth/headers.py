@@ -6,16 +6,14 @@ and some map all punctuation to underscores. Names are therefore compared in a n
 which all punctuation is equal.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote
 
 from kvstore.gateway.errors import GatewayError
 
-Fields: TypeAlias = tuple[tuple[bytes, bytes], ...]
+type Fields = tuple[tuple[bytes, bytes], ...]
 """Headers as (name, value) pairs."""
 
 CONSUMER: Final = b"x-consumer"

@@ -14,8 +14,6 @@ document claims that subject.
 A document with ``service`` instead of ``issuer`` is an auth service (``auth_service.py``).
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -4,8 +4,6 @@ bcrypt is deliberately slow (50 ms or more), so it never runs on the event loop.
 together with the hash, so they stay correct when documents change.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ for it in the store's history and, once that is compacted, in its own copy and i
 gateway's other workers. An invalid consumer or issuer admits nobody.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence

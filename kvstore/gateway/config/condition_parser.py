@@ -1,7 +1,5 @@
 """The parser for a route's match conditions: host, path, methods and headers."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from typing import Final

@@ -6,8 +6,6 @@ To create a consumer with a key::
     document = with_key(new_consumer(["builders"]), hash_of_key(key), note="the build server")
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 A route is ``shop`` or ``routes/shop``. The others are ``consumers/reports`` and ``issuers/staff``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import PurePath
 from typing import Final

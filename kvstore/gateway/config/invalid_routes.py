@@ -9,8 +9,6 @@ condition (``location: /admin/*``) or not (``health: /healthz``). Without a cert
 blocks the requests of both readings: with that condition, and without it.
 """
 
-from __future__ import annotations
-
 import difflib
 import encodings.idna  # noqa: F401 - its first use may find no free file descriptor
 import re

@@ -4,8 +4,6 @@ A running gateway keeps that version when an invalid one is stored. A gateway th
 never seen it and must search for it. An invalid consumer or issuer admits nobody instead.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Final, Protocol

@@ -1,7 +1,5 @@
 """The parser for the route fields that shape responses: ``cors`` and ``response_headers``."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

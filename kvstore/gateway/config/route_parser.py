@@ -9,12 +9,10 @@
 ``docs/reference/gateway.md`` lists the fields.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.headers import ALWAYS_SET, is_claim_header
@@ -40,8 +38,6 @@ from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
 from kvstore.gateway.sections import Section, reading
 from kvstore.util.durations import nanoseconds
 from kvstore.util.sizes import size_bytes
-
-T = TypeVar("T")
 
 ROUTES: Final = "gateway/routes/"
 
@@ -379,7 +375,7 @@ def _section(document: Section, name: str) -> Section | None:
     return section
 
 
-def _nested(document: Section, name: str, parse: Callable[[Section], T]) -> T | None:
+def _nested[T](document: Section, name: str, parse: Callable[[Section], T]) -> T | None:
     """Parse an optional section, and reject its unknown fields."""
     section = _section(document, name)
     if section is None:

@@ -1,7 +1,5 @@
 """The issuers and auth services among stored documents, for commands and reports."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 

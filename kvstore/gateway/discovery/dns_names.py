@@ -8,10 +8,8 @@
 =================================  ==============================================
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 import dns.name
 from dns.rdatatype import CNAME, SRV
@@ -35,7 +33,7 @@ SELECTIONS_MAX: Final = 4096
 _SERVICE_NAME_MAX: Final = 255
 _SELECTOR_LABELS: Final = {f"_{field}".encode(): field for field in SELECTORS}
 
-Labels: TypeAlias = tuple[bytes, ...]
+type Labels = tuple[bytes, ...]
 """A name relative to the zone, in lowercase."""
 
 

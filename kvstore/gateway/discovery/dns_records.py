@@ -7,14 +7,12 @@ depend on the rest of the message (RFC 1035 §4.1.3 and §4.1.4)::
     owner   type (2 bytes)   class (2 bytes)   TTL (4 bytes)   data length (2 bytes)   data
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SRV, A, RdataType
@@ -33,9 +31,9 @@ _NAME_BYTES_MAX: Final = 255
 _CACHED_MAX: Final = 16_384
 """How many parsed addresses and encoded records are kept, so that a change encodes only its own."""
 
-Host: TypeAlias = bytes | str
+type Host = bytes | str
 """A packed IP address, or a host name in lowercase without a final dot."""
-Addresses: TypeAlias = tuple[bytes, ...]
+type Addresses = tuple[bytes, ...]
 """Packed IP addresses."""
 
 
@@ -52,7 +50,7 @@ class Record(NamedTuple):
     additional: tuple[bytes, ...] = ()
 
 
-Records: TypeAlias = Mapping[RdataType, Sequence[Record]]
+type Records = Mapping[RdataType, Sequence[Record]]
 """The records at one name, by type, each in the order of their rank."""
 
 

@@ -1,7 +1,5 @@
 """The gateway's DNS listener, over UDP and TCP. All workers read from the same sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -12,7 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import dns.name
 
@@ -45,7 +43,7 @@ _ANCILLARY_BYTES: Final = 64
 
 log = logging.getLogger("kvstore.gateway")
 
-_Lookups: TypeAlias = dict[Future[None], float]
+type _Lookups = dict[Future[None], float]
 """Lookups in flight, and how long a query waits for each."""
 
 

@@ -3,8 +3,6 @@
 # dnspython's renderer has no type annotations.
 # mypy: disallow-untyped-calls=false
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Sequence
@@ -174,5 +172,5 @@ def _parse(packet: bytes, counts: list[int]) -> dns.message.Message | None:
         return None
     try:
         return dns.message.from_wire(packet)
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return None

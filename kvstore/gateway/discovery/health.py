@@ -1,7 +1,5 @@
 """The definition of health that the proxy, DNS, ``/readyz`` and the status reports share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from typing import Final

@@ -4,8 +4,6 @@ Docker gives a stopped container's address to the next one that starts. A name's
 therefore belong to another service by the time that its instance returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from kvstore.gateway.discovery.instances import (

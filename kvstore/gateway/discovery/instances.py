@@ -1,10 +1,8 @@
 """The keys under ``services/``, as valid and invalid instances."""
 
-from __future__ import annotations
-
 import math
 from hashlib import blake2b
-from typing import Final, TypeAlias, TypeGuard
+from typing import Final, TypeGuard
 
 import msgspec
 
@@ -17,7 +15,7 @@ SERVICES: Final = b"services/"
 
 _REASON_CHARACTERS_MAX: Final = 300
 
-InstanceId: TypeAlias = tuple[str, str, str]
+type InstanceId = tuple[str, str, str]
 """Service, name and address. An instance that moves counts as a new one."""
 
 

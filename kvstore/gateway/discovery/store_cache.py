@@ -3,8 +3,6 @@
 While the store is unavailable, the gateway serves from this cache, even after a restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -15,7 +13,7 @@ from itertools import groupby
 from operator import attrgetter
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -41,7 +39,7 @@ RECOVERY_SECONDS: Final = 3.0
 SAVE_SECONDS: Final = 2.0
 """The save interval. Changes lost in a crash are reloaded from the store."""
 
-Changed: TypeAlias = Callable[[Mapping[bytes, bytes | None], int, bool], None]
+type Changed = Callable[[Mapping[bytes, bytes | None], int, bool], None]
 """Called with values by key (None if deleted), the revision, and whether it is a watch event."""
 
 

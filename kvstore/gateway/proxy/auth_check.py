@@ -8,8 +8,6 @@ The client's own relay waits for it, and holds the start of the request body.
 The check goes directly to an instance, because a call through the routes could need a check itself.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 

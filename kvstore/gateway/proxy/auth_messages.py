@@ -3,8 +3,6 @@
 The protocol is that of Traefik's ForwardAuth, which oauth2-proxy and Authelia implement.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final

@@ -5,8 +5,6 @@ space performs all file operations in order, so the event loop never waits for t
 file is never closed during a write. Spooled responses (``response_spool.py``) have their own space.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,13 +5,11 @@ are used. A load balancer that sends a PROXY header passes the client's headers 
 none of those are used, even if the client's address is in a trusted network.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, is_reserved
@@ -19,7 +17,7 @@ from kvstore.shared.http.head_parser import HOST
 from kvstore.shared.http.peer import Peer
 from kvstore.shared.http.request_head import RequestHead
 
-Networks: TypeAlias = tuple[IPv4Network | IPv6Network, ...]
+type Networks = tuple[IPv4Network | IPv6Network, ...]
 
 _ENTRY_BYTES_MAX: Final = 100
 """Longer than any address. It bounds the size of the cache."""

@@ -4,8 +4,6 @@ The auth service responds first, so its copy of a session is the older one. Send
 not enough: Python's cookie jar applies a deletion before all other cookies of the response.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """State shared by all in-flight requests: the load balancer, timeouts and retry budgets."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -27,14 +27,12 @@ deregistered must get no more requests, however, and a watch shows both cases as
 Had the member reported a deregistration, the requests would have stopped after that round trip.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -72,7 +70,7 @@ ROUTE_SECONDS: Final = 0.1
 """The interval at which changes in health start or end the use of candidates."""
 PUBLISHED_BYTES_MAX: Final = 256 * 1024
 
-Entries: TypeAlias = dict[bytes, ServiceInstance | InvalidInstance | None]
+type Entries = dict[bytes, ServiceInstance | InvalidInstance | None]
 """Changes to the routing table, by key. None removes an instance."""
 
 

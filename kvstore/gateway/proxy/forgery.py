@@ -1,7 +1,5 @@
 """Protection against other sites that write with a browser's password, certificate or cookie."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

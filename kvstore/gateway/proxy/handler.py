@@ -1,10 +1,8 @@
 """The request handler: routing, authentication, authorization and rate limiting."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -51,7 +49,7 @@ _NOT_LOADED: Final = GatewayError(
 SIMILAR_HEADS_MAX: Final = 2048
 SIMILAR_LINES_BYTES_MAX: Final = 4096
 
-_Similarity: TypeAlias = tuple[object, str, str, bytes, bytes, tuple[str, ...]]
+type _Similarity = tuple[object, str, str, bytes, bytes, tuple[str, ...]]
 
 
 class _CachedHead(msgspec.Struct, frozen=True, gc=False):

@@ -5,8 +5,6 @@ healthy is ejected after one failure, so it can register before it is ready. Aft
 state in either direction takes several consecutive results.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The request handler for addresses that are public or redirect to HTTPS."""
 
-from __future__ import annotations
-
 from kvstore.gateway.listeners import ListenOptions
 from kvstore.gateway.proxy.client_ip import origin_of
 from kvstore.gateway.proxy.handler import Proxy

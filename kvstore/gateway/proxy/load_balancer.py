@@ -17,8 +17,6 @@ ranking depends only on names and weights, so all gateways agree, and a change t
 only the clients that it gains or loses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -3,8 +3,6 @@
 Nobody has chosen to expose such a service. An ordinary route is that choice, so it is not checked.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from kvstore.gateway.errors import GatewayError

@@ -14,8 +14,6 @@ The hash selects a row of four slots. If all are in use, the slot that expires f
 which resets its client's limit. Two workers that write simultaneously may admit one extra request.
 """
 
-from __future__ import annotations
-
 from math import ceil
 from mmap import mmap
 from typing import TYPE_CHECKING, Final

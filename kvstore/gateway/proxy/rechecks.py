@@ -7,8 +7,6 @@ Only a change of access counts. Weights, missing instances and rate limits do no
 as of the start of its request, and an auth service's admission stands while its check is the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ Bodies are streamed with backpressure in both directions, so a request never buf
 chunks, unless its route has ``buffer`` (``buffering.py``, ``response_spool.py``).
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol

@@ -1,7 +1,5 @@
 """The request headers and trailers forwarded to an instance."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -12,8 +12,6 @@ row. Each instance has two columns and uses the smaller sum (a count-min sketch)
 collision does no harm. Two workers that take the last slot simultaneously admit one extra request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 from mmap import mmap

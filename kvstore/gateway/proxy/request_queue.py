@@ -13,8 +13,6 @@ just released it. To keep the order across workers, each publishes its longest w
 requests that want the same instances. A request yields to one that has waited much longer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field

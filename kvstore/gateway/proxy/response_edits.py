@@ -1,7 +1,5 @@
 """The header edits that a route's ``cors`` and ``response_headers`` make to a response."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.gateway.proxy.response_headers import HeaderEdits

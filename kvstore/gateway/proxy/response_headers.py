@@ -1,7 +1,5 @@
 """The response headers forwarded to a client."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ fill. Blocks that have been sent are reused. If the file cannot grow, the instan
 continues at the client's pace, instead of timing out while the whole file drains.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -22,8 +22,6 @@ as evidence: each worker then sends one per second. A trial that times out has b
 for long, so it delays the next one further. This module does no I/O and reads no clock.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

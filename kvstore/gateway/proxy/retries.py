@@ -1,7 +1,5 @@
 """Per-request attempt tracking and retry decisions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

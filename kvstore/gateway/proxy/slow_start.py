@@ -12,8 +12,6 @@ nearly everything. So whenever an instance leaves, the slow starts skip ahead as
     1.0  0.8  0.8    after skipping ahead                 38%, where 33% is usual
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 An event ends with a blank line, in any newline style (HTML Standard §9.2.5).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -8,8 +8,6 @@ trials, and the time of the last one. There is no lock. Two workers that race se
 and two resting instances with the same hash share their trials.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from mmap import mmap
 from typing import Final

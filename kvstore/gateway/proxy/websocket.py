@@ -8,8 +8,6 @@ The layout of a server frame (RFC 6455 §5.2)::
     …        payload
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 SERVICE_RESTART: Final = b"\x88\x02" + (1012).to_bytes(2, "big")

@@ -1,7 +1,5 @@
 """A change to the routes, as the tables before and after it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from kvstore.gateway.reach.prober import Prober

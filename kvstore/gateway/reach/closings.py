@@ -1,7 +1,5 @@
 """The routes without ``allow`` that a change puts wholly under another route's rule."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvstore.gateway.config.route_parser import ANYONE, allow_text

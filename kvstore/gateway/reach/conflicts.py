@@ -1,7 +1,5 @@
 """Valid routes that never apply, or that always need two auth services."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 

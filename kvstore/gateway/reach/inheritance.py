@@ -1,7 +1,5 @@
 """The routes that inherit another route's rule (``routing/access.py``)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple

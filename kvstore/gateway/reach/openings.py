@@ -10,8 +10,6 @@ The router decides a sample of each kind in both tables. A difference is intende
 gets in through an ``allow`` that the change writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple

@@ -1,16 +1,11 @@
 """An index of path patterns, which finds those that have a path in common with another."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import Generic, TypeVar
 
 from kvstore.gateway.routing.matchers import PathPattern
 
-T = TypeVar("T")
 
-
-class _Node(Generic[T]):
+class _Node[T]:
     """The values whose patterns begin with the same segments.
 
     Attributes:
@@ -32,7 +27,7 @@ class _Node(Generic[T]):
         return [self.children[key] for key in (part, None) if key in self.children]
 
 
-class PathIndex(Generic[T]):
+class PathIndex[T]:
     """A tree of values by pattern, with one level per segment."""
 
     def __init__(self, entries: Iterable[tuple[PathPattern, T]] = ()) -> None:

@@ -1,7 +1,5 @@
 """The intended effects of a change to the routes, with one line for each route."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvstore.gateway.reach.change import RouteChange

@@ -1,7 +1,5 @@
 """The service, path and callers that the router gives a sample request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cached_property
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A sample has ``*`` wherever both routes leave the host, a path segment or the me
 can name ``*``, so a third route that takes the sample takes all such requests of that length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import product, zip_longest

@@ -11,8 +11,6 @@ covers it, unless its route's own ``allow`` replaces that rule. For example, wit
 Adding a route therefore never opens anything but that route's own requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

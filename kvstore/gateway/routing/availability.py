@@ -1,7 +1,5 @@
 """The reasons why no instance serves a request, for the 503 and 504, ``explain`` and warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Cross-origin resource sharing for a route (Fetch Standard, "CORS protocol")."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

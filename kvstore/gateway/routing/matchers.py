@@ -1,9 +1,7 @@
 """Request matchers for a route's host, path, method and header conditions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import unquote_to_bytes
 
 import msgspec
@@ -28,7 +26,7 @@ METHODS: Final = (
 )
 """The methods that the request parser supports, except CONNECT."""
 
-Fields: TypeAlias = tuple[tuple[bytes, bytes], ...]
+type Fields = tuple[tuple[bytes, bytes], ...]
 """Required headers and their values; ``*`` matches any value."""
 
 

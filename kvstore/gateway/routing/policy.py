@@ -1,9 +1,7 @@
 """Routing decisions and per-route policy: timeouts, retries, limits and access rules."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -15,7 +13,7 @@ EVERY_CONSUMER: Final = "*"
 IDEMPOTENT_METHODS: Final = frozenset({b"GET", b"HEAD", b"OPTIONS", b"PUT", b"DELETE", b"TRACE"})
 """The idempotent methods (RFC 9110 §9.2.2)."""
 
-Versions: TypeAlias = tuple[tuple[int, tuple[ServiceInstance, ...]], ...]
+type Versions = tuple[tuple[int, tuple[ServiceInstance, ...]], ...]
 """The weight and the instances of some versions of one service."""
 
 

@@ -1,7 +1,5 @@
 """The redirects that the gateway sends itself."""
 
-from __future__ import annotations
-
 from string import punctuation
 from typing import Final
 from urllib.parse import quote_from_bytes

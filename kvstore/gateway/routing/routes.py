@@ -1,7 +1,5 @@
 """Routes, and an index that finds the most specific route for a request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import msgspec

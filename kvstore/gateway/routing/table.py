@@ -3,13 +3,11 @@
 A table is immutable. Each change creates a new one that shares the unchanged parts.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import asdict, replace
 
@@ -53,8 +51,8 @@ _DIGEST_BYTES: Final = 6
 AFFINITIES: Final = 1 << 16
 """Sticky clients fall into this many classes, so that each class's instance can be cached."""
 
-_Instances: TypeAlias = tuple[ServiceInstance, ...]
-_Choice: TypeAlias = tuple[RouteTarget, _Instances]
+type _Instances = tuple[ServiceInstance, ...]
+type _Choice = tuple[RouteTarget, _Instances]
 
 
 class _InheritingError(GatewayError, frozen=True, gc=False):

@@ -10,12 +10,10 @@ They are refreshed when they have doubled, so steady failures cause ever fewer w
 A resting instance gets too few requests to be clearly failing, so its run of errors is published.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.util.error_counts import MARGIN, ErrorCount, total
 
@@ -28,7 +26,7 @@ PUBLISHED_MAX: Final = 500
 _HEALTHY: Final = ErrorCount(1000, 10)
 _NONE: Final = ErrorCount()
 
-Published: TypeAlias = dict[str, tuple[int, int, int, int]]
+type Published = dict[str, tuple[int, int, int, int]]
 """Requests and failures, and the same from before the instance was failing, by its key."""
 
 

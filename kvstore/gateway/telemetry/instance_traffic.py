@@ -5,15 +5,13 @@ a service's counts only while the cluster lists it as having canaries. It decide
 add up the counts of all workers, and the rollout's driver compares them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import kvstore.types as t
 from kvstore.client import KvError, is_transient
@@ -44,10 +42,10 @@ REFERENCE_SECONDS: Final = 60.0
 
 _NO_TRAFFIC: Final = t.Traffic()
 
-_Counts: TypeAlias = dict[str, t.Traffic]
-Published: TypeAlias = dict[str, tuple[t.Traffic, t.Traffic]]
+type _Counts = dict[str, t.Traffic]
+type Published = dict[str, tuple[t.Traffic, t.Traffic]]
 """The traffic during the rollout and before it, by the instance's key."""
-Windows: TypeAlias = dict[str, list[tuple[int, int]]]
+type Windows = dict[str, list[tuple[int, int]]]
 """Each instance's requests and failures in each of ``WINDOWS_SECONDS``."""
 
 

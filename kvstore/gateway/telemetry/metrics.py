@@ -7,7 +7,7 @@ from bisect import bisect_left
 from collections.abc import Container, Iterable, Iterator
 from itertools import accumulate
 from operator import add
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -51,10 +51,9 @@ _HTTP2_METRIC_NAMES: Final = {"untaken": "send_timeouts"}
 STREAM_KINDS: Final = ("websocket", "events", "grpc")
 """Always exported, so that a dashboard shows 0 instead of no data."""
 
-Pair: TypeAlias = tuple[str, str]
-SeriesKey: TypeAlias = tuple[str, str, str, int, str]
+type Pair = tuple[str, str]
+type SeriesKey = tuple[str, str, str, int, str]
 """Route, service, method, HTTP status and gRPC status (empty if the request is not gRPC)."""
-Key = TypeVar("Key")
 
 
 class RequestSeries(msgspec.Struct, gc=False):
@@ -70,11 +69,13 @@ class RequestSeries(msgspec.Struct, gc=False):
     upstream_counts: list[int]
     upstream_seconds: float
 
-    def add(self, other: "RequestSeries") -> None:
+    def add(self, other: RequestSeries) -> None:
         """Add another series to this one."""
-        self.counts = list(map(add, self.counts, other.counts))
+        self.counts = list(map(add, self.counts, other.counts, strict=True))
         self.seconds += other.seconds
-        self.upstream_counts = list(map(add, self.upstream_counts, other.upstream_counts))
+        self.upstream_counts = list(
+            map(add, self.upstream_counts, other.upstream_counts, strict=True)
+        )
         self.upstream_seconds += other.upstream_seconds
 
 
@@ -167,7 +168,7 @@ class Counts(msgspec.Struct):
         self.ejections = {key: it for key, it in self.ejections.items() if key[0] in services}
 
 
-def increase(counts: dict[Key, int], key: Key, by: int = 1) -> None:
+def increase[Key](counts: dict[Key, int], key: Key, by: int = 1) -> None:
     """Increment a counter that may not exist yet."""
     counts[key] = counts.get(key, 0) + by
 

@@ -1,7 +1,5 @@
 """The recorder for each completed request's span, access log line and metrics."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Final

@@ -1,9 +1,7 @@
 """Request rates, derived from monotonic counters."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 WINDOW_SECONDS: Final = 60.0
 """Each change of the rates is a write to the store, which stays there until compaction."""
@@ -12,7 +10,7 @@ IDLE_WINDOW_SECONDS: Final = 5.0
 SERVICES_MAX: Final = 50
 """Only the busiest services are published."""
 
-Rate: TypeAlias = tuple[float, float]
+type Rate = tuple[float, float]
 """Requests per second and failures per second."""
 
 

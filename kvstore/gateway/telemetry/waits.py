@@ -9,8 +9,6 @@ definite errors. Rollouts compare ``InstanceTraffic`` between instances, so it a
 that a healthy instance can have, such as a stream that times out.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from kvstore.gateway.grpc_status import has_expired

@@ -90,7 +90,7 @@ async def await_response(pending: PendingCall) -> HttpResponse:
     return pending.finish(outcome)
 
 
-async def response_to(
+async def response_to[Request, Response](
     method: Callable[[_Request, CallContext, Callable[[_Response | KvError], None]], Leave | None],
     request: _Request,
     caller: CallContext,

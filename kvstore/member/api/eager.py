@@ -8,7 +8,7 @@ from typing import Any, Final
 REPLY_PENDING: Final = object()
 """Yielded by a coroutine that has arranged for a reply callback to call ``resume``."""
 
-RUNNING: Final[ContextVar["EagerRun | None"]] = ContextVar("eager_run", default=None)
+RUNNING: Final[ContextVar[EagerRun | None]] = ContextVar("eager_run", default=None)
 """The run that created this context. Tasks that it starts inherit it, so check ``is_running``."""
 
 

@@ -7,7 +7,7 @@ Responses allow additional properties, so that a generated client accepts a late
 """
 
 from collections.abc import Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -18,7 +18,7 @@ from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
 from kvstore.types.schema import Field, FieldKind, fields_of
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _INTEGERS: Final = {
     FieldKind.INT64: ("int64", -(1 << 63), (1 << 63) - 1),
@@ -147,7 +147,7 @@ def _tag(row: Row) -> str:
     return row.service.rpartition(".")[2]
 
 
-def _operation(row: Row, schemas: "_Schemas") -> Json:
+def _operation(row: Row, schemas: _Schemas) -> Json:
     response = schemas.reference(row.response, incoming=False)
     failure: Json = _schema_reference("Error")
     if row.shape.is_stream:

@@ -1,11 +1,11 @@
 """OpenAPI descriptions of the health, version and metrics endpoints."""
 
 from collections.abc import Container
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore.member.api.health import CHECKS
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 _OBJECT: Final[Json] = {"type": "object"}
 STRING: Final[Json] = {"type": "string"}

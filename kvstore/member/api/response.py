@@ -1,7 +1,7 @@
 """HTTP responses and errors, independent of any server implementation."""
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -25,13 +25,13 @@ V3_HEAD: Final = (
 )
 TEXT_HEAD: Final = b"Content-Type: text/plain; charset=utf-8\r\n" + NO_CACHE + CORS
 
-Outcome: TypeAlias = Any
+Outcome = Any
 """A KvError, or a response whose type depends on the call."""
 
-Reply: TypeAlias = Callable[[Outcome], None]
+Reply = Callable[[Outcome], None]
 """Called once with the outcome of a call."""
 
-Leave: TypeAlias = Callable[[], None]
+Leave = Callable[[], None]
 """Cancels a call whose client has disconnected. Idempotent, and harmless after the reply."""
 
 

@@ -7,7 +7,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable
 from math import inf
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rpc_failures import is_client_error
@@ -106,7 +106,7 @@ class CallCounts:
         self.client_errors[error.code] += is_client_error(error)
 
 
-CountedCalls: TypeAlias = defaultdict[str, CallCounts]
+type CountedCalls = defaultdict[str, CallCounts]
 """Counters by method path, such as ``/etcdserverpb.KV/Put``. Unknown methods count under ""."""
 
 

@@ -1,7 +1,5 @@
 """Validation of ``--initial-cluster`` against this member's other settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from kvstore.errors import ConfigError

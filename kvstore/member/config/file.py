@@ -4,8 +4,6 @@ Scalars are kept as written. The setting's type, not YAML, decides what ``012345
 ``no`` means (see ``kvstore.member.config.parse``).
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Every source provides strings, so ``012345`` stays a string for a name and is pa
 only for a numeric setting.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple, get_origin
 
 from kvstore.errors import ConfigError

@@ -4,8 +4,6 @@ The names match etcd's, so its unit files, Compose files and Helm values carry o
 ``kvstore.member.config.sources`` loads a configuration from these sources.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from typing import Annotated, Any, Final, get_args, get_type_hints

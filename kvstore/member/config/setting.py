@@ -1,7 +1,5 @@
 """Setting definitions, and parsers and validators for individual values."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Any, Final

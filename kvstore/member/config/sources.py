@@ -5,8 +5,6 @@ In etcd, a file overrides all flags. Here a flag still wins, so that all members
 and each can set its own name.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping

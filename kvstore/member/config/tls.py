@@ -3,8 +3,6 @@
 Names and meanings match etcd's. ``kvstore.shared.http.tls`` implements them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final
 

@@ -5,8 +5,6 @@ matches kvstore's behavior is accepted silently, and any other value produces a 
 rejected only if ignoring it would break a guarantee about durability, access or data.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -214,7 +214,7 @@ def _parse(body: bytes) -> _Response:
     try:
         if len(body) <= BODY_BYTES_MAX:
             return msgspec.json.decode(body, type=_Response)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     raise bad_request("invalid sign-in: expected the provider's response as JSON, at most 16 KiB")
 

@@ -17,8 +17,6 @@ Keys increase from leaf to leaf. Only meta pages have checksums, so everything e
 plausibility. Pages are read on demand, one at a time.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -15,8 +15,6 @@ The buckets of etcd 3.4 to 3.7. Messages are Protocol Buffers, and numbers are b
 The rows pass through our own snapshot loader, which validates them like any snapshot.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Container, Iterator
 from contextlib import closing

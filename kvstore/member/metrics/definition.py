@@ -2,22 +2,21 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate
-from typing import Generic, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Literal, NamedTuple
 
 from kvstore.util.histogram import Histogram
 from kvstore.util.prometheus import Family, buckets, label_pairs
 
-S = TypeVar("S")
 """The object that a metric is read from."""
 
-Samples: TypeAlias = Iterable[tuple[str, float]]
+type Samples = Iterable[tuple[str, float]]
 """Pairs of name suffix (including labels) and value, as in ``Family``."""
 
-Reader: TypeAlias = Callable[[S], float | Samples]
-Kind: TypeAlias = Literal["counter", "gauge", "histogram"]
+type Reader[S] = Callable[[S], float | Samples]
+type Kind = Literal["counter", "gauge", "histogram"]
 
 
-class Metric(NamedTuple, Generic[S]):
+class Metric[S](NamedTuple):
     """The definition of a Prometheus metric.
 
     Attributes:
@@ -34,22 +33,22 @@ class Metric(NamedTuple, Generic[S]):
     alert: str = ""
 
 
-def counter(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
+def counter[S](name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
     """Define a counter. See ``Metric`` for the arguments."""
     return Metric(name, "counter", text, read, alert)
 
 
-def gauge(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
+def gauge[S](name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
     """Define a gauge. See ``Metric`` for the arguments."""
     return Metric(name, "gauge", text, read, alert)
 
 
-def histogram(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
+def histogram[S](name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
     """Define a histogram. See ``Metric`` for the arguments."""
     return Metric(name, "histogram", text, read, alert)
 
 
-def families(metrics: Iterable[Metric[S]], source: S) -> Iterator[Family]:
+def families[S](metrics: Iterable[Metric[S]], source: S) -> Iterator[Family]:
     """Read the current values of the metrics."""
     for name, kind, text, read, _ in metrics:
         value = read(source)

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
 
@@ -10,7 +10,7 @@ from kvstore.member.metrics.definition import Kind, Metric, Samples, counter, ga
 from kvstore.shared.runtime.queued_stderr import dropped_lines
 from kvstore.util.prometheus import labels
 
-ProcessSamples: TypeAlias = defaultdict[str, list[tuple[str, float]]]
+type ProcessSamples = defaultdict[str, list[tuple[str, float]]]
 """Samples by metric name. Empty on platforms that do not report them."""
 
 

@@ -47,7 +47,7 @@ class AuthWorker:
 
     def __init__(
         self,
-        new_lane: Callable[[], "Lane"],
+        new_lane: Callable[[], Lane],
         rng: random.Random,
         cost: int,
         clock: Callable[[], float],
@@ -178,12 +178,12 @@ class AuthWorker:
 
 
 def new_tokens(
-    config: "ServerConfig",
+    config: ServerConfig,
     read_file: Callable[[str], bytes],
     clock: Callable[[], float],
     wall_clock: Callable[[], float],
     rng: random.Random,
-) -> "SimpleTokens | JwtTokens":
+) -> SimpleTokens | JwtTokens:
     """Create the token provider that ``--auth-token`` selects.
 
     Raises:

@@ -85,7 +85,7 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
         return msgspec.msgpack.encode((RESTORED_FORMAT, *rows, self.restored))
 
     @classmethod
-    def read(cls, data: bytes, own_id: int) -> "BootstrapInfo":
+    def read(cls, data: bytes, own_id: int) -> BootstrapInfo:
         """Decode a record in any format. Format 1 has no log ID, so it yields 0.
 
         Raises:

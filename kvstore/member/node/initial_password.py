@@ -41,12 +41,12 @@ def read_password(path: str) -> str:
     return password
 
 
-def _is_pending(node: "Node") -> bool:
+def _is_pending(node: Node) -> bool:
     root = node.view.machine.auth.user(ROOT)
     return root is not None and root.hashed_password == PENDING_ROOT
 
 
-async def set_initial_password(node: "Node") -> None:
+async def set_initial_password(node: Node) -> None:
     """Set the password if root has none yet, waiting until the file is usable."""
     path, reported = node.config.initial_root_password_file, ""
     if not path:

@@ -24,7 +24,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -51,13 +51,13 @@ _PULL: Final = "notes.pull"
 _STOPPING: Final = "notes.stopping"
 _STEP: Final = 64
 
-_Page: TypeAlias = list[tuple[str, msgspec.Raw]]
+_Page = list[tuple[str, msgspec.Raw]]
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_request: Final = msgspec.msgpack.Decoder(tuple[int, dict[str, float] | None]).decode
 _decode_response: Final = msgspec.msgpack.Decoder(tuple[_Page, bool]).decode
 
 
-class Topic(NamedTuple, Generic[N]):
+class Topic[N](NamedTuple):
     """One kind of note.
 
     Attributes:

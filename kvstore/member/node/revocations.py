@@ -20,7 +20,7 @@ import logging
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -50,7 +50,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode
 _NO: Final = _encode(0)
 
-_Waiting: TypeAlias = tuple[Callable[[KvError | None], None], float]
+type _Waiting = tuple[Callable[[KvError | None], None], float]
 
 
 class Revocations:

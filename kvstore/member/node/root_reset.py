@@ -27,7 +27,7 @@ def request_path(data_dir: str) -> Path:
     return Path(data_dir, "member", "reset-root-password")
 
 
-async def apply_request(node: "Node", on_reset: Callable[[], None] | None = None) -> None:
+async def apply_request(node: Node, on_reset: Callable[[], None] | None = None) -> None:
     """Apply a pending request once the node is ready, and log the result.
 
     ``on_reset`` is called once the password has changed.
@@ -50,7 +50,7 @@ async def apply_request(node: "Node", on_reset: Callable[[], None] | None = None
         log.warning("reset the root password, as requested by %s", path)
 
 
-async def reset_root_password(node: "Node", hashed: str) -> str:
+async def reset_root_password(node: Node, hashed: str) -> str:
     """Replicate a new hash, retrying until there is a quorum. Return what went wrong, or ""."""
     root = node.view.machine.auth.user(ROOT)
     if not BCRYPT_HASH.fullmatch(hashed):

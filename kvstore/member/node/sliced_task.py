@@ -171,7 +171,7 @@ class DeliveryQueue:
         self.deliver(())
 
 
-async def in_lane(lane: "Lane", job: Callable[[], T]) -> T:
+async def in_lane(lane: Lane, job: Callable[[], T]) -> T:
     """Run a job on an I/O thread, and return its result."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
     lane.submit(job, partial(_settle, future))
@@ -198,7 +198,7 @@ async def cancel_task(task: asyncio.Task[None] | None) -> None:
             await task
 
 
-def _settle(future: "asyncio.Future[T]", result: T | BaseException) -> None:
+def _settle(future: asyncio.Future[T], result: T | BaseException) -> None:
     """Complete a future unless it was canceled."""
     if future.done():
         return

@@ -45,7 +45,7 @@ class NodeStatus:
         driver: Driver,
         applier: Applier,
         network: Network,
-        failed: "asyncio.Future[BaseException]",
+        failed: asyncio.Future[BaseException],
         timeout_seconds: float,
     ) -> None:
         self.identity = identity

@@ -228,7 +228,7 @@ class AuditInterceptor:
 
     async def _stream(
         self, call: str, handler: Handler, request: t.Record, caller: CallContext
-    ) -> AsyncGenerator[t.Record, None]:
+    ) -> AsyncGenerator[t.Record]:
         """Relay a stream's responses, logging the call at its first response or error."""
         is_logged = False
         async with aclosing(handler(request, caller)) as responses:

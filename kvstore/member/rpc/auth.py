@@ -216,7 +216,7 @@ class AuthHandlers:
         self._backend.propose(Kind.AUTH_TOKEN, body, caller, issued, identity=SYSTEM)
 
     def _sign_token(
-        self, tokens: "JwtTokens", identity: Identity, reply: Reply[Any], retry: Callable[[], None]
+        self, tokens: JwtTokens, identity: Identity, reply: Reply[Any], retry: Callable[[], None]
     ) -> None:
         rejection = tokens.signing_error()
         if rejection is not None:

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -54,7 +54,7 @@ _CLOCK_ERROR_SECONDS: Final = 0.002
 
 _LEARNERS: Final = {row.request: row.learners for row in CALLS}
 
-AnyRead: TypeAlias = (
+AnyRead = (
     RangeRequest
     | ChildrenRequest
     | SearchRequest
@@ -84,7 +84,7 @@ class PendingProposal(msgspec.Struct):
         metadata: The policy revision that it was validated against, and its message.
     """
 
-    backend: "Backend"
+    backend: Backend
     caller: CallContext
     reply: Reply[Any]
     kind: Kind

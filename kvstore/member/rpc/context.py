@@ -1,7 +1,6 @@
 """The per-call metadata that accompanies a request: credentials, timeout and options."""
 
 from collections.abc import Callable
-from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -10,9 +9,7 @@ from kvstore.shared.tracing.context import CallerTrace
 from kvstore.store.commands import Hints
 from kvstore.types.base import masked
 
-T = TypeVar("T")
-
-Reply: TypeAlias = Callable[[T | KvError], None]
+type Reply[T] = Callable[[T | KvError], None]
 """A callback that receives a call's response or error."""
 
 
@@ -59,7 +56,7 @@ class CommitContext(CallContext, frozen=True, gc=False):
     is_approved: bool = False
 
     @classmethod
-    def of(cls, caller: CallContext, *, is_approved: bool) -> "CommitContext":
+    def of(cls, caller: CallContext, *, is_approved: bool) -> CommitContext:
         """Mark a call as a rollout's commit."""
         return cls(**msgspec.structs.asdict(caller) | {"is_approved": is_approved})
 
@@ -78,7 +75,7 @@ ANONYMOUS_CALLER = CallContext()
 """A caller without credentials or options."""
 
 
-Sending: TypeAlias = Callable[[CallContext, object], Callable[[], None]]
+type Sending = Callable[[CallContext, object], Callable[[], None]]
 """Accounts for a caller's large response, and returns the function to call once it is sent."""
 
 
@@ -87,7 +84,7 @@ def unaccounted(_caller: CallContext, _response: object) -> Callable[[], None]:
     return nothing
 
 
-def forward_errors(then: Callable[[T], None], reply: Callable[[KvError], None]) -> Reply[T]:
+def forward_errors[T](then: Callable[[T], None], reply: Callable[[KvError], None]) -> Reply[T]:
     """Return a callback that passes a result to ``then``, and an error to ``reply``."""
     return lambda result: reply(result) if isinstance(result, KvError) else then(result)
 

@@ -119,7 +119,7 @@ class ElectionHandlers:
 
     def observe(
         self, request: t.LeaderRequest, caller: CallContext
-    ) -> AsyncGenerator[t.LeaderResponse, None]:
+    ) -> AsyncGenerator[t.LeaderResponse]:
         """Stream the current leader, then every change in order.
 
         Raises:

@@ -19,7 +19,7 @@ from kvstore.member.rpc.watch_reader import WatchReader
 
 async def observe(
     waiters: LockWaiters, name: bytes, caller: CallContext
-) -> AsyncGenerator[t.LeaderResponse, None]:
+) -> AsyncGenerator[t.LeaderResponse]:
     """Stream the leaders of an election, as described in ``ElectionHandlers.observe``."""
     wait = CancellableWait()
     waiters.register(wait)

@@ -5,7 +5,7 @@ They cover the history that has not been compacted, and the versions that polici
 
 from bisect import bisect_right
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
@@ -45,7 +45,7 @@ REVISIONS_MAX: Final = 1000
 KEYS_CHECKED_MAX: Final = 128
 """A caller sees a revision's attribution if it may read any of this many of the revision's keys."""
 
-_PrefixRead: TypeAlias = t.PrefixHistoryRequest | t.PrefixStateRequest | t.RecentChangesRequest
+type _PrefixRead = t.PrefixHistoryRequest | t.PrefixStateRequest | t.RecentChangesRequest
 
 
 class HistoryHandlers:

@@ -1,13 +1,13 @@
 """Interceptors: wrappers that add tracing, auditing or read-only mode to the RPC handlers."""
 
 from collections.abc import Callable
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.types import RangeResponse
 from kvstore.types.rows import Row
 
-Handler: TypeAlias = Callable[..., Any]
+type Handler = Callable[..., Any]
 """The handler of one RPC. Its signature depends on the RPC's ``Shape``."""
 
 

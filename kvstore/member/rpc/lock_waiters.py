@@ -115,7 +115,7 @@ class Candidate:
 
     def __init__(
         self,
-        waiters: "LockWaiters",
+        waiters: LockWaiters,
         name: bytes,
         lease: int,
         value: bytes | None,

@@ -184,7 +184,7 @@ class MaintenanceHandlers:
 
     async def snapshot(
         self, request: t.SnapshotRequest, caller: CallContext
-    ) -> AsyncGenerator[t.SnapshotResponse, None]:
+    ) -> AsyncGenerator[t.SnapshotResponse]:
         """Stream a snapshot file in chunks, followed by its SHA-256 digest.
 
         Raises:

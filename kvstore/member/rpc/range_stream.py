@@ -33,7 +33,7 @@ class RangeStreamer:
 
     async def stream(
         self, request: t.RangeRequest, caller: CallContext
-    ) -> AsyncGenerator[t.RangeStreamResponse, None]:
+    ) -> AsyncGenerator[t.RangeStreamResponse]:
         """Stream a range in key order, in chunks of about the maximum request size.
 
         As in etcd, a sort target without an order sorts each chunk separately.

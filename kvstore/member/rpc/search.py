@@ -130,7 +130,7 @@ class SearchHandlers:
 
     async def search(
         self, request: t.SearchRequest, caller: CallContext
-    ) -> AsyncGenerator[t.SearchResponse, None]:
+    ) -> AsyncGenerator[t.SearchResponse]:
         """Stream matches as they are found. The first response has only the number of keys.
 
         Raises:
@@ -175,7 +175,7 @@ class SearchHandlers:
 
     async def _search(
         self, store: Store, pin: Pin, request: t.SearchRequest, areas: list[Area]
-    ) -> AsyncGenerator[t.SearchResponse, None]:
+    ) -> AsyncGenerator[t.SearchResponse]:
         header = self._backend.header()
         round_robin, now = self._searches.round_robin, self._backend.loop.time
         budget = round_robin.new_budget()

@@ -33,7 +33,7 @@ class Tasks:
         self._running[task] = None
         task.add_done_callback(partial(self._on_done, reply))
 
-    def _on_done(self, reply: Reply[Any], task: "asyncio.Task[Any]") -> None:
+    def _on_done(self, reply: Reply[Any], task: asyncio.Task[Any]) -> None:
         del self._running[task]
         if task.cancelled():
             reply(ErrorKind.STOPPED.unknown_outcome())

@@ -4,7 +4,6 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias
 
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.status import NodeStatus
@@ -32,7 +31,7 @@ EXPIRY_CHECK_SECONDS = 1.0
 WATCH_STREAMS_HINT = "--max-watch-streams allows"
 AUTH_ENABLED = "kvstore: authentication has been enabled; log in and resume the watch"
 
-Admit: TypeAlias = Callable[
+type Admit = Callable[
     [WatchCreateRequest, Callable[[KvError], None], Callable[[Identity], None]], None
 ]
 """Authorizes a watch, calling the first callback with an error or the second with the identity."""
@@ -86,7 +85,7 @@ class ServiceWatch:
         caller: CallContext,
         admit: Admit,
         on_ready: Callable[[], None],
-        on_close: Callable[["ServiceWatch"], None],
+        on_close: Callable[[ServiceWatch], None],
         warnings: ThrottledLog,
     ) -> None:
         self._warnings = warnings

@@ -75,7 +75,7 @@ class Application:
         except KvError as error:
             self._note_limit(request, error)
             return Whole(response_for(request.path, error))
-        except (ConnectionError, web.HTTPException):
+        except ConnectionError, web.HTTPException:
             raise
         except Exception:
             log.exception("internal error while handling a request to %s", request.path)

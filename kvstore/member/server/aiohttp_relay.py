@@ -119,7 +119,7 @@ class _RelayTransport(asyncio.Transport):
         # The socket's options are already set.
         return default if name == "socket" else self._client.get_extra_info(name, default)
 
-    def write(self, data: "bytes | bytearray | memoryview[Any]") -> None:
+    def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self.is_closing():
             return
         data = bytes(data)

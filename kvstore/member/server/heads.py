@@ -9,7 +9,7 @@ import asyncio
 import re
 from collections.abc import Callable
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 from multidict import CIMultiDict, MultiMapping
@@ -86,11 +86,11 @@ _ANY_HEAD_END: Final = re.compile(rb"\n\r?\n")
 _SHORTEST_LINES_BYTES: Final = HEADERS_MAX * len(b"a:\r\n")
 _TOO_LONG: Final = 431
 
-Planner: TypeAlias = Callable[[Request, str, str, Sender], Plan]
+type Planner = Callable[[Request, str, str, Sender], Plan]
 """Routes a request, given its path, query and sender."""
-Plans: TypeAlias = tuple[Plan, Plan]
+type Plans = tuple[Plan, Plan]
 """The plans for an HTTP/2 request with and without a body."""
-_Fields: TypeAlias = tuple[Field, ...]
+type _Fields = tuple[Field, ...]
 
 
 class RequestHeads:

@@ -143,7 +143,7 @@ class InflightRequests:
         """Await a coroutine, logging any unexpected exception and raising it as INTERNAL."""
         try:
             return await work
-        except (KvError, ConnectionError):
+        except KvError, ConnectionError:
             raise
         except Exception:
             log.exception("internal error while handling a request")

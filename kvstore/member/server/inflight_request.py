@@ -1,14 +1,12 @@
 """A request in flight: reading its body and writing its response, for every API and version."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextvars import copy_context
 from email.utils import formatdate
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -36,8 +34,7 @@ from kvstore.shared.http.status import status_line
 
 log = logging.getLogger("kvstore.api")
 
-Endpoint_co = TypeVar("Endpoint_co", covariant=True)
-Start: TypeAlias = Callable[["Shared", Exchange, "Plan", CallContext], "InflightRequest[object]"]
+type Start = Callable[["Shared", Exchange, "Plan", CallContext], "InflightRequest[object]"]
 """A subclass of ``InflightRequest``, with its endpoint bound by ``partial``."""
 
 
@@ -132,7 +129,7 @@ class Shared:
         return status_line(status) + lines + self._date
 
 
-class InflightRequest(ABC, Generic[Endpoint_co]):
+class InflightRequest[Endpoint_co](ABC):
     """The ``Receiver`` of a request. Subclasses implement ``start`` and call ``respond``.
 
     Args:

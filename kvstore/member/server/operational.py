@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,7 @@ METRICS_HEAD: Final = (
 )
 _SAMPLE: Final = re.compile(rb"^([a-zA-Z_:][^ ]*) (\S+)$", re.MULTILINE)
 
-_Handler: TypeAlias = Callable[[str, str], Coroutine[Any, Any, HttpResponse]]
+_Handler = Callable[[str, str], Coroutine[Any, Any, HttpResponse]]
 """Responds to a path and a query."""
 
 

@@ -149,7 +149,7 @@ class Websockets:
         return socket
 
     async def _converse(
-        self, exchange: "SocketExchange", request: web.Request, caller: CallContext
+        self, exchange: SocketExchange, request: web.Request, caller: CallContext
     ) -> None:
         path = request.path
         stream = self._streams.get(path)
@@ -211,7 +211,7 @@ class SocketExchange:
         is_stream: Whether several requests are allowed. If not, later ones are dropped.
     """
 
-    def __init__(self, socket: "web.WebSocketResponse[bool]", *, is_stream: bool) -> None:
+    def __init__(self, socket: web.WebSocketResponse[bool], *, is_stream: bool) -> None:
         self._socket = socket
         self._is_stream = is_stream
         self._requests: asyncio.Queue[bytes] = asyncio.Queue(_WAITING_MAX)

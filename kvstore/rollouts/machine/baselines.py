@@ -1,7 +1,5 @@
 """How a service and each of its instances did without the change, for one signal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import kvstore.types as t

@@ -17,8 +17,6 @@ time in LOADING, STARTING, FAILING or MISSING. Time in STARTING and FAILING has 
 bound while stable instances fail too.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Sequence

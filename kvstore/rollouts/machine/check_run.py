@@ -1,7 +1,5 @@
 """One run of ``--check``, from the moment it is due to its result."""
 
-from __future__ import annotations
-
 import kvstore.types as t
 from kvstore.rollouts.machine.effects import Observation, RollBack, StartCheck
 from kvstore.rollouts.machine.findings import Finding, Harm

@@ -38,8 +38,6 @@ client may move to a canary. The test therefore finds the *origins*, which are t
 had these failures in the baseline, and asks whether the failures have grown or have only moved.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection
 from functools import cached_property

@@ -3,10 +3,7 @@
 The driver performs the effects in order, and then makes the next observation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -116,7 +113,5 @@ class StepRepeated(msgspec.Struct, frozen=True, gc=False):
     """Report that the step begins again, because a canary was replaced."""
 
 
-Progress: TypeAlias = (
-    StepBegan | StepSkipped | BakeBegan | BakeEnded | CanariesExited | StepRepeated
-)
-Effect: TypeAlias = WriteStep | StartCheck | StopCheck | Wait | Warn | Commit | RollBack | Progress
+type Progress = StepBegan | StepSkipped | BakeBegan | BakeEnded | CanariesExited | StepRepeated
+type Effect = WriteStep | StartCheck | StopCheck | Wait | Warn | Commit | RollBack | Progress

@@ -14,8 +14,6 @@ Misleading counts are discarded instead of corrected: a new period begins when a
 serve, and after a warm-up or an incident. A healthy verdict needs enough requests since then.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Verdicts and their causes. ``messages.py`` puts them into words, which nothing reads back."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The gaps in a rollout's evidence, and its risks, that are known before it starts."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@
   judged, because a slow response is better than the failure that a rollback would restore.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Turns the gateways' running totals into the traffic of periods that all instances share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -13,8 +13,6 @@ expired, as in an outage                    continue         roll back
 ==========================================  ===============  ==================
 """
 
-from __future__ import annotations
-
 import enum
 
 import kvstore.types as t

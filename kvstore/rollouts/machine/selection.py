@@ -7,8 +7,6 @@ For example, with the steps ``1,50%``, ten instances of ``shop`` and three of ``
 step chooses one of each. The second adds four of ``shop`` and one of ``mail``.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import Counter

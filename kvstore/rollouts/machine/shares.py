@@ -1,11 +1,9 @@
 """Turns each signal into a share of bad requests, so that one test can compare them all."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from itertools import accumulate
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import kvstore.types as t
 from kvstore.util.error_counts import EVIDENCE_MIN, MARGIN, ErrorCount, total
@@ -23,9 +21,9 @@ SLOW_BUCKETS: Final = 3
 SLOW_SECONDS_MIN: Final = 0.1
 """It also takes this much longer, which people notice."""
 
-Counts: TypeAlias = Mapping[str, t.Traffic]
+type Counts = Mapping[str, t.Traffic]
 """The traffic of one period, by registration."""
-Shares: TypeAlias = Mapping[str, ErrorCount]
+type Shares = Mapping[str, ErrorCount]
 """The requests and the bad requests of one period, by registration."""
 
 

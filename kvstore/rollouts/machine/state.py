@@ -3,8 +3,6 @@
 None of it is stored. A new driver starts from the rollout's record, and repeats the current step.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections import defaultdict

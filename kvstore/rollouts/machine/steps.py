@@ -14,8 +14,6 @@ Canaries confirm twice because a lease outlives its process: only a new report p
 alive. GUARDING is the leader's stage for a paused rollout, which it can only roll back.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

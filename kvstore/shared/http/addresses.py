@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 from ipaddress import ip_address
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import unquote, urlsplit
 
-Address: TypeAlias = tuple[str, int] | str
+type Address = tuple[str, int] | str
 """A host and port, or the path of a Unix socket."""
 
 SOCKET_SCHEMES: Final = ("unix", "unixs")

@@ -1,7 +1,5 @@
 """An aiohttp connector that uses this process's resolver."""
 
-from __future__ import annotations
-
 import socket
 
 import aiohttp

@@ -1,7 +1,5 @@
 """A blocking HTTP connection that uses this process's resolver."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 

@@ -6,7 +6,7 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Protocol, TypeAlias, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 from kvstore.resolver import RESOLVER
 from kvstore.shared.http.bodies import (
@@ -47,7 +47,7 @@ _BEGIN: Final = b"HTTP/1."
 _TLS_ALERT: Final = b"\x15\x03"
 
 
-TlsOptions: TypeAlias = Callable[[str], Awaitable[tuple[ssl.SSLContext, str]]]
+type TlsOptions = Callable[[str], Awaitable[tuple[ssl.SSLContext, str]]]
 """Returns the TLS context and the server name for an ALPN protocol."""
 
 
@@ -107,7 +107,7 @@ class ClientConnection(asyncio.Protocol):
         pool: The pool that takes it back when it is idle.
     """
 
-    def __init__(self, pool: "Pool") -> None:
+    def __init__(self, pool: Pool) -> None:
         self._pool = pool
         self.transport: asyncio.Transport | None = None
         self.ip = ""

@@ -1,7 +1,5 @@
 """One small request through a connection pool, as an awaitable. Health checks use it."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Iterator

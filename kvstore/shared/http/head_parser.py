@@ -7,7 +7,7 @@ whitespace before a colon. This module rejects the remaining ambiguities.
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import httptools
 import msgspec
@@ -93,10 +93,7 @@ class ResponseHead(msgspec.Struct, gc=False):
     forwarded: bytes | None = None
 
 
-T = TypeVar("T")
-
-
-class HeadCache(Generic[T]):
+class HeadCache[T]:
     """A cache of parsed heads by their bytes. Clients and servers repeat the same heads."""
 
     __slots__ = ("_known", "known")

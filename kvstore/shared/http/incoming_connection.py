@@ -5,8 +5,6 @@ connection counts against the limit from its first packet, and the handshake has
 failure is counted and logged without a traceback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import select

@@ -12,8 +12,6 @@ helps only a busy server, so one with time to spare keeps opening connections.
 The decision record on overload explains the design.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from bisect import bisect
@@ -22,7 +20,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from functools import partial
 from math import inf
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from kvstore.shared.http.handshake_window import HandshakeWindow
 from kvstore.shared.http.open_rate import OpenRate
@@ -76,9 +74,9 @@ class Priority(IntEnum):
 _PASS_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.025, 0.025), strict=True))
 """The part of a pass that is reserved for each kind. Later kinds inherit unused time."""
 
-Open: TypeAlias = Callable[[float], bool]
+type Open = Callable[[float], bool]
 """Opens a connection that has waited for some seconds, or returns False if its client has left."""
-_Queue: TypeAlias = deque[tuple[float, Callable[[], object], str]]
+type _Queue = deque[tuple[float, Callable[[], object], str]]
 """When each job arrived, the function that does it, and its client's address, oldest first."""
 
 

@@ -4,8 +4,6 @@
 descriptors, and it does not report failed TLS handshakes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -87,7 +85,7 @@ async def open_listeners(
                 )
             )
             await opened[-1].open(address)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         for listener in opened:
             listener.close()
         raise

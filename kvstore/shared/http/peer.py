@@ -1,7 +1,5 @@
 """The identity of a connection's client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

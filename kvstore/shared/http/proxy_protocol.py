@@ -7,8 +7,6 @@ The header precedes all other data, including the TLS handshake. See HAProxy's
     v2   signature (12) | version, command (1) | family, protocol (1) | length (2) | addresses, TLVs
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import struct

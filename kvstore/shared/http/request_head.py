@@ -27,6 +27,6 @@ class RequestHead(msgspec.Struct, frozen=True, gc=False):
                 return value
         return None
 
-    def with_empty_body(self) -> "RequestHead":
+    def with_empty_body(self) -> RequestHead:
         """Add ``Content-Length: 0`` to a head that has no length."""
         return msgspec.structs.replace(self, headers=(*self.headers, (b"content-length", b"0")))

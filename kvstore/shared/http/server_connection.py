@@ -1,7 +1,5 @@
 """The server side of an HTTP/1 connection."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

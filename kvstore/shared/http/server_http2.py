@@ -1,8 +1,6 @@
 """Adapts HTTP/2 streams to the ``Exchange`` interface that HTTP/1 connections implement."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.h2.connection import Connection, Stream
@@ -30,7 +28,7 @@ if TYPE_CHECKING:
 
 _CONTINUE: Final = b"HTTP/1.1 100 Continue"
 
-_Http2: TypeAlias = Http2Connection[Requests]
+type _Http2 = Http2Connection[Requests]
 
 
 class ServerStream(PipedStream):

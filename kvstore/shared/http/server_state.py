@@ -9,7 +9,7 @@ import logging
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
@@ -33,7 +33,7 @@ handler that pauses uploads limits each connection's ``backlog_bytes`` instead.
 READING_SECONDS: Final = 0.005
 """The time budget for reading HTTP/2 requests in one loop iteration."""
 _LIMITS: Final = Limits()
-NewConnection: TypeAlias = Callable[[], asyncio.Protocol]
+type NewConnection = Callable[[], asyncio.Protocol]
 
 
 class OpenConnection(Timed, Protocol):

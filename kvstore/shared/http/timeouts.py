@@ -4,8 +4,6 @@ One timer checks all connections once per second, or more often for shorter time
 request would cost more than handling the request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from typing import Final, Protocol

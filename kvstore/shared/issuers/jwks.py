@@ -5,12 +5,10 @@ secrets (``HS256``) are not supported, because anyone who can read the documents
 tokens.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -42,7 +40,7 @@ class Key(msgspec.Struct, frozen=True, gc=False):
     public: Any
 
 
-KeySet: TypeAlias = tuple[Key, ...]
+type KeySet = tuple[Key, ...]
 
 
 class UnusableKeySetError(ValueError):
@@ -66,7 +64,7 @@ def read_key_set(data: bytes) -> KeySet:
     try:
         jwks = msgspec.json.decode(data, type=dict[str, Any])
         entries = jwks["keys"]
-    except (msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError):
+    except msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError:
         entries = None
     return read_keys(entries)
 

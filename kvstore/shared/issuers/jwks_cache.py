@@ -4,13 +4,11 @@ A token that no known key verifies triggers a refresh, because the issuer may ha
 Any client can send such a token, so refreshes are rate-limited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks import KeySet, UnusableKeySetError, read_key_set
@@ -31,7 +29,7 @@ FETCH_SECONDS_MAX: Final = 10.0
 
 _POLL_SECONDS: Final = 1.0
 
-Fetch: TypeAlias = Callable[..., Awaitable[bytes]]
+type Fetch = Callable[..., Awaitable[bytes]]
 """Fetches the body of a URL, or raises ``OSError``. For an issuer with its own CA, it also gets an
 ``SSLContext`` as ``context``.
 """

@@ -92,7 +92,7 @@ def _oauth_error(body: bytearray) -> str:
     """Describe an error response (RFC 6749 §5.2), or return an empty string."""
     try:
         response = msgspec.json.decode(body, type=_OAuthError)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     return f"{response.error}: {response.error_description or ''}"[:300].rstrip(": ")
 

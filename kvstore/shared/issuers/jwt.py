@@ -3,8 +3,6 @@
 The token only selects an issuer. That issuer's document sets the audience, algorithms and keys.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -250,7 +248,7 @@ def unix_time_of(value: object) -> float | None:
 def _format_time(seconds: float) -> str:
     try:
         return datetime.fromtimestamp(seconds, UTC).isoformat(" ", "seconds")
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return f"Unix time {seconds}"
 
 

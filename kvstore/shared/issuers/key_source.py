@@ -1,7 +1,5 @@
 """The location of an issuer's keys: their URL, OpenID Connect discovery, and the CA to trust."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Final
 from urllib.parse import urlsplit
@@ -83,6 +81,6 @@ def context_trusting(ca: str) -> ssl.SSLContext:
     try:
         # Bundles have comments between the certificates, and ``cadata`` must be ASCII.
         context.load_verify_locations(cadata=ca.encode("ascii", "ignore").decode())
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise ValueError("expected PEM certificates, pasted into the document") from None
     return context

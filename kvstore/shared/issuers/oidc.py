@@ -1,12 +1,10 @@
 """The client side of OpenID Connect's authorization code flow, with PKCE (RFC 7636)."""
 
-from __future__ import annotations
-
 import hmac
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -27,8 +25,6 @@ SHOWN_CHARACTERS_MAX: Final = 300
 """The limit on a claim's value in an error."""
 ISSUE_SKEW_SECONDS_MAX: Final = 300
 """How far an ID token's ``iat`` may be in the future."""
-
-T = TypeVar("T")
 
 
 class ProviderError(Exception):
@@ -229,7 +225,7 @@ def describe_claims(claims: Mapping[str, Any], names: Iterable[str]) -> str:
     return text
 
 
-def _decode(name: str, data: bytes, kind: type[T]) -> T:
+def _decode[T](name: str, data: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(data, type=kind)
     except (ValueError, RecursionError) as error:

@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.shared.policy.missing import already_missing
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kvstore.shared.policy.validator import FormatCheck, PolicyValidator
 
 T = TypeVar("T")
-Formats: TypeAlias = Mapping[str, "FormatCheck"]
+type Formats = Mapping[str, "FormatCheck"]
 
 VIOLATIONS_MAX: Final = 100
 """The maximum number of violations in a response."""
@@ -221,13 +221,13 @@ class Checker:
             self._readings[key] = value, reading
         return reading
 
-    def validator(self, policy: Policy, limit: TimeLimit) -> "PolicyValidator":
+    def validator(self, policy: Policy, limit: TimeLimit) -> PolicyValidator:
         """Return a policy's validator, compiling it on first use."""
         return self._validators.get(policy) or self._compile(policy, limit)
 
     def _compile(
         self, policy: Policy, limit: TimeLimit, *, check_schema: bool = False
-    ) -> "PolicyValidator":
+    ) -> PolicyValidator:
         # Imported lazily: jsonschema is slow to load, and many clusters have no schema.
         from kvstore.shared.policy.schema import SchemaError
         from kvstore.shared.policy.validator import PolicyValidator

@@ -1,7 +1,5 @@
 """The merged document of some layers, with the types of their policies' schemas."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

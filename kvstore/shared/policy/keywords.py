@@ -6,7 +6,7 @@ once for each path through the schema, which takes exponential time for a recurs
 
 import operator
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import jsonschema
 from jsonschema import ValidationError
@@ -37,8 +37,8 @@ class _Error(NamedTuple):
     message: str = ""
 
 
-_Errors: TypeAlias = Iterator[_Error]
-_Keyword: TypeAlias = Callable[["_Pass", Any, Any, Node], _Errors]
+type _Errors = Iterator[_Error]
+type _Keyword = Callable[["_Pass", Any, Any, Node], _Errors]
 
 
 class _Pass:
@@ -107,7 +107,7 @@ def matches(pattern: Any, text: str, limit: TimeLimit) -> bool:
     try:
         timeout = max(limit.remaining_seconds, 0.001)
         return pattern.search(text, timeout=timeout, concurrent=True) is not None
-    except (TimeoutError, MemoryError):
+    except TimeoutError, MemoryError:
         raise TimeLimitExceeded from None
 
 

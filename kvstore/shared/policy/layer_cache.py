@@ -3,7 +3,7 @@
 import random
 import threading
 from collections.abc import Callable, Container, Hashable
-from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from kvstore.documents.layers import Layer, LayerStack, TypedLayer
 from kvstore.shared.runtime.result_cache import ResultCache
@@ -21,7 +21,7 @@ _TEXT_COPIES: Final = 4
 T = TypeVar("T")
 
 
-class ResultKind(Generic[T]):
+class ResultKind[T]:
     """One kind of result that is derived from a layer: a part of its key, with its type."""
 
 

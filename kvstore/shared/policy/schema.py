@@ -5,7 +5,7 @@ Every ``$ref`` becomes an edge, so validation resolves nothing and cannot fetch 
 
 import json
 from collections.abc import Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import jsonschema
 import referencing
@@ -50,7 +50,7 @@ class Node(dict[str, Any]):
         return "<schema>"
 
 
-Schema: TypeAlias = Node | bool
+type Schema = Node | bool
 
 
 def compile_schema(
@@ -141,7 +141,7 @@ class _Compiler:
     def _target(self, reference: str, resolver: Any) -> Schema:
         try:
             resolved = resolver.lookup(reference)
-        except (referencing.exceptions.Unresolvable, ValueError, TypeError, AttributeError):
+        except referencing.exceptions.Unresolvable, ValueError, TypeError, AttributeError:
             if reference.startswith("#"):
                 raise SchemaError(f"$ref {reference!r} does not exist") from None
             raise SchemaError(
@@ -197,7 +197,7 @@ class _Compiler:
         return value
 
 
-def _pattern(text: str) -> "regex.Pattern[str]":
+def _pattern(text: str) -> regex.Pattern[str]:
     try:
         return regex.compile(text)
     except (regex.error, OverflowError) as error:

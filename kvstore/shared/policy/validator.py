@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from jsonschema import ValidationError
 
@@ -30,7 +30,7 @@ from kvstore.shared.policy.subschemas import Navigator
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation, is_secret_value
 
-FormatCheck: TypeAlias = Callable[[bytes, bytes], str]
+type FormatCheck = Callable[[bytes, bytes], str]
 """Returns why a key's value is not in a format, or an empty string if it is."""
 
 _SMALL_DOCUMENT_BYTES: Final = 4096
@@ -243,7 +243,7 @@ class PolicyValidator:
             return find_errors(schema, value, limit)
         except RecursionError:
             return [ValidationError("", validator="depth", instance=value)]
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             # Only multipleOf calculates, and fails for numbers beyond the range of a float.
             return [ValidationError("", validator="range", instance=value)]
 

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvstore.errors import ErrorKind
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from wal.interfaces import Lane
 
 T = TypeVar("T")
-Step: TypeAlias = Callable[[TimeLimit], T]
+type Step[T] = Callable[[TimeLimit], T]
 """Work without side effects, which can therefore start over."""
 
 QUICK_SECONDS: Final = 0.01
@@ -33,7 +33,7 @@ SLOW_WAITING_MAX: Final = 256
 class _FairQueue:
     """A thread that takes one job from each client in turn."""
 
-    def __init__(self, new_lane: Callable[[], "Lane"], running_max: int, waiting_max: int) -> None:
+    def __init__(self, new_lane: Callable[[], Lane], running_max: int, waiting_max: int) -> None:
         self._new_lane = new_lane
         self._lane: Lane | None = None
         self._free = running_max
@@ -65,7 +65,7 @@ class _FairQueue:
                     self._lane = self._new_lane()
                 self._lane.submit(job, partial(self._on_done, future))
 
-    def _on_done(self, future: "asyncio.Future[Any]", result: Any) -> None:
+    def _on_done(self, future: asyncio.Future[Any], result: Any) -> None:
         self._free += 1
         if not future.done():
             settle = future.set_exception if isinstance(result, Exception) else future.set_result
@@ -81,7 +81,7 @@ class Workers:
         clock: Returns monotonic seconds.
     """
 
-    def __init__(self, new_lane: Callable[[str], "Lane"], clock: Callable[[], float]) -> None:
+    def __init__(self, new_lane: Callable[[str], Lane], clock: Callable[[], float]) -> None:
         self._clock = clock
         # A few jobs wait in the thread's own queue, so that it need not wait for the event loop.
         self._quick = _FairQueue(partial(new_lane, "validation"), 4, QUICK_WAITING_MAX)

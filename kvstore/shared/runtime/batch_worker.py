@@ -4,14 +4,12 @@ import logging
 from abc import ABC, abstractmethod
 from collections import deque
 from threading import Event, Thread
-from typing import Final, Generic, TypeVar
-
-Item = TypeVar("Item")
+from typing import Final
 
 _log: Final = logging.getLogger("kvstore.batches")
 
 
-class BatchWorker(ABC, Generic[Item]):
+class BatchWorker[Item](ABC):
     """A batching worker thread. Create it after forking, because threads do not survive a fork.
 
     Args:
@@ -61,7 +59,7 @@ class BatchWorker(ABC, Generic[Item]):
         self._thread.join(seconds)
         self._overflowed += len(self._waiting) + self._in_flight
 
-    def _on_overflow(self) -> None:  # optional
+    def _on_overflow(self) -> None:  # noqa: B027 - optional
         """React to a dropped item, on the thread that added it."""
 
     @abstractmethod

@@ -53,7 +53,7 @@ def _supervise(child: int) -> NoReturn:
             _forward(signal.sigwaitinfo(signal.valid_signals()), child)
 
 
-def _forward(received: "signal.struct_siginfo", child: int) -> None:
+def _forward(received: signal.struct_siginfo, child: int) -> None:
     # A terminal signals the whole process group, except that only the leader gets its hangup.
     reached_child = received.si_code == _SI_KERNEL and received.si_signo != signal.SIGHUP
     if received.si_signo != signal.SIGCHLD and not reached_child:

@@ -3,8 +3,6 @@
 It replaces ``sys.stderr``, so it also covers prints, warnings and tracebacks.
 """
 
-from __future__ import annotations
-
 import atexit
 import io
 import logging

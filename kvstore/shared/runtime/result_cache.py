@@ -3,23 +3,21 @@
 import threading
 from collections import OrderedDict
 from collections.abc import Hashable
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 VERSIONS_MAX: Final = 2
 """The results kept under one name: enough for the values before and after a change."""
 ENTRY_BYTES: Final = 1024
 """An estimate of the memory of an empty result, with its name."""
 
-T = TypeVar("T")
 
-
-class _Version(NamedTuple, Generic[T]):
+class _Version[T](NamedTuple):
     source: object
     result: T
     size_bytes: int
 
 
-class ResultCache(Generic[T]):
+class ResultCache[T]:
     """The most recently used results. Threads may share it, so nobody may modify a source.
 
     Attributes:

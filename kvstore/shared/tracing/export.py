@@ -157,7 +157,7 @@ class Exporter(BatchWorker[Item]):
                 partial = msgspec.json.decode(text or b"{}", type=_ExportResponse).partial_success
                 partial = partial or _PartialSuccess()
                 failure, message = int(partial.rejected_spans), partial.error_message
-        except (msgspec.DecodeError, ValueError):
+        except msgspec.DecodeError, ValueError:
             return 0
         if failure:
             _log.warning("%s rejected %d spans: %.200r", self._name, failure, message)
@@ -188,7 +188,7 @@ def _retry_after_seconds(value: str) -> float:
         if value.isdecimal():
             return float(value)
         return max((parsedate_to_datetime(value) - datetime.now(UTC)).total_seconds(), 0)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return 0
 
 

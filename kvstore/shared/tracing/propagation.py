@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.shared.tracing import b3, jaeger, w3c
 from kvstore.shared.tracing.context import CallerTrace, Context
 from kvstore.shared.tracing.sampling import Sampler
 
-Headers: TypeAlias = Iterable[tuple[bytes, bytes]]
+type Headers = Iterable[tuple[bytes, bytes]]
 
 
 FORMATS: Final[Mapping[str, Callable[[Context], tuple[tuple[bytes, bytes], ...]]]] = {

@@ -1,9 +1,9 @@
 """OTLP's binary encoding, for the messages that ``otlp`` builds in their JSON form."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-_Field: TypeAlias = tuple[int, int, Callable[[Any], bytes]]
+type _Field = tuple[int, int, Callable[[Any], bytes]]
 """A field's number, wire type and encoder."""
 
 _VARINT: Final = 0

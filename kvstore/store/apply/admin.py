@@ -1,6 +1,6 @@
 """Administrative commands: alarms, members, versions, users and tokens."""
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from kvstore.errors import CommandError
 from kvstore.store.apply.snapshot_format import FORMAT
@@ -30,7 +30,7 @@ from kvstore.types import (
 if TYPE_CHECKING:
     from kvstore.store.apply.state import ReplicatedState
 
-AdminBody: TypeAlias = (
+type AdminBody = (
     AlarmRequest
     | PublishMember
     | ClusterVersion
@@ -41,7 +41,7 @@ AdminBody: TypeAlias = (
 )
 
 
-def administer(state: "ReplicatedState", body: AdminBody, index: int) -> Record | None:
+def administer(state: ReplicatedState, body: AdminBody, index: int) -> Record | None:
     """Apply an administrative command from the entry at ``index``.
 
     Returns:
@@ -70,7 +70,7 @@ def administer(state: "ReplicatedState", body: AdminBody, index: int) -> Record 
             return _apply_auth(state, body)
 
 
-def _alarm(state: "ReplicatedState", request: AlarmRequest) -> AlarmResponse:
+def _alarm(state: ReplicatedState, request: AlarmRequest) -> AlarmResponse:
     alarms = state.alarms
     alarm_type = request.alarm
     alarm = AlarmMember(request.memberID, alarm_type)
@@ -90,7 +90,7 @@ def _alarm(state: "ReplicatedState", request: AlarmRequest) -> AlarmResponse:
             return AlarmResponse()
 
 
-def _set_cluster_version(state: "ReplicatedState", command: ClusterVersion) -> None:
+def _set_cluster_version(state: ReplicatedState, command: ClusterVersion) -> None:
     if command.state_format > FORMAT:
         raise CommandError(
             f"the cluster now uses state format {command.state_format}, but this version supports "
@@ -101,7 +101,7 @@ def _set_cluster_version(state: "ReplicatedState", command: ClusterVersion) -> N
 
 
 def _change_membership(
-    state: "ReplicatedState", change: MembershipChange, index: int
+    state: ReplicatedState, change: MembershipChange, index: int
 ) -> MemberListResponse:
     state.roster.change(change, index)
     if change.action in (MembershipAction.REMOVE, MembershipAction.REPLACE):
@@ -111,7 +111,7 @@ def _change_membership(
     return MemberListResponse(None, state.roster.listed())
 
 
-def _issue_token(state: "ReplicatedState", body: AuthToken, index: int) -> AuthenticateResponse:
+def _issue_token(state: ReplicatedState, body: AuthToken, index: int) -> AuthenticateResponse:
     rejection = token_error(state.auth, body.name, body.auth_revision)
     if rejection is not None:
         raise rejection
@@ -121,7 +121,7 @@ def _issue_token(state: "ReplicatedState", body: AuthToken, index: int) -> Authe
     return AuthenticateResponse(None, token)
 
 
-def _apply_auth(state: "ReplicatedState", body: AuthBody) -> Record:
+def _apply_auth(state: ReplicatedState, body: AuthBody) -> Record:
     """Apply an auth command and revoke the tokens that it invalidates."""
     response = state.auth.apply(body)
     if isinstance(body, AuthUserDeleteRequest | AuthUserChangePasswordRequest):

@@ -47,7 +47,7 @@ def _author(principal: str) -> Author:
     return Author(Attribution(name, "", "", 1), author_effect(name))
 
 
-def author_of(state: "ReplicatedState", command: Command) -> Author | None:
+def author_of(state: ReplicatedState, command: Command) -> Author | None:
     """Return the author to record with all of a command's revisions, if any."""
     if state.state_format < FORMAT_WITH_AUTHORS or not state.auth.enabled:
         return None
@@ -56,7 +56,7 @@ def author_of(state: "ReplicatedState", command: Command) -> Author | None:
     return _author(EXPIRY) if command.kind == Kind.LEASE_EXPIRE else None
 
 
-def attribute_each(state: "ReplicatedState", command: Command, records: Sequence[KeyValue]) -> None:
+def attribute_each(state: ReplicatedState, command: Command, records: Sequence[KeyValue]) -> None:
     """Count and attribute the latest published revisions, which have one version each."""
     if command.hints:
         attach_hints(state, dict(command.hints), records)
@@ -72,9 +72,7 @@ def attribute_each(state: "ReplicatedState", command: Command, records: Sequence
                 _attribute(state, command, ordinal, 1, _count_unreserved([record]))
 
 
-def attribute_unpublished(
-    state: "ReplicatedState", command: Command, budget: Budget
-) -> Sliced[None]:
+def attribute_unpublished(state: ReplicatedState, command: Command, budget: Budget) -> Sliced[None]:
     """Count and attribute the unpublished versions, which form one revision."""
     store = state.store
     is_attributed = bool(command.message or command.commit or author_of(state, command))
@@ -99,7 +97,7 @@ def _count_unreserved(records: Sequence[KeyValue]) -> int:
 
 
 def _attribute(
-    state: "ReplicatedState", command: Command, ordinal: int, count: int, unreserved: int
+    state: ReplicatedState, command: Command, ordinal: int, count: int, unreserved: int
 ) -> None:
     author = author_of(state, command)
     user = name_of(command.user) if author is None else author.attribution.user

@@ -12,11 +12,11 @@ import enum
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import compress
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.errors import ErrorKind, KvError, StateError
 
-OriginRow: TypeAlias = tuple[int, int, int, tuple[int, ...]]
+OriginRow = tuple[int, int, int, tuple[int, ...]]
 """Member, incarnation, low watermark, and the applied sequences above it in ascending order."""
 
 _BLOCK_BITS: Final = 10

@@ -25,7 +25,7 @@ _NO_VERSIONS: Final = int(google_crc32c.value(b"no versions"))
 """The initial hash. It is nonzero because JSON responses omit zero fields."""
 
 
-def hash_versions(store: "Store", revision: int, budget: Budget) -> Sliced[int]:
+def hash_versions(store: Store, revision: int, budget: Budget) -> Sliced[int]:
     """Hash the versions up to ``revision`` that a compaction at that revision would keep.
 
     These are the latest version of each key, plus tombstones written at exactly that revision. The
@@ -48,7 +48,7 @@ def hash_versions(store: "Store", revision: int, budget: Budget) -> Sliced[int]:
         store.unpin(pin)
 
 
-def hash_state(capture: "Capture", budget: Budget) -> Sliced[int]:
+def hash_state(capture: Capture, budget: Budget) -> Sliced[int]:
     """Hash a captured state and close the capture."""
     try:
         crc = 0

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def attach_hints(
-    state: "ReplicatedState", hints: Mapping[bytes, str], records: Sequence[KeyValue]
+    state: ReplicatedState, hints: Mapping[bytes, str], records: Sequence[KeyValue]
 ) -> None:
     """Give a command's hints to the versions that it has put."""
     table = state.store.hints

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from kvstore.store.lease.lessor import Lessor
 
 
-def matches_grant(lessor: "Lessor", number: int | None, granted: int | None) -> bool:
+def matches_grant(lessor: Lessor, number: int | None, granted: int | None) -> bool:
     """Return whether the lease exists and was granted at index ``granted``.
 
     This keeps an in-flight command from affecting a newer lease that reuses the same ID.
@@ -21,7 +21,7 @@ def matches_grant(lessor: "Lessor", number: int | None, granted: int | None) -> 
 
 
 def matching_leases(
-    lessor: "Lessor", numbers: Iterable[int], granted: Iterable[int]
+    lessor: Lessor, numbers: Iterable[int], granted: Iterable[int]
 ) -> Iterator[LeaseId]:
     """Lazily yield the leases that still exist and match their grant index."""
     for number, index in zip_longest(numbers, granted):
@@ -29,7 +29,7 @@ def matching_leases(
             yield LeaseId(number)
 
 
-def take_checkpoint(lessor: "Lessor", request: LeaseCheckpoint, term: int) -> None:
+def take_checkpoint(lessor: Lessor, request: LeaseCheckpoint, term: int) -> None:
     """Record the remaining TTLs measured by the leader of ``term``.
 
     A checkpoint from another term is ignored, because it could shorten a lease that has since been

@@ -24,7 +24,7 @@ REVISION_MAX: Final = 1 << 62
 """Leaves headroom for future revisions in a signed 64-bit integer."""
 
 
-def enable_initial_auth(state: "ReplicatedState", root_hash: str) -> None:
+def enable_initial_auth(state: ReplicatedState, root_hash: str) -> None:
     """Add the root user to an empty state and enable authentication, unless the hash is empty.
 
     Every member replays the log onto this state, so the steps must never change.
@@ -36,7 +36,7 @@ def enable_initial_auth(state: "ReplicatedState", root_hash: str) -> None:
         state.auth.apply(AuthEnableRequest())
 
 
-def enable_restored_auth(state: "ReplicatedState", root_hash: str) -> None:
+def enable_restored_auth(state: ReplicatedState, root_hash: str) -> None:
     """Enable authentication in a restored state that has it disabled, replacing any root user."""
     auth = state.auth
     if ROOT in auth.services.tokens:
@@ -59,9 +59,9 @@ def check_bump(revision: int, bump_revision: int) -> None:
 
 
 def convert_to_new_cluster(
-    state: "ReplicatedState",
-    members: "Sequence[Member]",
-    log_ids: "Mapping[MemberId, int]",
+    state: ReplicatedState,
+    members: Sequence[Member],
+    log_ids: Mapping[MemberId, int],
     *,
     bump_revision: int = 0,
 ) -> None:

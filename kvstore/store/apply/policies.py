@@ -39,7 +39,7 @@ _STEP: Final = 128
 
 
 def change_policy(
-    state: "ReplicatedState",
+    state: ReplicatedState,
     request: PolicySetRequest | PolicyDeleteRequest,
     now: int,
     budget: Budget,
@@ -68,7 +68,7 @@ def change_policy(
     return PolicySetResponse(None, policies.revision)
 
 
-def check_no_leases(state: "ReplicatedState", prefix: bytes, budget: Budget) -> Sliced[None]:
+def check_no_leases(state: ReplicatedState, prefix: bytes, budget: Budget) -> Sliced[None]:
     """Check that no key under a prefix has a lease, whose end would delete it without a rollout.
 
     Raises:
@@ -91,7 +91,7 @@ def check_no_leases(state: "ReplicatedState", prefix: bytes, budget: Budget) -> 
         )
 
 
-def _record_change(state: "ReplicatedState", prefix: bytes, policy: Policy | None) -> None:
+def _record_change(state: ReplicatedState, prefix: bytes, policy: Policy | None) -> None:
     """Record which writes in flight the next policy revision invalidates."""
     policies = state.policies
     was_required, is_required = (

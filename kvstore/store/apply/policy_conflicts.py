@@ -42,7 +42,7 @@ def basis_digest(policies: PolicyTable, prefix: bytes) -> int:
 
 
 def check_basis(
-    state: "ReplicatedState", command: Command, request: PolicySetRequest | PolicyDeleteRequest
+    state: ReplicatedState, command: Command, request: PolicySetRequest | PolicyDeleteRequest
 ) -> Policy | None:
     """Check a command's digest, and return the policy that it replaces.
 

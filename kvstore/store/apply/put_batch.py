@@ -27,8 +27,8 @@ def are_plain(requests: Sequence[Body]) -> TypeGuard[list[PutRequest]]:
 
 
 def put_each(
-    store: "Store", lessor: "Lessor", requests: list[PutRequest]
-) -> "tuple[list[KeyValue], list[tuple[Record | KvError | None, int]]]":
+    store: Store, lessor: Lessor, requests: list[PutRequest]
+) -> tuple[list[KeyValue], list[tuple[Record | KvError | None, int]]]:
     """Apply plain puts, each at its own revision.
 
     Returns:

@@ -1,7 +1,6 @@
 """The results of applying an entry, returned to its proposer."""
 
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -65,5 +64,5 @@ class RunOutcome(msgspec.Struct, gc=False):
             )
 
 
-Applied: TypeAlias = CommandOutcome | RunOutcome
+type Applied = CommandOutcome | RunOutcome
 """The result of applying one entry."""

@@ -325,7 +325,7 @@ class SnapshotLoader:
     def _keep_versions(self, row: _VersionsRow, times: list[int]) -> None:
         if self._shared is not None:
             loaded, row.records = row.records, self._shared.reuse(row.records)
-            unshared = compress(loaded, map(is_, loaded, row.records))
+            unshared = compress(loaded, map(is_, loaded, row.records, strict=False))
             self.unshared_bytes += sum(map(version_bytes, unshared))
         moved = self._versions.take(row.records, times, row.attributions)
         if self._machine.policies:

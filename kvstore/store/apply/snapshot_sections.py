@@ -5,7 +5,7 @@ it stay valid. An unknown section is an error, because dropping state would make
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,7 @@ from kvstore.types import KeyValue, MemberId, Policy, TrustedIssuer
 if TYPE_CHECKING:
     from kvstore.store.apply.state import ReplicatedState
 
-Row: TypeAlias = tuple[object, ...]
+type Row = tuple[object, ...]
 
 _astuple = msgspec.structs.astuple
 
@@ -35,8 +35,8 @@ class Section(NamedTuple):
         load: Adds the next rows to a new state. Sections are loaded in order, before any version.
     """
 
-    export: Callable[["ReplicatedState"], Iterable[Row | None]]
-    load: Callable[["ReplicatedState", Sequence[Any]], None]
+    export: Callable[[ReplicatedState], Iterable[Row | None]]
+    load: Callable[[ReplicatedState, Sequence[Any]], None]
 
 
 def _row_of(record: msgspec.Struct) -> Row:
@@ -44,36 +44,36 @@ def _row_of(record: msgspec.Struct) -> Row:
     return tuple(msgspec.to_builtins(oldest_form(record)[0], builtin_types=(bytes,)))
 
 
-def _export_policy_revision(state: "ReplicatedState") -> list[Row]:
+def _export_policy_revision(state: ReplicatedState) -> list[Row]:
     return [(state.policies.revision,)] if state.policies.revision else []
 
 
-def _load_policy_revision(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_policy_revision(state: ReplicatedState, rows: Sequence[Any]) -> None:
     [(state.policies.revision,)] = msgspec.convert(rows, list[tuple[int]])
     # Earlier formats have no "policy_changes" section to replace this.
     state.policies.changes.add(EVERY_KEY, state.policies.revision)
 
 
-def _export_policy_changes(state: "ReplicatedState") -> Sequence[Row]:
+def _export_policy_changes(state: ReplicatedState) -> Sequence[Row]:
     is_tracked = state.policies.revision and state.state_format >= FORMAT_WITH_POLICY_CHANGES
     return state.policies.changes.export() if is_tracked else []
 
 
-def _load_policy_changes(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_policy_changes(state: ReplicatedState, rows: Sequence[Any]) -> None:
     for prefix, revision in msgspec.convert(rows, list[tuple[bytes, int]]):
         state.policies.changes.add(prefix, revision)
 
 
-def _export_policies(state: "ReplicatedState") -> Iterator[Row]:
+def _export_policies(state: ReplicatedState) -> Iterator[Row]:
     return map(_row_of, state.policies)
 
 
-def _load_policies(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_policies(state: ReplicatedState, rows: Sequence[Any]) -> None:
     for policy in msgspec.convert(rows, list[Policy]):
         state.policies.put(policy, 0)
 
 
-def _export_retained(state: "ReplicatedState") -> Iterator[Row | None]:
+def _export_retained(state: ReplicatedState) -> Iterator[Row | None]:
     return _retained_rows(state.store.retained.view())
 
 
@@ -86,7 +86,7 @@ def _retained_rows(batches: Iterable[list[PastVersion]]) -> Iterator[Row | None]
             yield _astuple(version.record), version.time, attribution, version.replaced
 
 
-def _load_retained(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_retained(state: ReplicatedState, rows: Sequence[Any]) -> None:
     retained = state.store.retained
     for row in msgspec.convert(rows, list[tuple[KeyValue, int, Attribution | None, int]]):
         key = row[0].key
@@ -98,11 +98,11 @@ def _load_retained(state: "ReplicatedState", rows: Sequence[Any]) -> None:
         retained.add(PastVersion(*row), policy)
 
 
-def _export_replicas(state: "ReplicatedState") -> list[Row]:
+def _export_replicas(state: ReplicatedState) -> list[Row]:
     return [(member.ID,) for member in state.roster.listed() if member.isReplica]
 
 
-def _load_replicas(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_replicas(state: ReplicatedState, rows: Sequence[Any]) -> None:
     members = state.roster.members
     for (member_id,) in msgspec.convert(rows, list[tuple[MemberId]]):
         member = members.get(member_id)
@@ -111,11 +111,11 @@ def _load_replicas(state: "ReplicatedState", rows: Sequence[Any]) -> None:
         members[member_id] = msgspec.structs.replace(member, isReplica=True)
 
 
-def _export_tokens(state: "ReplicatedState") -> Iterator[Row]:
+def _export_tokens(state: ReplicatedState) -> Iterator[Row]:
     return map(_row_of, list(state.auth.services.tokens.values()))
 
 
-def _load_tokens(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_tokens(state: ReplicatedState, rows: Sequence[Any]) -> None:
     for token in msgspec.convert(rows, list[ServiceToken]):
         try:
             state.auth.services.add_token(token)
@@ -123,20 +123,20 @@ def _load_tokens(state: "ReplicatedState", rows: Sequence[Any]) -> None:
             raise StateError(f"snapshot has an invalid token {token.name!r}: {error}") from None
 
 
-def _export_issuers(state: "ReplicatedState") -> Iterator[Row]:
+def _export_issuers(state: ReplicatedState) -> Iterator[Row]:
     return map(_row_of, state.auth.services.issuers.values())
 
 
-def _load_issuers(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_issuers(state: ReplicatedState, rows: Sequence[Any]) -> None:
     for issuer in msgspec.convert(rows, list[TrustedIssuer]):
         state.auth.services.restore_issuer(issuer)
 
 
-def _export_hints(state: "ReplicatedState") -> Iterator[Row]:
+def _export_hints(state: ReplicatedState) -> Iterator[Row]:
     return state.store.hints.export()
 
 
-def _load_hints(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+def _load_hints(state: ReplicatedState, rows: Sequence[Any]) -> None:
     for row in msgspec.convert(rows, list[tuple[bytes, int, str]]):
         state.store.hints.add(*row)
 

@@ -56,7 +56,7 @@ class Capture:
         "term",
     )
 
-    def __init__(self, state: "ReplicatedState") -> None:
+    def __init__(self, state: ReplicatedState) -> None:
         store = state.store
         self.index = state.applied_index
         self.term = state.applied_term
@@ -154,7 +154,7 @@ class Capture:
             if not records:
                 yield b""
             elif self._has_times:
-                steps = list(map(sub, times, (0, *times)))
+                steps = list(map(sub, times, (0, *times), strict=False))
                 row = (int(Tag.VERSIONS), records, steps)
                 yield _encode((*row, list(attributions.items())) if attributions else row)
             else:

@@ -59,7 +59,7 @@ class ReplicatedState:
         "tokens",
     )
 
-    def __init__(self, members: list[Member], lessor: "Lessor", tokens: "TokenSink") -> None:
+    def __init__(self, members: list[Member], lessor: Lessor, tokens: TokenSink) -> None:
         self.store = Store()
         self.policies = self.store.policies
         self.lessor = lessor

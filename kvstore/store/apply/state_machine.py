@@ -136,11 +136,11 @@ class StateMachine(ReplicatedState):
     def __init__(
         self,
         members: list[Member],
-        hub: "Publisher",
-        lessor: "Lessor",
+        hub: Publisher,
+        lessor: Lessor,
         limits: StateLimits,
         budget: Budget,
-        tokens: "TokenSink",
+        tokens: TokenSink,
     ) -> None:
         super().__init__(members, lessor, tokens)
         self._hub = hub
@@ -181,7 +181,7 @@ class StateMachine(ReplicatedState):
 
     # --- applying ---------------------------------------------------------------------------------
 
-    def apply(self, entry: "Entry", now: float) -> Applied | Sliced[Applied]:
+    def apply(self, entry: Entry, now: float) -> Applied | Sliced[Applied]:
         """Apply the next committed entry.
 
         Args:
@@ -245,7 +245,7 @@ class StateMachine(ReplicatedState):
         self._attributed = command if has_details or self.auth.enabled else None
 
     def _resume(
-        self, work: Sliced[Record | None], command: Command, entry: "Entry"
+        self, work: Sliced[Record | None], command: Command, entry: Entry
     ) -> Sliced[CommandOutcome]:
         response: Record | KvError | None
         try:
@@ -256,7 +256,7 @@ class StateMachine(ReplicatedState):
         return self._complete(command, entry, response)
 
     def _apply_run(
-        self, command: Command, bodies: Sequence[Body], entry: "Entry", now: float
+        self, command: Command, bodies: Sequence[Body], entry: Entry, now: float
     ) -> RunOutcome | Sliced[Applied]:
         """Apply the commands of a run in order, batching them if all are plain puts."""
         origin = command.member, command.incarnation
@@ -294,7 +294,7 @@ class StateMachine(ReplicatedState):
         command: Command,
         bodies: Sequence[Body],
         verdicts: list[Verdict] | None,
-        entry: "Entry",
+        entry: Entry,
         now: float,
     ) -> Sliced[RunOutcome]:
         responses: list[tuple[Record | KvError | None, int]] = []
@@ -325,13 +325,13 @@ class StateMachine(ReplicatedState):
         )
 
     def _complete(
-        self, command: Command, entry: "Entry", response: Record | KvError | None
+        self, command: Command, entry: Entry, response: Record | KvError | None
     ) -> CommandOutcome:
         self._mark_applied(entry)
         origin = command.member, command.incarnation
         return CommandOutcome(*origin, command.sequence, entry.index, response, self.store.revision)
 
-    def _mark_applied(self, entry: "Entry") -> None:
+    def _mark_applied(self, entry: Entry) -> None:
         assert not self.store.dirty, "entry finished with unpublished writes"
         self.applied_index = entry.index
         self.applied_term = entry.term
@@ -355,7 +355,7 @@ class StateMachine(ReplicatedState):
         return response
 
     def _apply_sliced(
-        self, command: Command, body: Body, entry: "Entry", now: float
+        self, command: Command, body: Body, entry: Entry, now: float
     ) -> Sliced[Record | None]:
         """Apply any command other than a put, in slices."""
         match body:

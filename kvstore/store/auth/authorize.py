@@ -5,7 +5,7 @@ may have changed in between. Request types without a rule require the root role.
 """
 
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.auth.identity import ANONYMOUS, SYSTEM, Identity, delegated
@@ -569,7 +569,7 @@ def _role_get(
         _root(auth, identity)
 
 
-_Rule: TypeAlias = Callable[[AuthStore, Identity, Any, LeaseKeys], None]
+type _Rule = Callable[[AuthStore, Identity, Any, LeaseKeys], None]
 
 _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
     rows.Access.ANYONE: _anyone,

@@ -68,7 +68,7 @@ class SimpleTokens:
         self,
         clock: Callable[[], float],
         ttl_seconds: float,
-        rng: "random.Random",
+        rng: random.Random,
         count_max: int = TOKENS_MAX,
     ) -> None:
         self._clock = clock

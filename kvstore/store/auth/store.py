@@ -6,7 +6,7 @@ precedence of errors follow etcd.
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 import msgspec
 
@@ -60,7 +60,7 @@ _PERMISSIONS_PER_ROW: Final = 16
 _CACHED_MAX: Final = 50_000
 """The size at which a cache is cleared, because issuers can have any number of subjects."""
 
-AuthBody: TypeAlias = (
+type AuthBody = (
     AuthEnableRequest
     | AuthDisableRequest
     | AuthUserAddRequest
@@ -79,10 +79,10 @@ AuthBody: TypeAlias = (
     | IssuerDeleteRequest
 )
 
-UserRow: TypeAlias = tuple[str, str, bool, tuple[str, ...]]
+UserRow = tuple[str, str, bool, tuple[str, ...]]
 """Name, hashed password, no-password flag and roles."""
 
-RoleRow: TypeAlias = tuple[str, tuple[tuple[int, bytes, bytes], ...]]
+RoleRow = tuple[str, tuple[tuple[int, bytes, bytes], ...]]
 """Name and permissions as (type, key, range end). A large role spans several rows."""
 
 

@@ -69,14 +69,14 @@ class LeaseClock:
         self._checkpoint_paused: set[LeaseId] = set()
         self._inherited = iter(list(leases.values()))
 
-    def deadline(self, lease: "Lease") -> float:
+    def deadline(self, lease: Lease) -> float:
         """Return the time at which a lease expires."""
         deadline = self._deadline.get(lease.id)
         if deadline is None:
             return self._base + (lease.remaining_seconds or lease.ttl_seconds)
         return deadline
 
-    def left(self, leases: "list[Lease]", now: float) -> list[tuple[float, LeaseId]]:
+    def left(self, leases: list[Lease], now: float) -> list[tuple[float, LeaseId]]:
         """Return ``(remaining seconds, ID)`` for each lease, clamped at 0.
 
         This inlines ``deadline`` because a client may list 100,000 leases.
@@ -96,7 +96,7 @@ class LeaseClock:
         yield from self._expiries.dismantle(budget)
         yield from self._checkpoints.dismantle(budget)
 
-    def start(self, lease: "Lease", now: float) -> None:
+    def start(self, lease: Lease, now: float) -> None:
         """Start the full TTL of a granted or renewed lease."""
         lease_id = lease.id
         deadline = now + lease.ttl_seconds
@@ -133,7 +133,7 @@ class LeaseClock:
         self._in_flight.discard(lease_id)
         self._checkpoint_paused.discard(lease_id)
 
-    def pin(self, lease: "Lease") -> None:
+    def pin(self, lease: Lease) -> None:
         """Freeze a lease's deadline for this term before its checkpoint changes."""
         self._deadline[lease.id] = self.deadline(lease)
 
@@ -141,7 +141,7 @@ class LeaseClock:
         """Mark a lease's checkpoint as no longer in flight."""
         self._in_flight.discard(lease_id)
 
-    def hold_back_checkpoint(self, lease: "Lease") -> bool:
+    def hold_back_checkpoint(self, lease: Lease) -> bool:
         """See ``Lessor.needs_checkpoint_clear``."""
         if not lease.remaining_seconds and lease.id not in self._in_flight:
             return False
@@ -173,7 +173,7 @@ class LeaseClock:
             self._schedule_checkpoint(lease, now)
         return due
 
-    def _schedule_checkpoint(self, lease: "Lease", now: float) -> None:
+    def _schedule_checkpoint(self, lease: Lease, now: float) -> None:
         # Skip leases with less than one interval left: restarting them costs little, and most
         # leases are short and would flood the log.
         if self.deadline(lease) - now > self._checkpoint_seconds:

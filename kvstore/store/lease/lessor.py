@@ -8,7 +8,7 @@ is applied.
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from sortedcontainers import SortedSet
 
@@ -33,7 +33,7 @@ TTL_BOUNDS: Final = tuple(2.0**power for power in range(24))
 _RUN: Final = 256
 _MERGE_STEP: Final = 64
 
-_AttachedKeys: TypeAlias = bytes | set[bytes] | SortedSet[bytes]
+type _AttachedKeys = bytes | set[bytes] | SortedSet[bytes]
 
 
 class Lessor:

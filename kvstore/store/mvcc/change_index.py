@@ -72,7 +72,7 @@ class ChangeIndex:
         """Return an indexed version, or None if it has been swept."""
         return self._log.record(ordinal)
 
-    def _classify(self, record: KeyValue) -> "array[int]":
+    def _classify(self, record: KeyValue) -> array[int]:
         """Track the lease of the next version's key, and return the list for that version."""
         key = record.key
         if key.startswith(SYSTEM_PREFIX):
@@ -98,6 +98,6 @@ def _overlap(one: bytes, other: bytes) -> bool:
     return one.startswith(other) or other.startswith(one)
 
 
-def _descending(ordinals: "array[int]", span: range) -> Iterator[int]:
+def _descending(ordinals: array[int], span: range) -> Iterator[int]:
     positions = range(bisect_left(ordinals, span.start), bisect_left(ordinals, span.stop))
     return map(ordinals.__getitem__, reversed(positions))

@@ -12,7 +12,7 @@ creation and its own revision, so a plain put inherits the hint at no cost, and 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.types import SYSTEM_PREFIX, KeyValue
@@ -26,7 +26,7 @@ _STEP: Final = 64
 _NO_REVISION: Final = 1 << 63
 """Sorts after every revision."""
 
-_Entries: TypeAlias = tuple[tuple[int, str], ...]
+type _Entries = tuple[tuple[int, str], ...]
 """Revisions and hints, oldest first. They are immutable, so a snapshot can share them."""
 _revision_of: Final = itemgetter(0)
 

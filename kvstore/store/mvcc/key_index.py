@@ -17,7 +17,7 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 from sortedcontainers import SortedList
@@ -47,7 +47,7 @@ class History(msgspec.Struct, gc=False):
     """A key's newest record and version ordinals. Retained ones start at ``first``."""
 
     newest: KeyValue
-    ordinals: "array[int]"
+    ordinals: array[int]
     first: int = 0
 
     def __len__(self) -> int:
@@ -68,7 +68,7 @@ def new_history(newest: KeyValue, ordinals: Iterable[int]) -> History:
     return History(newest, packed)
 
 
-Versions: TypeAlias = KeyValue | History
+type Versions = KeyValue | History
 
 _module: Final = find("kvstore.store.mvcc._index")
 _compiled: Final = _module if _module and _module.use_types(KeyValue, History) else None

@@ -5,11 +5,10 @@ and any other value selects ``[key, range_end)``.
 """
 
 from bisect import bisect_left, bisect_right
-from typing import TypeAlias
 
 from kvstore.types import OPEN_END
 
-Area: TypeAlias = tuple[bytes, bytes | None]
+type Area = tuple[bytes, bytes | None]
 """A half-open key range. An end of None is unbounded."""
 
 
@@ -52,7 +51,7 @@ class KeyRanges:
         self._lows[first:last] = [low]
         self._highs[first:last] = [high]
 
-    def update(self, other: "KeyRanges") -> None:
+    def update(self, other: KeyRanges) -> None:
         """Add all ranges of another union."""
         for low, high in other.ranges():
             self.add(low, high)

@@ -70,7 +70,7 @@ class _Entry(msgspec.Struct, gc=False):
     policy: Policy
     rules: Policy
     used_bytes: int = 0
-    parent: "_Entry | None" = None
+    parent: _Entry | None = None
 
 
 class PolicyTable:

@@ -8,7 +8,7 @@ does not know whether the policy already kept history, and warns.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.errors import Code, KvError
 from kvstore.store.mvcc.history import version_at, versions_of, written_at
@@ -26,7 +26,7 @@ NAMED_MAX: Final = 5
 _STEP: Final = 32
 """Keys read between budget checks."""
 
-IsKept: TypeAlias = Callable[[bytes], bool]
+type IsKept = Callable[[bytes], bool]
 """Selects the keys whose past is not needed, because a revert leaves them as they are."""
 
 

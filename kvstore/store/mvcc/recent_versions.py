@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.retained import PastVersion
@@ -14,7 +14,7 @@ from kvstore.types import KeyValue
 SAMPLES_MAX: Final = 1000
 """How many unwanted versions of each kind are read, so that the reader can say what it omits."""
 
-Step: TypeAlias = tuple[int, KeyValue | None]
+type Step = tuple[int, KeyValue | None]
 """A revision and one of its versions, or None, which only lets the reader pause."""
 
 

@@ -10,7 +10,7 @@ compaction never increases usage.
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 from weakref import WeakSet
 
 import msgspec
@@ -63,9 +63,9 @@ class PastVersion(msgspec.Struct, gc=False):
         return len(self.record.key) + len(self.record.value) + text_bytes + RETAINED_OVERHEAD_BYTES
 
 
-_Item: TypeAlias = tuple[bytes, int, PastVersion]
+type _Item = tuple[bytes, int, PastVersion]
 """A key, a revision and the version. The first two are unique, so versions are never compared."""
-_Position: TypeAlias = tuple[bytes, int]
+type _Position = tuple[bytes, int]
 """Sorts directly before the item with this key and revision."""
 
 
@@ -75,7 +75,7 @@ class RetainedView:
     Copying them would stall the event loop, so it tracks later changes instead.
     """
 
-    def __init__(self, items: "SortedList[_Item | _Position]") -> None:
+    def __init__(self, items: SortedList[_Item | _Position]) -> None:
         self._items = items
         self._next: _Position = (b"", 0)
         self._added: set[_Position] = set()
@@ -327,7 +327,7 @@ class RetainedHistory:
 
 
 def _from(
-    items: "SortedList[_Item | _Position]",
+    items: SortedList[_Item | _Position],
     start: _Position,
     stop: _Position | None = None,
     *,

@@ -113,7 +113,7 @@ class _Block:
 
 
 def _locate_in_python(
-    firsts: "array[int]", blocks: list[_Block | None], record: KeyValue, revision: int, slots: int
+    firsts: array[int], blocks: list[_Block | None], record: KeyValue, revision: int, slots: int
 ) -> tuple[int, int]:
     """Return the index of a version's block, and its position there."""
     # The revision may start in the previous block.
@@ -134,7 +134,7 @@ _locate: Final = getattr(find("kvstore.store.mvcc._index"), "locate", _locate_in
 class TimesView:
     """The timestamps that a log had when the view was created, unaffected by later rewinds."""
 
-    def __init__(self, log: "RevisionLog") -> None:
+    def __init__(self, log: RevisionLog) -> None:
         self._log = log
         self.rewound: list[tuple[array[int], array[int]]] = []
         """The revisions that each rewind changed, and their previous timestamps."""

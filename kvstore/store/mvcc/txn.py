@@ -158,7 +158,7 @@ class _TxnPlan(msgspec.Struct):
 
     succeeded: bool
     operations: list[RequestOp]
-    nested: list["_TxnPlan"]
+    nested: list[_TxnPlan]
 
 
 def _operations(request: TxnRequest) -> Iterator[RequestOp]:

@@ -29,7 +29,7 @@ class CatchUp:
 
     __slots__ = ("_block_records", "_reader", "blocks", "epoch")
 
-    def __init__(self, reader: "LogReader", epoch: int, limits: "WatchLimits") -> None:
+    def __init__(self, reader: LogReader, epoch: int, limits: WatchLimits) -> None:
         self._reader = reader
         self._block_records = limits.block_records
         self.epoch = epoch

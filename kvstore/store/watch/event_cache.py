@@ -59,7 +59,7 @@ class Block:
         """Return the position of the first record at or after a revision."""
         return bisect_left(self.revisions, revision)
 
-    def event(self, position: int, reader: "LogReader | None") -> Event:
+    def event(self, position: int, reader: LogReader | None) -> Event:
         """Return the event for a record, including ``prev_kv`` if a reader is given."""
         cache = self._events if reader is None else self._events_with_previous
         event = cache.get(position)
@@ -73,7 +73,7 @@ class Blocks:
 
     __slots__ = ("_blocks", "_compacted_revision", "_limits", "_reader")
 
-    def __init__(self, reader: "LogReader", limits: "WatchLimits") -> None:
+    def __init__(self, reader: LogReader, limits: WatchLimits) -> None:
         self._reader = reader
         self._limits = limits
         self._blocks: dict[int | tuple[bytes, int], Block] = {}

@@ -15,7 +15,7 @@ _PUT: Final = EventType.PUT
 _DELETE: Final = EventType.DELETE
 
 
-def make_event(record: KeyValue, reader: "LogReader | None" = None) -> Event:
+def make_event(record: KeyValue, reader: LogReader | None = None) -> Event:
     """Build the event for a record, including ``prev_kv`` if a reader is given.
 
     ``prev_kv`` is None if the key is new or its previous version has been compacted.

@@ -114,7 +114,7 @@ class WatchHub:
         self._revision = revision
         self._reread(revision, revision)
 
-    def rebase(self, reader: "LogReader") -> None:
+    def rebase(self, reader: LogReader) -> None:
         """Switch to another store at the same or a later revision.
 
         Watchers resume from their cursors, or are canceled if those have been compacted.
@@ -151,13 +151,13 @@ class WatchHub:
 
     # --- called by streams -----------------------------------------------------------------------
 
-    def add_watcher(self, watcher: "Watcher") -> None:
+    def add_watcher(self, watcher: Watcher) -> None:
         """Start matching a watcher's keys."""
         self._reap(REAP_PER_PUBLISH)
         self._index.add(watcher)
         self.watchers += 1
 
-    def remove_watcher(self, watcher: "Watcher") -> None:
+    def remove_watcher(self, watcher: Watcher) -> None:
         """Stop matching a watcher's keys."""
         self._index.remove(watcher)
         self.watchers -= 1
@@ -190,8 +190,8 @@ class WatchHub:
         self,
         revision: int,
         record: KeyValue,
-        groups: "list[Group]",
-        ready: "list[EventSink]",
+        groups: list[Group],
+        ready: list[EventSink],
     ) -> None:
         """Queue a record's event for its watchers, which share one event object."""
         is_put = record.version != 0

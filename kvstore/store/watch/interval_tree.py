@@ -12,15 +12,13 @@ Introduction to Algorithms, interval trees)::
            [c, t)
 """
 
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _MASK_64: Final = (1 << 64) - 1
 _SEED: Final = 0x9E3779B97F4A7C15
 
 
-class _Node(Generic[T]):
+class _Node[T]:
     __slots__ = ("bounds", "end", "end_max", "left", "priority", "right", "start", "value")
 
     def __init__(self, start: bytes, end: bytes, priority: int, value: T) -> None:
@@ -43,7 +41,7 @@ class _Node(Generic[T]):
         self.end_max = highest
 
 
-class IntervalTree(Generic[T]):
+class IntervalTree[T]:
     """A mapping from half-open key ranges to values."""
 
     __slots__ = ("_random", "_root")
@@ -88,7 +86,7 @@ class IntervalTree(Generic[T]):
         return state
 
 
-def _split(
+def _split[T](
     node: _Node[T] | None, bounds: tuple[bytes, bytes]
 ) -> tuple[_Node[T] | None, _Node[T] | None]:
     """Split a tree into the nodes below and above ``bounds``."""
@@ -104,7 +102,7 @@ def _split(
     return below, node
 
 
-def _join(left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
+def _join[T](left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
     """Join two trees, where all of ``left`` is below all of ``right``."""
     if left is None:
         return right
@@ -119,7 +117,7 @@ def _join(left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
     return right
 
 
-def _without(node: _Node[T] | None, bounds: tuple[bytes, bytes]) -> _Node[T] | None:
+def _without[T](node: _Node[T] | None, bounds: tuple[bytes, bytes]) -> _Node[T] | None:
     assert node is not None, "range is not in the tree"
     if node.bounds == bounds:
         return _join(node.left, node.right)

@@ -9,14 +9,14 @@ Watchers of the same range share a group, which takes a single entry.
 """
 
 from bisect import bisect_right, insort
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeVar
 
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.interval_tree import IntervalTree
 from kvstore.store.watch.watcher import Watcher
 from kvstore.types import OPEN_END
 
-Group: TypeAlias = dict[Watcher, None]
+type Group = dict[Watcher, None]
 """An ordered set, with constant-time removal and a deterministic order."""
 
 _K = TypeVar("_K", bytes, tuple[bytes, bytes])
@@ -123,7 +123,9 @@ class RangeIndex:
             self._lengths.remove(length)
 
 
-def _leave(groups: dict[_K, Group], name: _K, watcher: Watcher) -> bool:
+def _leave[K: (bytes, tuple[bytes, bytes])](
+    groups: dict[_K, Group], name: _K, watcher: Watcher
+) -> bool:
     """Remove a watcher from its group, and return whether the group was deleted."""
     group = groups[name]
     del group[watcher]

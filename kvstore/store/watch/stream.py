@@ -59,9 +59,9 @@ TOO_MANY_WATCHERS: Final = "kvstore: too many watchers"
 class Hub(Protocol):
     """The shared state and bookkeeping that a stream needs from ``WatchHub``."""
 
-    limits: "WatchLimits"
-    reader: "LogReader"
-    catch_up: "CatchUp"
+    limits: WatchLimits
+    reader: LogReader
+    catch_up: CatchUp
     watchers: int
     lagging: int
     events_total: int
@@ -75,7 +75,7 @@ class Hub(Protocol):
     def caught_up(self) -> None:
         """Record that a watcher is no longer lagging."""
 
-    def forget_stream(self, stream: "WatchStream") -> None:
+    def forget_stream(self, stream: WatchStream) -> None:
         """Unregister a closed stream."""
 
 
@@ -331,7 +331,7 @@ class WatchStream:
 
     # --- responses --------------------------------------------------------------------------------
 
-    def take(self, budget: "Budget", bytes_max: int) -> list[WatchResponse]:
+    def take(self, budget: Budget, bytes_max: int) -> list[WatchResponse]:
         """Return the available responses, serving the watchers round-robin.
 
         Args:
@@ -384,7 +384,7 @@ class WatchStream:
             watcher.queued = True
             self.queue.append(watcher)
 
-    def _start_reread(self, budget: "Budget") -> bool:
+    def _start_reread(self, budget: Budget) -> bool:
         """Mark watchers that missed revisions as lagging; return whether all were checked."""
         remaining = self._reread_left
         while remaining:
@@ -399,7 +399,7 @@ class WatchStream:
         self._reread_from = 0
         return True
 
-    def _queue_idle_watchers(self, budget: "Budget") -> None:
+    def _queue_idle_watchers(self, budget: Budget) -> None:
         """Queue a progress notification for each subscriber without events since the last tick."""
         remaining = self._progress_left
         while remaining:

@@ -17,11 +17,11 @@ NEVER: Final = 1 << 63
 class EventSink(Protocol):
     """The part of ``WatchStream`` through which the hub schedules a watcher's events."""
 
-    queue: "deque[Watcher]"
+    queue: deque[Watcher]
     announced: bool
-    on_ready: "Callable[[], None]"
+    on_ready: Callable[[], None]
 
-    def fall_behind(self, watcher: "Watcher", revision: int) -> None:
+    def fall_behind(self, watcher: Watcher, revision: int) -> None:
         """Switch a synced watcher to reading from the log, starting at this revision."""
 
 
@@ -88,7 +88,7 @@ class Watcher:
         "synced",
     )
 
-    def __init__(self, stream: EventSink, watch_id: int, request: "WatchCreateRequest") -> None:
+    def __init__(self, stream: EventSink, watch_id: int, request: WatchCreateRequest) -> None:
         self.stream = stream
         self.id = watch_id
         self.key = request.key or b"\0"

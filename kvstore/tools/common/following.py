@@ -1,7 +1,5 @@
 """Reports on standard error when a long-running command loses and regains the cluster."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

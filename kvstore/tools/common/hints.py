@@ -1,7 +1,5 @@
 """Hints that follow an error, where the API's message does not explain what to do."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Final

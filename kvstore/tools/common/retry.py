@@ -1,18 +1,14 @@
 """Retry logic that repeats a request until a member responds."""
 
-from __future__ import annotations
-
 import math
 import sys
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.client import is_transient
 from kvstore.client.lowlevel import BACKOFF_MAX, jittered
 from kvstore.errors import KvError, UnknownOutcomeError
-
-T = TypeVar("T")
 
 RETRY_SECONDS: Final = 1.0
 
@@ -22,7 +18,7 @@ def print_status(message: str) -> None:
     print(message, file=sys.stderr, flush=True)
 
 
-def with_retries(
+def with_retries[T](
     call: Callable[[], T],
     on_wait: Callable[[str], None] = print_status,
     pause: Callable[[float], None] = time.sleep,

@@ -1,7 +1,5 @@
 """Prints text that comes from the store, whose control characters must not reach a terminal."""
 
-from __future__ import annotations
-
 import sys
 
 from kvstore.util.quoting import escape_controls

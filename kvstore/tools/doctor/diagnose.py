@@ -1,7 +1,5 @@
 """A full diagnosis: probe the endpoints, merge their reports, and run every check."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Endpoint probes that fetch health reports for ``doctor`` and ``top``."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 import time
@@ -66,7 +64,7 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
     try:
         try:
             health = request.ask()
-        except (ConnectionResetError, ssl.SSLEOFError, http.client.IncompleteRead):
+        except ConnectionResetError, ssl.SSLEOFError, http.client.IncompleteRead:
             # An exiting member does this once. Only a repeat indicates the wrong protocol.
             health = request.ask()
     except KvError as error:
@@ -249,7 +247,7 @@ def file_seconds_left(path: str) -> float | None:
 
     try:
         chain = x509.load_pem_x509_certificates(Path(path).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return min(each.not_valid_after_utc for each in chain).timestamp() - _now()
 

@@ -1,7 +1,5 @@
 """The loop behind ``kvstore apply --watch``, which applies each new commit or file change."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

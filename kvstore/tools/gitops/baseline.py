@@ -4,8 +4,6 @@ The record is in a ``.kvstore`` folder that ignores itself. It is never committe
 describes one copy of the files and one cluster.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -79,7 +77,7 @@ def read_baseline(location: Path) -> Baseline | None:
     root, name = _place(location)
     try:
         return msgspec.json.decode((root / name).read_bytes(), type=Baseline)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except msgspec.DecodeError as error:
         raise ConfigError(f"{root / name} is corrupt ({error}): delete it") from error

@@ -4,8 +4,6 @@ Git writes the files, so attributes, filters and line endings work as in ``git c
 checkout has its own index and work tree, because the user's may be dirty or partly updated.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """File access within a folder. Reads and writes never follow a symbolic link out of it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -5,8 +5,6 @@ export's stamp, or comes from a commit that a full clone lacks. The plan is then
 emergency fix is kept instead, while the source still has the value that the fix replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

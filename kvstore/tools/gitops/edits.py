@@ -1,7 +1,5 @@
 """Finds the edits in exported files that have not been applied, which an export must keep."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property

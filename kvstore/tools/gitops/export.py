@@ -1,10 +1,8 @@
 """Exports keys to a folder or a YAML file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore.changes.folders.tree import SETTINGS, keys_of
 from kvstore.documents.file_names import VALUE, printable
@@ -31,7 +29,7 @@ KEEP_EVERY_BYTE: Final = b"# These files are values: Git must not convert line e
 _PRUNE_HINT: Final = "not in the store; --prune removes them"
 _PREDATE_HINT: Final = "they predate the export, and 'kvstore apply' will treat them as keys"
 
-FindEdits: TypeAlias = Callable[[Mapping[bytes, bytes | None]], Sequence[bytes]]
+type FindEdits = Callable[[Mapping[bytes, bytes | None]], Sequence[bytes]]
 """Selects the names of the values that are unapplied edits."""
 
 

@@ -1,7 +1,5 @@
 """The file writes, moves and removals that bring a folder up to date with a store."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The values that the keys of a folder or file had in earlier commits."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

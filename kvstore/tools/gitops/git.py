@@ -1,7 +1,5 @@
 """A wrapper around the ``git`` command for a single repository."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence

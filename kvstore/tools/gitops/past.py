@@ -1,7 +1,5 @@
 """Reads the keys under a prefix, now or in the past, from retained history if necessary."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime

@@ -4,8 +4,6 @@ Only evidence counts: the export or Git must have had the file, and the secret m
 stored again since. A removed line is no evidence, because a document may omit its secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kvstore.client import Store

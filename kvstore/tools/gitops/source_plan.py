@@ -4,8 +4,6 @@ The engine sees neither Git nor an export's baseline. Their rules are applied to
 dry run. If they spare a key or name a secret, which is rare, the dry run is repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple

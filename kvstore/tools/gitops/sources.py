@@ -1,7 +1,5 @@
 """The sources that ``diff`` and ``apply`` read keys from: a folder, a file or a commit."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Git's view of a folder of keys: which files it ignores, and which it has not checked out."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

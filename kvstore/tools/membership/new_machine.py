@@ -3,8 +3,6 @@
 Each step follows from the member list, so an interrupted command can be run again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ new member's start, the member list has no name for it, so its peer URLs identif
 is replaced by a replica.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Callable, Sequence

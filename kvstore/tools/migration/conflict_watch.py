@@ -4,8 +4,6 @@ Every revision that the import creates also changes one of its own keys. Any oth
 client's write or a lease expiry.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Callable

@@ -5,8 +5,6 @@ at the same time or up to a third of its TTL later. Once it expires at the sourc
 renewing it: either a client that has switched over renews it, or it expires.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -5,8 +5,6 @@ a later one. A running cluster has no call that sets its revision, so the import
 writes to a scratch key. Larger gaps need ``--bump-revision``, which works offline.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

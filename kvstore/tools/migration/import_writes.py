@@ -8,8 +8,6 @@ A key that has changed since then belongs to a client that has switched over. La
 the source are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar

@@ -4,8 +4,6 @@ The import copies all keys at one revision, then replays every change in order u
 etcd. ``import_writes`` explains why no write is lost when clients switch over one at a time.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Each pair of prefixes at a destination has a folder, with one file for each source cluster.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

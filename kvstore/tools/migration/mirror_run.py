@@ -12,8 +12,6 @@ the source was replaced                   stops, even with ``prune``
 ========================================  =====================================================
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from kvstore.errors import Code, ErrorKind, KvError

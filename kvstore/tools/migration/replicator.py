@@ -6,8 +6,6 @@ one transaction at the destination, or several if it has too many changes.
 ``live_import`` also reads through ``SourcePrefix``, but has its own writer.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import time

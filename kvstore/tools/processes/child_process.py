@@ -1,7 +1,5 @@
 """The child processes of ``run``, ``render``, ``service register``, ``lock`` and other commands."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

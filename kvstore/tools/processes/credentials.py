@@ -1,7 +1,5 @@
 """The user as whom a child process opens files, which it may have changed since it started."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

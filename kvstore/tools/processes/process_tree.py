@@ -1,7 +1,5 @@
 """The descendants of this process, which are stopped together with a command."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The check that decides when a program has started, and whether it still responds."""
 
-from __future__ import annotations
-
 import os
 import re
 import threading

@@ -1,7 +1,5 @@
 """The shell commands of ``--check``, ``--reload``, ``--verify`` and ``--ready``."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

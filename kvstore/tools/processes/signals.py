@@ -1,7 +1,5 @@
 """The signals that commands handle themselves."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Follows whether the program of ``run`` can read its files, for the log and the report."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Callable

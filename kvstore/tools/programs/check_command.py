@@ -1,7 +1,5 @@
 """The ``--check`` of ``run`` and ``render``."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ host name, and each counts its processes from 1. They also share Linux's abstrac
 crash. A restarted container therefore usually gets its name again, and replaces its old report.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib

@@ -1,7 +1,5 @@
 """The file that ``kvstore render`` maintains, with the commands that load it."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The document of ``run --file`` and ``render --format``, which equals that of ``/v1/config``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from functools import cache
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The conversion of keys to environment variables."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Collection, Mapping, Sequence

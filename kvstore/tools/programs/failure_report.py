@@ -1,7 +1,5 @@
 """The report that a service's program has failed, which keeps the service from looking retired."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The configuration feed that ``run`` and ``render`` share."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable, Iterator, Sequence

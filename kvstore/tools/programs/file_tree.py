@@ -4,8 +4,6 @@ Root may work in a folder that another user can change at any moment. So each pa
 part at a time, and permissions are read and set only through descriptors.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

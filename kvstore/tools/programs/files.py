@@ -1,7 +1,5 @@
 """Single files of ``run`` and ``render``: their replacement, locks, errors and modes."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

@@ -3,8 +3,6 @@
 nginx and HAProxy reject a whole file because of one such name, so a template can omit them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import threading
@@ -23,7 +21,7 @@ LOOKUPS_MAX: Final = 32
 def _resolves(host: str) -> bool:
     try:
         return bool(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
 
 

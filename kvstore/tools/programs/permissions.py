@@ -1,11 +1,9 @@
 """The permissions of files and the users that they apply to, as plain values."""
 
-from __future__ import annotations
-
 import stat
 import struct
 from dataclasses import dataclass, field
-from typing import Annotated, Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -20,8 +18,8 @@ ACL_ENTRY: Final = struct.Struct("<HHI")
 
 _ACL_USER, _ACL_OWNING_GROUP, _ACL_GROUP = 0x02, 0x04, 0x08
 
-Mode: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=0o7777)]
-_Id: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
+type Mode = Annotated[int, msgspec.Meta(ge=0, le=0o7777)]
+type _Id = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 
 
 def secret_mode(mode: int, *, is_chosen: bool) -> int:

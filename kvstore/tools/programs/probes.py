@@ -1,7 +1,5 @@
 """The HTTP endpoints of ``run --listen-probes``."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """A registration that passes a manual drain on to the one after its program's restart."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

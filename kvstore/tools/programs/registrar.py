@@ -1,7 +1,5 @@
 """The registration of a program that ``service register`` or ``run`` supervises."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

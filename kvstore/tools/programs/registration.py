@@ -1,7 +1,5 @@
 """The address and the drain of an instance that a command registers."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The loop of ``kvstore render``, which keeps a file as current as its program allows."""
 
-from __future__ import annotations
-
 import math
 import random
 import time

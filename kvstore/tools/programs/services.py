@@ -20,8 +20,6 @@ instances that were usable before the outage, except those that a member knows w
     a registers again, and passes        the service has a usable instance; render lists only a
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The file beside ``run``'s cache that counts unfinished starts. See docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -99,7 +97,7 @@ class StartFile:
     def _read(self) -> dict[str, Starts]:
         try:
             return msgspec.json.decode(self.path.read_bytes(), type=dict[str, Starts])
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
 
     def _write(self, records: dict[str, Starts]) -> None:

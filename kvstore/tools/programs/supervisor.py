@@ -1,13 +1,11 @@
 """The supervisor of ``kvstore run``, which keeps one command running with the current values."""
 
-from __future__ import annotations
-
 import random
 import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.shared.runtime import sd_notify
@@ -44,7 +42,7 @@ from kvstore.tools.programs.start_file import StartFile, digest_of_view
 if TYPE_CHECKING:
     from kvstore.tools.programs.probes import Probes
 
-Values: TypeAlias = Mapping[str, str] | Files
+type Values = Mapping[str, str] | Files
 """A view in the form that the command reads: environment variables or files."""
 
 

@@ -1,7 +1,5 @@
 """Sandboxed Jinja templates that read keys and service instances."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time

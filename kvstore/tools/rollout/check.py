@@ -1,7 +1,5 @@
 """The ``--check`` command of a rollout, run without blocking the driver."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

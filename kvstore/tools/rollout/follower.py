@@ -1,7 +1,5 @@
 """Follows a rollout that the leader drives, and runs its check when the leader asks."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The warnings about deleted keys whose files are still in their programs' folders."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 import kvstore.types as t

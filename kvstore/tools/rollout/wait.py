@@ -1,10 +1,8 @@
 """Waits until the instances under a prefix have applied a change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import kvstore.types as t
 from kvstore.changes.rollouts import changes, describe
@@ -21,7 +19,7 @@ RETURN_SECONDS: Final = 5.0
 """How long an instance that disappeared has to report again under its name."""
 
 
-_Seen: TypeAlias = dict[tuple[str, str, tuple[bytes, ...]], tuple[t.InstanceReport, float]]
+type _Seen = dict[tuple[str, str, tuple[bytes, ...]], tuple[t.InstanceReport, float]]
 """Each instance's last report and when it was listed, by its identity."""
 
 

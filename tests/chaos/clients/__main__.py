@@ -1,7 +1,5 @@
 """``make client-chaos MINUTES=n``: run the sync and async clients while members fail."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -3,8 +3,6 @@
 Each takes the programs' journals and the history, and raises ``ViolationError``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from itertools import accumulate, pairwise

@@ -1,7 +1,5 @@
 """Read-only workloads: watches, mirrors and lists."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

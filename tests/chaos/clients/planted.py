@@ -1,7 +1,5 @@
 """Planted client bugs that the checkers must detect."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from kvstore.client.lease import BaseLease

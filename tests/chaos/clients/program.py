@@ -1,7 +1,5 @@
 """A client program that runs in its own process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

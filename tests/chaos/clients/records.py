@@ -1,14 +1,12 @@
 """The journal records of a ``make client-chaos`` program."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import msgspec
 
-Outcome: TypeAlias = Literal["done", "conflict", "rejected", "unknown"]
+type Outcome = Literal["done", "conflict", "rejected", "unknown"]
 """``rejected`` is any error that guarantees that the call had no effect."""
 
 
@@ -74,7 +72,7 @@ class Sample(msgspec.Struct, tag=True):
     has_error: bool
 
 
-Line: TypeAlias = Call | Watched | State | Sample
+Line = Call | Watched | State | Sample
 
 
 class Evidence:

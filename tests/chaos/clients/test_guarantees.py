@@ -1,7 +1,5 @@
 """Tests for the checkers of the client chaos run."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

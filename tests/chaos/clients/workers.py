@@ -1,13 +1,11 @@
 """Client workloads. Each worker is a task that makes one call at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore import op
 from kvstore.client import ConflictError, KvError, NoTaskError, UnknownOutcomeError
@@ -103,7 +101,7 @@ class Worker:
         return call.result or 0
 
 
-Work: TypeAlias = Callable[[Worker], Coroutine[Any, Any, None]]
+type Work = Callable[[Worker], Coroutine[Any, Any, None]]
 
 
 def repeated(work: Work) -> Work:

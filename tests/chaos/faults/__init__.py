@@ -5,8 +5,6 @@ external evidence such as an exit signal, bytes held by the relay or a wrong dat
 effect are reported separately.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Final, NamedTuple

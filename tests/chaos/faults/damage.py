@@ -1,7 +1,5 @@
 """Disk corruption and data loss. A member must repair itself or be replaced."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

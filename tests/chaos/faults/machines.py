@@ -1,7 +1,5 @@
 """Machine faults: killed or paused processes, clock jumps, and full or slow disks."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import shutil

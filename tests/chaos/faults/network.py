@@ -1,7 +1,5 @@
 """Network faults between members: partitions, one-way failures, loss and latency."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Sequence

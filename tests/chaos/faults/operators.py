@@ -1,7 +1,5 @@
 """Operator actions under load: membership changes, leader moves, backups and compaction."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Callable

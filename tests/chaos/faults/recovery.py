@@ -1,7 +1,5 @@
 """Incidents from which the cluster must recover without an operator. Each checks its outcome."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import signal

@@ -1,7 +1,5 @@
 """``make gateway-chaos MINUTES=n``: send requests through gateways while processes fail."""
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

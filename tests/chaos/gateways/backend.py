@@ -1,7 +1,5 @@
 """A backend process that sends a distinct response to each request."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -4,8 +4,6 @@ One thread keeps changing a route, and one per gateway samples the version in ef
 sends requests to the service ``probe-N``. It has no instances, so the gateway's 503 names it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

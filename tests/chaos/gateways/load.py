@@ -1,13 +1,11 @@
 """Clients that call the service through the gateways and record each outcome."""
 
-from __future__ import annotations
-
 import http.client
 import random
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -27,7 +25,7 @@ PAUSE_SECONDS: Final = 0.04
 RESPONSE_SECONDS: Final = 25.0
 OK: Final = 200
 
-Outcome: TypeAlias = Literal["ok", "abandoned", "rejected", "lost", "cut", "wrong"]
+type Outcome = Literal["ok", "abandoned", "rejected", "lost", "cut", "wrong"]
 
 
 class Call(msgspec.Struct):

@@ -9,8 +9,6 @@ The guarantees of ``docs/reference/gateway.md``, in terms of faults:
 - No POST is delivered twice, and no partial request appears complete.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Sequence

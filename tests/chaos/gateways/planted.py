@@ -1,7 +1,5 @@
 """Runs ``kvstore`` with a planted gateway bug that the freshness check must detect."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any, Final
 

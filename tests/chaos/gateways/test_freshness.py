@@ -1,7 +1,5 @@
 """The freshness check reports gateways that are silently outdated or do not fail over."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.chaos.gateways.freshness import QUORUM, Sample, Write, check_freshness

@@ -1,7 +1,5 @@
 """The outcome checker reports exactly the failures that no fault explains."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

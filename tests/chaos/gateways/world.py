@@ -1,7 +1,5 @@
 """The processes of a gateway chaos run and the faults injected into them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -10,8 +10,6 @@ log syncs use a thread). ``CHAOS_SCRUB_PAUSE``: seconds between scrub passes. ``
 bug that the run must find.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

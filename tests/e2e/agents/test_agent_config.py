@@ -1,7 +1,5 @@
 """The agent's ``/v1/config``: equal to a member's, and still there during an outage."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The agent and Consul respond alike. docs/reference/agent.md lists the intended differences."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

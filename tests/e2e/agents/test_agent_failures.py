@@ -1,7 +1,5 @@
 """An agent process across restarts, leader failures and outages, with a real gateway."""
 
-from __future__ import annotations
-
 import stat
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The agent's ``/v1/services``, which it relays to the members."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

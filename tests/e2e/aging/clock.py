@@ -1,7 +1,5 @@
 """A clock that advances in steps, for all processes that load ``clock.c``."""
 
-from __future__ import annotations
-
 import os
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """Decides whether measurements stay flat."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Mapping

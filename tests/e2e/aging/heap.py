@@ -1,7 +1,5 @@
 """Looks into the heaps of running processes, through ``hook/sitecustomize.py``."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The users of an aging cluster. Everything that they create has a new name, and goes away."""
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

@@ -4,8 +4,6 @@ They collect old objects only rarely (``gc_tuning.py``), so a reference cycle is
 connections are made old while they are open, and the processes then report their garbage.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket
@@ -13,7 +11,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import TypeAlias
 
 import dns.message
 import dns.query
@@ -186,7 +183,7 @@ def deployment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]
         yield Deployment(tmp_path_factory.mktemp("cycles"), stack)
 
 
-CyclesOf: TypeAlias = Callable[[Callable[[], None]], set[str]]
+type CyclesOf = Callable[[Callable[[], None]], set[str]]
 
 
 @pytest.fixture(params=[RUNS, *only_search([1])], ids=lambda runs: f"{runs}-runs")

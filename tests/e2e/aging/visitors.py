@@ -1,7 +1,5 @@
 """Clients that open every kind of connection and stream, and end them in every way."""
 
-from __future__ import annotations
-
 import base64
 import enum
 import json

@@ -1,7 +1,5 @@
 """Years in the life of a cluster. ``test_aging.py`` runs this in namespaces of its own."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for ``kvstore cluster``, which starts three nodes with persistent data."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests for CLI commands: keys, watches, leases, locks, users, maintenance and exit codes."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

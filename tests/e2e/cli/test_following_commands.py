@@ -1,7 +1,5 @@
 """Commands that follow the store, across a frozen member, a lost quorum and a replaced cluster."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The advice in errors about space works when it is followed, also if history fills the quota."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests in a real terminal: editor conflicts and tab completion in each shell."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

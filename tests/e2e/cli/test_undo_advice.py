@@ -1,7 +1,5 @@
 """Commands that keep running print an undo, which works as printed."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests for the sync and async clients during leader failures, and for the client guide."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

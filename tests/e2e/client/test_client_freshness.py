@@ -1,7 +1,5 @@
 """The client with real event loops, forks and frozen members, on kvstore and on etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests of real clients at and just above the limits in docs/reference/limits.md."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Tests that share one client among 1,000 watches and 100 threads."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import urllib.request

@@ -1,7 +1,5 @@
 """The client in a worker that is forked without Python's fork handlers, as uWSGI does."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

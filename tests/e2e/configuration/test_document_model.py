@@ -1,7 +1,5 @@
 """A document equals its model, in order, after any use of REST, the CLI and etcd's API."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import json

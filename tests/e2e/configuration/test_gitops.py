@@ -1,7 +1,5 @@
 """Tests for GitOps: the guide, the example pipelines and watching a checkout."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

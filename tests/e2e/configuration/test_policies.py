@@ -1,7 +1,5 @@
 """Policies on real processes, against etcdctl, gRPC metadata and slow values."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Helpers for bulk export, import and deletion in the console."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from playwright.sync_api import FilePayload, Page

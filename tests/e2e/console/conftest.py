@@ -4,8 +4,6 @@ Playwright drives Debian's Chromium, and tests are skipped if it is missing. Any
 the page fails the test.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A prefix whose changes are rolled out from the console, and its fixtures."""
 
-from __future__ import annotations
-
 import base64
 import json
 import secrets

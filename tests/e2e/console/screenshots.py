@@ -1,7 +1,5 @@
 """Takes the guides' screenshots of a temporary three-node cluster: ``make screenshots``."""
 
-from __future__ import annotations
-
 import base64
 import json
 import sys

@@ -1,7 +1,5 @@
 """Helpers that operate the console's screens and check their accessibility."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from axe_playwright_python.sync_playwright import Axe

@@ -1,7 +1,5 @@
 """Accessibility checks of every screen with axe, in both themes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

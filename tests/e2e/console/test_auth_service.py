@@ -1,7 +1,5 @@
 """A browser signs in to a service through oauth2-proxy, with the gateway guide's own files."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

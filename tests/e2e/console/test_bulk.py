@@ -1,7 +1,5 @@
 """Tests for bulk export, import, copy, rename and delete."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import tarfile

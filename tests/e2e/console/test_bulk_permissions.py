@@ -1,7 +1,5 @@
 """Tests for permissions and copied commands on the screens that cover many keys."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

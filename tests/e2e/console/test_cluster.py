@@ -1,7 +1,5 @@
 """Tests for the Cluster screen and for node failures."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

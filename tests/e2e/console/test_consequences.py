@@ -1,7 +1,5 @@
 """The console and the CLI give the same warnings before a destructive action."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 

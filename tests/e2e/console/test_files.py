@@ -1,7 +1,5 @@
 """Tests that the console and the CLI agree on file formats."""
 
-from __future__ import annotations
-
 import random
 from base64 import b64decode, b64encode
 from typing import Any

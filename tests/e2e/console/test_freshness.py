@@ -1,7 +1,5 @@
 """The console and a browser's ``EventSource`` when a member or the whole cluster fails."""
 
-from __future__ import annotations
-
 import shutil
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tests for the Gateway screen."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Tests for importing a single configuration file."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the Instances screen."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for viewing and editing a single key."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

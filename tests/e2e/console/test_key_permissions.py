@@ -1,7 +1,5 @@
 """Tests for key permissions and session expiry in the console."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

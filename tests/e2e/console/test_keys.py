@@ -1,7 +1,5 @@
 """Tests for the key browser."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Tests for console logins in a real browser: cookies, headers and cross-origin requests."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from typing import Any

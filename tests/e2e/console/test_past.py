@@ -1,7 +1,5 @@
 """Tests for the History screen."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Tests for the Policies screen, validation, messages and authors."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tests for starting, reviewing and ending rollouts in the console."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for the Search screen."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

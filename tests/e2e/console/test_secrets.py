@@ -1,7 +1,5 @@
 """Tests that secrets stay out of the page until they are revealed, and that masks are not saved."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

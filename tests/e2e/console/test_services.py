@@ -1,7 +1,5 @@
 """Tests for the Services screen."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

@@ -1,7 +1,5 @@
 """Single sign-on in a real browser, through ``oidc-provider`` on loopback."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests for merging, diffing, line endings and format detection."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for the Tokens screen, and for changing one's own password."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the Usage screen."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import expect
 

@@ -1,7 +1,5 @@
 """A real ``systemd --user`` that runs the shipped units, for tests in their own namespaces."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess
@@ -89,7 +87,7 @@ def user_manager() -> Iterator[None]:
         subprocess.run(["mount", "-t", "cgroup2", "none", "/run/groups"], check=True)
         own = Path("/proc/self/cgroup").read_text().rpartition("0::")[2].strip()
         group = Path(tempfile.mkdtemp(prefix="kvstore-test-", dir=f"/run/groups{own}"))
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.exit("the machine allows no control groups of our own", NO_NAMESPACES)
     command = ["env", "-i", *VARIABLES, str(SYSTEMD), "--user"]
     manager = Program(

@@ -1,7 +1,5 @@
 """The chart's upgrades and their manual steps, with real members and the chart's own scripts."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Tests that run the containers of the manifests and the Compose file as processes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from functools import partial

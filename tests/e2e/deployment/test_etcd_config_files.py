@@ -1,7 +1,5 @@
 """Tests that etcd's unmodified systemd units and sample configuration start a node."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import socket

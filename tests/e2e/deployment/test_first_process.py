@@ -1,7 +1,5 @@
 """As a container's first process, each long-running program reaps orphans and obeys SIGTERM."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """The life of a cluster that ``kvstore init`` created, following the deployment guide."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

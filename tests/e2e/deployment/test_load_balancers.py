@@ -1,7 +1,5 @@
 """The configurations of ``docs/operations/load-balancer.md``, in front of a secure cluster."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

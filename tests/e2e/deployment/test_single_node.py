@@ -1,7 +1,5 @@
 """Tests that ``kvstore serve`` without flags persists data and shuts down cleanly on SIGTERM."""
 
-from __future__ import annotations
-
 import signal
 import socket
 from collections.abc import Iterator

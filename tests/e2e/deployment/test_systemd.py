@@ -1,7 +1,5 @@
 """The shipped units under the real service manager."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

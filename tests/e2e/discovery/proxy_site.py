@@ -3,8 +3,6 @@
 A site needs its own namespaces, because it uses the guide's paths and ports.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Real DNS, Prometheus and password clients against a real store and gateway."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

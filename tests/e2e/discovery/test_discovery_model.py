@@ -6,8 +6,6 @@ a link that can be cut. Each program registers with the Python client, with REST
 agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -3,8 +3,6 @@
 Each test has its own network and ``/etc``, so it can use the guide's ports, and no query leaves it.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Kept instances with real processes: expiring and revoked tokens, and a restore over a name."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

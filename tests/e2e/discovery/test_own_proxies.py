@@ -1,7 +1,5 @@
 """Discovery keeps its promises behind nginx, HAProxy, Traefik and our proxy, side by side."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The guide's nginx, HAProxy and Traefik configurations keep weights, headers and WebSockets."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A manual drain of gunicorn, whose workers each register the server's address."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

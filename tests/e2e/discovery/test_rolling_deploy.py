@@ -4,8 +4,6 @@ The test has its own network, so it can use their ports. It stands in for system
 unit's ``ExecStart``, and signals only the main process, as ``KillMode=mixed`` does.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

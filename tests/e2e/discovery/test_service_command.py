@@ -1,7 +1,5 @@
 """Tests that ``kvstore service register`` registrations expire when the program is killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

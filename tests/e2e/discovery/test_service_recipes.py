@@ -1,7 +1,5 @@
 """The Compose and Kubernetes recipes behind the shipped gateways, with nginx as the program."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A machine with its own files, and a stand-in for systemd that follows the shipped unit."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

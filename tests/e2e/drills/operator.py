@@ -8,8 +8,6 @@ They run only members, so copies for other units are skipped; ``test_archive.py`
 ``rsync`` ignores timestamps here, as if every file had changed within a second of its last copy.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

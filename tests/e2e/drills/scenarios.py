@@ -1,7 +1,5 @@
 """The drills. ``test_drills.py`` runs each one in namespaces of its own."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

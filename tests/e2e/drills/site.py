@@ -1,7 +1,5 @@
 """A production cluster with a service, and the checks that every drill makes."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 from collections.abc import Iterator
@@ -179,5 +177,5 @@ class Site:
                     "GET", path, headers={"Authorization": f"Bearer {self._token()}"}
                 )
                 return connection.getresponse().status
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return 0

@@ -4,8 +4,6 @@ Each has a pipe for its output, a small open file limit, faulty DNS and, on requ
 volume. Two healthy members keep the cluster available, so that no failure causes another.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
@@ -81,7 +79,7 @@ class Subject:
             self._connection.request(method, path, body)
             response = self._connection.getresponse()
             content = response.read()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             self._connection.close()
             return False
         if response.status >= 400:

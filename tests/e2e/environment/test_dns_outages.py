@@ -1,7 +1,5 @@
 """The resolver with glibc and a real name server, in a private network with a private ``/etc``."""
 
-from __future__ import annotations
-
 import ctypes.util
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """A member without file descriptors survives the first use of what Python loads on demand."""
 
-from __future__ import annotations
-
 import resource
 import sys
 from collections.abc import Iterator

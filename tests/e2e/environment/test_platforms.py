@@ -1,7 +1,5 @@
 """Real processes on simulated macOS and Windows; see ``platforms/sitecustomize.py``."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ It keeps serving or reports why not, and then recovers automatically. Most fault
 set of processes.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import resource

@@ -1,7 +1,5 @@
 """The loops that a user writes around curl to follow a value."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -67,7 +65,7 @@ class Curl:
                     self._process.kill()
             thread.join()
 
-    def _run(self, *arguments: str) -> Generator[str, None, None]:
+    def _run(self, *arguments: str) -> Generator[str]:
         """Yield the lines of a response, including its head."""
         with self._lock:
             if self._stopped.is_set():
@@ -171,7 +169,7 @@ class Curl:
             for response in self._call(f"{member}/v3/election/observe", request, options):
                 self._record(response["kv"])
 
-    def _call(self, url: str, body: object, options: Sequence[str]) -> Generator[Any, None, None]:
+    def _call(self, url: str, body: object, options: Sequence[str]) -> Generator[Any]:
         """Yield the responses to a call of etcd's JSON API, and record its failure.
 
         Reaching the time limit is a failure only if the member has not responded at all.

@@ -1,7 +1,5 @@
 """Each documented way to follow a value, used as its page describes."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Prints what each of the Python client's watches and mirrors receives, after its name."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

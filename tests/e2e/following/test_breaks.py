@@ -7,8 +7,6 @@ value. After the repair, all must get it, unless they have exited with an error.
 The short form has the common followers and two breaks. The release tier has the whole table.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator

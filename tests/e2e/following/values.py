@@ -1,7 +1,5 @@
 """The values that followers follow. Each one contains ``OLD`` at first, and then ``NEW``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 Both send back each message that starts with ``?``, and discard the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final

@@ -1,7 +1,5 @@
 """The example verifier behind a gateway, of this release and of the previous one."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

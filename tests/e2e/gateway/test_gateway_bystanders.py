@@ -3,8 +3,6 @@
 Each test prints its results for both; ``pytest -s`` shows them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys
@@ -161,7 +159,7 @@ async def succeeds(
     try:
         async with asyncio.timeout(seconds):
             return (await call_http1(port, Message(start, headers, body))).start == b"200"
-    except (OSError, asyncio.IncompleteReadError):
+    except OSError, asyncio.IncompleteReadError:
         return False
 
 

@@ -3,8 +3,6 @@
 The exceptions are those in "Differences from nginx" in ``docs/reference/gateway.md``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

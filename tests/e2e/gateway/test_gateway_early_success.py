@@ -1,7 +1,5 @@
 """An instance that reports success before it has read an upload still gets all of it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

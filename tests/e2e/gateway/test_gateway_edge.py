@@ -1,7 +1,5 @@
 """A gateway with two workers at the edge, used by Chromium and from behind HAProxy."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

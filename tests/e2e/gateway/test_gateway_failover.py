@@ -1,7 +1,5 @@
 """A gateway and ``kvstore service`` stay current or report that they are stale."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Iterator

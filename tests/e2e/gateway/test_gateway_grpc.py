@@ -1,7 +1,5 @@
 """Tests that call the store over gRPC through a gateway."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import struct

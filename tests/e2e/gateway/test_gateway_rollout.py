@@ -1,7 +1,5 @@
 """Tests that replacing all instances of a service under load fails no request."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

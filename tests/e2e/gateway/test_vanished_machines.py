@@ -3,8 +3,6 @@
 Each instance has its own network. All situations run concurrently, because they mostly wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Tests that worker processes exit with their parent, and not before."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

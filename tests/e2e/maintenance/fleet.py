@@ -1,7 +1,5 @@
 """One of each long-running program, and the traffic through the gateway and the agent."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

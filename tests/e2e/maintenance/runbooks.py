@@ -1,7 +1,5 @@
 """The maintenance steps. ``test_maintenance.py`` runs them in namespaces of their own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

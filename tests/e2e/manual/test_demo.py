@@ -1,7 +1,5 @@
 """``make demo`` commits a good change and rolls back a bad one."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

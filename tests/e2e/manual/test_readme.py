@@ -1,7 +1,5 @@
 """Tests that run every shell block of the user docs verbatim in a new shell."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

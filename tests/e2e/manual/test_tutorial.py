@@ -1,7 +1,5 @@
 """The tutorial and the README work as printed, in order, in an empty folder."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

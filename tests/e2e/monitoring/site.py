@@ -1,7 +1,5 @@
 """The setting of an incident: a cluster, its Prometheus, an application and an operator."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 from collections.abc import Callable, Sequence
@@ -136,7 +134,7 @@ class Site:
                 connection.request(method, f"/v1/{target}", body, fields)
                 response = connection.getresponse()
                 response.read()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return 0
         return response.status
 

@@ -1,7 +1,5 @@
 """Tests for ``doctor`` and ``top`` with member failures and terminal resizing."""
 
-from __future__ import annotations
-
 import json
 import signal
 from typing import Any

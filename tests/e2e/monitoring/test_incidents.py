@@ -5,8 +5,6 @@ rules. The CPU alert is tested only in deploy/alerts-test.yaml, because saturati
 disturb other tests. test_prometheus.py covers the alerts on gRPC calls.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

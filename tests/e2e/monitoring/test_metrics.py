@@ -2,8 +2,6 @@
 dashboards use.
 """
 
-from __future__ import annotations
-
 import re
 import urllib.request
 from pathlib import Path

@@ -1,12 +1,10 @@
 """The store's dashboards and alerts use only labels that members or Prometheus provide."""
 
-from __future__ import annotations
-
 import json
 import re
 import ssl
 from collections import defaultdict
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
@@ -21,7 +19,7 @@ from tests.e2e.prometheus import RULES
 from tests.support import chart
 from tests.support.certificates import Authority
 
-Labels: TypeAlias = dict[str, set[str]]
+type Labels = dict[str, set[str]]
 """The values of each label."""
 
 DASHBOARDS: Final = [chart.DEPLOY / f"{name}-dashboard.json" for name in ("cluster", "member")]

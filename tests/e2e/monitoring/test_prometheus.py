@@ -1,7 +1,5 @@
 """Tests with a real Prometheus: rules and dashboards find their metrics, and alerts fire."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import re

@@ -4,8 +4,6 @@ All conditions exist together, in one cluster with a gateway and an agent.
 ``tests/kvstore/member/test_restarts.py`` is the short form, with more rows for members.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests that trace a put from the client to every member's disk."""
 
-from __future__ import annotations
-
 import json
 import time
 import urllib.request

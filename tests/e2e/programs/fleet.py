@@ -4,8 +4,6 @@ Every instance responds with its release, and appends each release that it is gi
 ``seen``. It fails on one that starts with ``bad``, and waits while ``../hold-RELEASE`` exists.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A fleet under constant requests, through changes, failures and an outage of the store."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """``run`` as root, with a program that changes to another user."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Rollouts to real programs whose workers are recycled all the time."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

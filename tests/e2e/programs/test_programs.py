@@ -1,7 +1,5 @@
 """``kvstore run``, ``kvstore render`` and forked settings with real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

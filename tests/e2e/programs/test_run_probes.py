@@ -1,7 +1,5 @@
 """The probes of ``kvstore run``, and its starts after a kill, with real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Sample calls for the dispatcher over sockets."""
 
-from __future__ import annotations
-
 from tests.e2e.sockets import KIB, post, request
 
 STREAM = post("/v3/lease/keepalive", b'{"ID":"5"}{"ID":"6"}')

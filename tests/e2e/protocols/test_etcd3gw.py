@@ -1,7 +1,5 @@
 """Tests that run the unmodified etcd3gw client against a follower."""
 
-from __future__ import annotations
-
 import base64
 import threading
 

@@ -1,7 +1,5 @@
 """Watches through etcd's gRPC proxy, which merges watchers by the revisions in their headers."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

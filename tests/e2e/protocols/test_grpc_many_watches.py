@@ -1,7 +1,5 @@
 """Tests for many gRPC watches and leases on one member during a leader failure."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator

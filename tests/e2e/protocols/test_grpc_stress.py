@@ -1,7 +1,5 @@
 """gRPC stress tests on real nodes: thousands of streams, tiny windows and cancellations."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

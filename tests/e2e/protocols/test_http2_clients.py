@@ -1,7 +1,5 @@
 """Tests for clients and proxies that negotiate HTTP/2 with a TLS member."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

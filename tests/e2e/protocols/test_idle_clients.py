@@ -1,7 +1,5 @@
 """Tests that a node can still open files when idle clients use up all connections."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import socket

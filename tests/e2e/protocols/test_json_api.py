@@ -1,7 +1,5 @@
 """Tests for the JSON API on three nodes: WebSockets, disconnects and the OpenAPI document."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Tests for listeners on both event loops: socket files, shared ports and descriptor limits."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests for ``curl -N …?watch`` through nginx configured with only ``proxy_pass``."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

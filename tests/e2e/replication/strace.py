@@ -1,7 +1,5 @@
 """System call traces from strace, with the start and end time of each call."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for backups under load and disaster recovery on a real cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import re

@@ -3,8 +3,6 @@
 Set ``CHAOS_SEED`` to replay a run's decisions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

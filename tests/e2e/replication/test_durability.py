@@ -3,8 +3,6 @@
 SIGKILL leaves the page cache intact, so killing a node proves nothing about ``fdatasync``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that kills, pauses and corruption lose no acknowledged write and no event."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable

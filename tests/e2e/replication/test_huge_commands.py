@@ -1,7 +1,5 @@
 """Tests that a command over very many keys causes no election and delays no heartbeat."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import Final

@@ -1,7 +1,5 @@
 """Tests that replace every member of a real cluster while clients write and watch."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import socket

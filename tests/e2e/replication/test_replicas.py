@@ -1,7 +1,5 @@
 """A read replica from its addition to its promotion after the voters are lost."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

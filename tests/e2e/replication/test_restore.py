@@ -1,7 +1,5 @@
 """Tests that restore a lost node from a backup file as a three-member cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests that a member with a lost or corrupt data directory recovers without an operator."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Staged rollouts to ten real instances: Python services, and nginx through ``kvstore render``."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

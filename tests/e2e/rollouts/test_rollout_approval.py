@@ -1,7 +1,5 @@
 """A required rollout on three real members, from its approval through the loss of the leader."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

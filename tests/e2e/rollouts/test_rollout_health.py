@@ -1,7 +1,5 @@
 """Rollouts that real gateways judge, also together with processes of the previous release."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

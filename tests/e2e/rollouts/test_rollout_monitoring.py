@@ -1,7 +1,5 @@
 """``doctor`` and the metrics report a paused rollout and a rejecting instance."""
 
-from __future__ import annotations
-
 import pytest
 
 import kvstore.types as t

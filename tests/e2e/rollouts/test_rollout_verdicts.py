@@ -3,8 +3,6 @@
 The kinds mostly wait, so they run at the same time, each as its own service.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

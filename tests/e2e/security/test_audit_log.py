@@ -1,7 +1,5 @@
 """Tests for the audit log: all APIs, file rotation and the audit level."""
 
-from __future__ import annotations
-
 import signal
 from base64 import b64encode
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The console's HTTP endpoints on real nodes: sessions, CSRF, TLS and proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

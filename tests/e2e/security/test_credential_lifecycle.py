@@ -1,7 +1,5 @@
 """Passwords, token rotation, backups and monitoring through the command line, without root."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

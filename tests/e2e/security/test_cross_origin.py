@@ -1,7 +1,5 @@
 """Requests from other sites that carry the credentials stored in a browser, on real nodes."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from base64 import b64encode

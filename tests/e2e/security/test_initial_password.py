@@ -1,7 +1,5 @@
 """A member that takes root's first password from a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

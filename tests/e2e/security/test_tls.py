@@ -1,7 +1,5 @@
 """Tests for TLS on a real node: client authentication and reloading without a restart."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import http.client

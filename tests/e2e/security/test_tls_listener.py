@@ -1,7 +1,5 @@
 """Tests for the TLS listener on both event loops: admission, errors, counters and limits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

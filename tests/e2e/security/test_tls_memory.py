@@ -1,7 +1,5 @@
 """Tests that closed TLS connections leak no memory, however they end, on both event loops."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Tests for peer TLS: elections, replication, failures and rejection of untrusted peers."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

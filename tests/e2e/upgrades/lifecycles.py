@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import kvstore
 from kvstore.client.lowlevel import run
@@ -32,7 +32,7 @@ while :; do sleep 0.2; done
 """
 READY: Final = "test -e loaded && ! grep -q hang config.json"
 
-Steps: TypeAlias = Iterator[tuple[str, str]]
+type Steps = Iterator[tuple[str, str]]
 
 
 class Service(contextlib.ExitStack):

@@ -1,7 +1,5 @@
 """This version's CLI and Python client change keys on members that lack the engine's call."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Service discovery while instances, gateways, agents or members still run the previous release."""
 
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import ExitStack, suppress

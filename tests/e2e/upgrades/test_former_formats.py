@@ -4,8 +4,6 @@
 the earlier release served.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import tarfile
@@ -14,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from copy import deepcopy
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import pytest
@@ -48,7 +46,7 @@ ONE_MEMBER = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob(
 SHOP = "/v1/config?prefix=shop/&format=json"
 PENDING_ROLLOUT = "/v1/rollouts/gated/"
 
-Start: TypeAlias = Callable[..., Foreground]
+type Start = Callable[..., Foreground]
 
 
 def since(state_format: int) -> pytest.MarkDecorator:

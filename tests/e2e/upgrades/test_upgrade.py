@@ -1,7 +1,5 @@
 """Tests for rolling upgrades and restarts under client load."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The largest document is written in one revision."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException

@@ -1,7 +1,5 @@
 """Members, gateways, agents and ``run`` upgrade from the last release and back, in any order."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

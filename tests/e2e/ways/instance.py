@@ -1,7 +1,5 @@
 """One instance of a service, which runs the page's commands in its own folder."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

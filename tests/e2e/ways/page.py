@@ -1,7 +1,5 @@
 """The table and the commands of the page that compares the ways, and the recipes."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """A real program that runs with the files and the commands of its recipe."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

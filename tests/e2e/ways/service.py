@@ -1,7 +1,5 @@
 """A service that is connected in one of the ways, and what its team does to it."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The columns of the page's table. Each check takes a service and the cell that it must prove."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Copies of Debian's configuration folders follow the guide to an existing folder."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

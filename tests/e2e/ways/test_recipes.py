@@ -1,7 +1,5 @@
 """The recipes of ``docs/guides/recipes.md`` hold with the real programs, on one secure cluster."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

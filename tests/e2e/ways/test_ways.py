@@ -1,7 +1,5 @@
 """The table and the commands of ``docs/reference/ways.md`` hold on a secure cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

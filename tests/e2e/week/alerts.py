@@ -1,7 +1,5 @@
 """Prometheus with the shipped alerts."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Runs the steps under traffic. ``test_week.py`` starts it in namespaces of its own."""
 
-from __future__ import annotations
-
 import os
 import runpy
 import subprocess

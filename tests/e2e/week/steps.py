@@ -1,7 +1,5 @@
 """The week's work, as the guides describe it. To extend it, add a function to ``STEPS``."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable

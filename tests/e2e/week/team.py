@@ -1,7 +1,5 @@
 """A team's cluster, programs and tools. Only the administrator is root."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shlex

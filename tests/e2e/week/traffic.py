@@ -1,7 +1,5 @@
 """Slow, uneven traffic through the gateways: bursts, pauses and some slow requests."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """The agent's indexes, permissions, checks and limits, against a real member."""
 
-from __future__ import annotations
-
 import json
 import logging
 import socket

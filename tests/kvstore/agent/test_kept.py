@@ -1,7 +1,5 @@
 """The limits on the instances that an agent keeps."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

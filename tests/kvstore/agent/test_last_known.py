@@ -1,7 +1,5 @@
 """The limits of the last known problems, and their file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

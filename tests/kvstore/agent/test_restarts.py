@@ -1,7 +1,5 @@
 """A graceful stop is no worse for the agent's clients than a kill, and neither hides a problem."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Every source gives the same result in a member, and in a command whose server lacks the call."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """An edit of a document is merged by key with the changes since its text was read."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A plan is written exactly once, despite lost responses and concurrent writes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Fixtures that run the command line against a fake client or an in-memory server."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any, ClassVar
 from unittest.mock import AsyncMock

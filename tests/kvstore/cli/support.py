@@ -1,7 +1,5 @@
 """Helpers that list commands, set policies and read generated files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

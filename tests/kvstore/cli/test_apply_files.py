@@ -1,7 +1,5 @@
 """``diff`` and ``apply`` with single configuration files, and the console's conversion."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

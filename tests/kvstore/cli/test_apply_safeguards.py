@@ -1,7 +1,5 @@
 """``apply`` names the files it skips and prunes nothing by mistake, and ``diff`` agrees."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

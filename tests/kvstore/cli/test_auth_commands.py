@@ -1,7 +1,5 @@
 """The user, role and auth commands, and password input."""
 
-from __future__ import annotations
-
 import getpass
 import io
 import json

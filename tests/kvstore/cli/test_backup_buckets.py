@@ -1,7 +1,5 @@
 """Backup and restore with a bucket whose policy is limited to one prefix."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from typing import Any

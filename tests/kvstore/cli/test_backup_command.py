@@ -1,7 +1,5 @@
 """``kvstore backup``, run once or on a schedule."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any

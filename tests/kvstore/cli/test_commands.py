@@ -1,7 +1,5 @@
 """What the commands ask of the cluster, what they print, and their exit codes."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

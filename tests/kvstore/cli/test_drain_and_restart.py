@@ -1,9 +1,7 @@
 """``service drain`` lasts until ``--undo``, however often a supervised program restarts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -15,7 +13,7 @@ from tests.e2e.processes import wait_for
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
-Run: TypeAlias = Callable[..., tuple[int, bytes, str]]
+type Run = Callable[..., tuple[int, bytes, str]]
 KEY = "services/web/a"
 DRAIN = ("service", "drain", "web", "a")
 UNDO = (*DRAIN, "--undo")

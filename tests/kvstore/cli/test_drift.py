@@ -1,7 +1,5 @@
 """Plans that would undo someone else's change, and the default message of a commit."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``kvstore backup --encrypt-to``, and the commands that read its files."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import subprocess

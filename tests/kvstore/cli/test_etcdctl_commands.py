@@ -1,7 +1,5 @@
 """Every command and option of etcdctl 3.7 is accepted, or documented as missing."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

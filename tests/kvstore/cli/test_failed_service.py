@@ -1,10 +1,8 @@
 """A program's failure reaches the verdict on its service."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -17,7 +15,7 @@ from tests.e2e.processes import wait_for
 pytest_plugins = ["kvstore.testing.fixtures"]
 pytestmark = pytest.mark.usefixtures("db")
 
-Run: TypeAlias = Callable[..., tuple[int, bytes, str]]
+type Run = Callable[..., tuple[int, bytes, str]]
 REGISTER = ("service", "register", "--name=web", "--address=127.0.0.1:1", "--instance=a")
 DOWN = "service web is down: no instances, a failed: "
 

@@ -1,7 +1,5 @@
 """A file reads back from the merged document as a standard parser reads it."""
 
-from __future__ import annotations
-
 import io
 import json
 import threading

@@ -1,7 +1,5 @@
 """``revert --from-backup`` and ``export --from-backup``."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """The ``export``, ``diff`` and ``apply`` commands."""
 
-from __future__ import annotations
-
 import json
 import sys
 from types import SimpleNamespace

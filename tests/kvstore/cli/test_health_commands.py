@@ -1,7 +1,5 @@
 """The output of ``doctor`` and ``top`` for given health reports."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

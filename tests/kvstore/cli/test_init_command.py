@@ -1,7 +1,5 @@
 """The files that ``kvstore init`` generates."""
 
-from __future__ import annotations
-
 import os
 import random
 import sys

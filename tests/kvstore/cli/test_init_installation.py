@@ -1,7 +1,5 @@
 """The installation steps that ``kvstore init`` prints."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from pathlib import Path

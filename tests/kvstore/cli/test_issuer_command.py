@@ -1,7 +1,5 @@
 """``kvstore issuer set`` changes only the settings that it is given."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

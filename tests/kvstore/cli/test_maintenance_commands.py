@@ -1,7 +1,5 @@
 """The maintenance commands: health, status, hashes, snapshots, compaction and leadership."""
 
-from __future__ import annotations
-
 import json
 import stat
 

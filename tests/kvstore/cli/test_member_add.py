@@ -1,7 +1,5 @@
 """``member add`` does not stop a cluster with one voter by accident."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.types import Member, MemberAddResponse, MemberListResponse

@@ -1,7 +1,5 @@
 """``kvstore recover``, run offline on members' data directories."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``kvstore recover`` returns a backup's data, but not the access that was revoked since."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for ``kvstore revert``."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.changes import planned

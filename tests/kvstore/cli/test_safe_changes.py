@@ -1,7 +1,5 @@
 """Messages, schema checks and secrets in the commands that read and write keys."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """The ``kvstore service`` commands."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """``kvstore snapshot status`` and ``restore``, run offline on files."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

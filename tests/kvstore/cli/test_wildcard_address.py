@@ -1,7 +1,5 @@
 """The replacement of a wildcard address by ``service register``."""
 
-from __future__ import annotations
-
 import socket
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Fake members: socket pairs whose far ends are served by scripted threads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """A recorder for a mirror's changes."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -1,7 +1,5 @@
 """A fake member that serves watches over a WebSocket on a socket pair."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

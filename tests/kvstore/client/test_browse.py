@@ -1,7 +1,5 @@
 """Listings, search, history and revision times, in both stores and the low-level client."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """A watch never continues silently on a replaced or restored cluster."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

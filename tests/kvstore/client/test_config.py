@@ -1,7 +1,5 @@
 """``connect()`` and the command line resolve the same settings in the same way."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Mirrors, watches and waiters are current or report that they are not. All times are virtual."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

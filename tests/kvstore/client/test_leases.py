@@ -1,7 +1,5 @@
 """Locks, leases and registrations: when their blocks run, and when they count as lost."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

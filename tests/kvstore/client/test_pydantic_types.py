@@ -1,7 +1,5 @@
 """``Item.json`` decodes pydantic models, dataclasses and structs."""
 
-from __future__ import annotations
-
 import dataclasses
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """``Registration.leave`` waits until every gateway has drained the instance."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from typing import Any

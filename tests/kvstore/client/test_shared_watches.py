@@ -1,7 +1,5 @@
 """A client's watches share one connection without blocking or ending each other."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

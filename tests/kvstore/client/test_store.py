@@ -1,7 +1,5 @@
 """``Store`` and ``AsyncStore`` behave the same, including on failures."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Long-running requests: locks, elections and snapshots."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import itertools

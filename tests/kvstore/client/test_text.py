@@ -1,7 +1,5 @@
 """Every bytes argument also accepts strings and buffers, and rejects other types."""
 
-from __future__ import annotations
-
 import inspect
 from typing import Any, get_type_hints
 

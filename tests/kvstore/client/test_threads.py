@@ -1,7 +1,5 @@
 """Threads that share a client run concurrently and log in once."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The types that mypy infers for client code. ``make types`` checks this file."""
 
-from __future__ import annotations
-
 from typing import Any, assert_type
 
 import msgspec

@@ -1,7 +1,5 @@
 """The asyncio client and real client servers on a cluster in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Helpers that parse documents into keys."""
 
-from __future__ import annotations
-
 from kvstore.documents.parsing.reader import read_file
 
 

@@ -1,7 +1,5 @@
 """A plan reaches the desired state, whatever the transaction size."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Every key has a portable file name that identifies it."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

@@ -1,7 +1,5 @@
 """Any keys and values round-trip through YAML, and scalars are not converted."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 from hypothesis import given

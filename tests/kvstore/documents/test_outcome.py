@@ -113,13 +113,13 @@ class Stored(Prefix):
         hints = {key.removeprefix(PREFIX): hint for key, hint in self.hints.items()}
         return Layer.of(PREFIX, values, hints)
 
-    def read(self, name: str, *earlier: "Stored") -> str:
+    def read(self, name: str, *earlier: Stored) -> str:
         layers = [each.layer() for each in (*earlier, self)]
         return build_document(
             layers, self.policies, name, self._validator_of, self._limit, has_secrets=False
         ).decode()
 
-    def properties(self, *earlier: "Stored") -> dict[str, str]:
+    def properties(self, *earlier: Stored) -> dict[str, str]:
         for name in FORMATS:
             self.read(name, *earlier)
         return javaproperties.loads(self.read("properties", *earlier))

@@ -1,7 +1,5 @@
 """Configuration files of other tools become keys, or are rejected with the cause."""
 
-from __future__ import annotations
-
 import configparser
 import io
 import json

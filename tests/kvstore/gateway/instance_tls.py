@@ -1,7 +1,5 @@
 """Helpers for instances that the gateway reaches over TLS."""
 
-from __future__ import annotations
-
 import json
 import ssl
 

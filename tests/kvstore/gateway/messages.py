@@ -1,11 +1,9 @@
 """Clients and instances for both HTTP versions that share no protocol code with the gateway."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from h2 import events
 from h2.config import H2Configuration
@@ -13,7 +11,7 @@ from h2.connection import H2Connection
 
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer
 
-Fields: TypeAlias = list[tuple[bytes, bytes]]
+type Fields = list[tuple[bytes, bytes]]
 
 
 @dataclass
@@ -72,7 +70,7 @@ async def read_message(head: bytes, reader: Reader) -> Message:
                 message.trailers += _fields([trailer])
         for length in message.values(b"content-length"):
             message.body += await reader.readexactly(int(length))
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         message.is_complete = False
     return message
 

@@ -1,13 +1,11 @@
 """A proxy and scripted instances on loopback sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Protocol, Self, TypeAlias
+from typing import Protocol, Self
 
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.instances import ServiceInstance
@@ -18,8 +16,8 @@ from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.shared.http.server import Server
 from kvstore.shared.tracing.sampling import sampler
 
-Reader: TypeAlias = asyncio.StreamReader
-Writer: TypeAlias = asyncio.StreamWriter
+Reader = asyncio.StreamReader
+Writer = asyncio.StreamWriter
 Responder = Callable[[bytes, Reader, Writer], Awaitable[None]]
 
 
@@ -76,7 +74,7 @@ class FakeInstance:
                 self.heads.append(head)
                 await self._respond(head, reader, writer)
                 await writer.drain()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

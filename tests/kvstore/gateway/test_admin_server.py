@@ -1,7 +1,5 @@
 """The admin endpoints report on all workers of a gateway."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The gateway's alerts and dashboard, checked against the output of a running worker."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

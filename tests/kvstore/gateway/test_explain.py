@@ -1,7 +1,5 @@
 """Explanations agree with the routing table."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

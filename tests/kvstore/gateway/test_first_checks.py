@@ -1,7 +1,5 @@
 """A new worker learns which instances are healthy before it serves or reports ready."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """gRPC through the gateway, with grpcio as both client and server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """TLS to instances: certificate verification and its errors."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from pathlib import Path

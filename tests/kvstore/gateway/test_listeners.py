@@ -1,7 +1,5 @@
 """Listeners: TLS, public addresses, redirects and validation of their options."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Services that authenticate their own clients work behind the gateway."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """Path normalization."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

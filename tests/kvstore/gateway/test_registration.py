@@ -1,7 +1,5 @@
 """A worker's status record."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import chain, repeat
 

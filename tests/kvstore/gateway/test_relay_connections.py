@@ -1,7 +1,5 @@
 """Misbehaving client and instance connections do not affect other requests."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

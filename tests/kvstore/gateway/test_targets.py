@@ -1,7 +1,5 @@
 """Selection among a route's targets."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway.discovery.health import Health

@@ -1,7 +1,5 @@
 """Worker shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

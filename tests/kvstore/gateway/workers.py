@@ -1,7 +1,5 @@
 """Complete gateway workers in the test process, with an in-memory store and one instance."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

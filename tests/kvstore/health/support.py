@@ -1,7 +1,5 @@
 """Sample health reports for doctor's checks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The problems that doctor finds in health reports, and how it describes them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -5,8 +5,6 @@ To regenerate them after a change, run::
     python -m tests.kvstore.member.test_metrics_docs
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

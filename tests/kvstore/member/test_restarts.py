@@ -6,7 +6,7 @@ Each row causes a condition, and returns a function that observes it through one
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import pytest
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ from tests.support.host import Host
 from tests.support.restarts import restart, snapshot_everywhere
 from tests.support.scenario import run_scenario
 
-Observer: TypeAlias = Callable[[Host], Awaitable[object]]
+type Observer = Callable[[Host], Awaitable[object]]
 URL = "/v1/config?prefix=base/&prefix=prod/&required&format=json"
 LIMIT_SECONDS = 30.0
 """Replaces the limits of a day or more. No member runs this long between two restarts."""

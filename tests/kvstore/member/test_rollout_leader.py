@@ -1,7 +1,5 @@
 """Rollouts that the leader drives, with real feeds, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -56,7 +56,7 @@ class Member:
         await asyncio.sleep(0.5)
         return watchers
 
-    async def http_client(self) -> "HttpClient":
+    async def http_client(self) -> HttpClient:
         loop = asyncio.get_running_loop()
         return (await loop.create_connection(HttpClient, f"client{self.host.number}", 2379))[1]
 

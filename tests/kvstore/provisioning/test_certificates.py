@@ -1,7 +1,5 @@
 """Additional names, client certificates and CA rotation in ``kvstore init``."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

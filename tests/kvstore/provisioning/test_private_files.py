@@ -1,7 +1,5 @@
 """``init``'s backup key, its ``.gitignore``, and its CA certificate for browsers."""
 
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """``kvstore init member --replace``, against a fake cluster."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import nullcontext
 from types import SimpleNamespace

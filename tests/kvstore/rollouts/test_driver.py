@@ -1,7 +1,5 @@
 """Rollouts with real feeds and a real driver, in virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

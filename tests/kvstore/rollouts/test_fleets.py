@@ -1,7 +1,5 @@
 """Rollouts to instances that restart, have workers or exit, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

@@ -38,7 +38,7 @@ class Rule(t.Record):
 
 class RuleSet(t.Record):
     rules: list[Rule]
-    parent: "RuleSet | None" = None
+    parent: RuleSet | None = None
 
 
 def test_new_fields_of_replicated_records_are_tied_to_a_format() -> None:

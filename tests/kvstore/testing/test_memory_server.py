@@ -1,7 +1,5 @@
 """The in-memory server behaves like a real one."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta

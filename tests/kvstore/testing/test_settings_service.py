@@ -1,7 +1,5 @@
 """The example web service runs unmodified, with a fake FastAPI and an in-memory server."""
 
-from __future__ import annotations
-
 import asyncio
 import runpy
 import sys

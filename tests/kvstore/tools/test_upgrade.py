@@ -120,4 +120,4 @@ def test_finished_rollback_is_not_mistaken_for_an_upgrade():
 def test_only_a_new_state_format_requires_upgrading_backups(current, newest, programs):
     advice = other_programs(current, newest)
     assert len(advice) == len(programs)
-    assert all(map(str.startswith, advice, programs))
+    assert all(map(str.startswith, advice, programs, strict=False))

@@ -1,7 +1,5 @@
 """Tests that response enums equal their name and number, and are stored as numbers."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Health check options, from each way to register to the gateway's parser."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The policy that a change produces, and the rules that keys lose through it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The rules that accumulate for a key, and the rule for what is secret."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Manual draining: the stored value, and how re-registration affects it."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

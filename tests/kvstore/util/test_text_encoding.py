@@ -1,7 +1,5 @@
 """Tests for decoding text files and reporting encoding errors."""
 
-from __future__ import annotations
-
 import codecs
 
 import pytest

@@ -1,7 +1,5 @@
 """One member for the search: the real ``RaftNode``, its disk, and the driver's rules."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Hashable, Iterator
 from random import Random

@@ -1,7 +1,7 @@
 """The safety properties that span nodes. ``raft/invariants.py`` has those of a single node."""
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
@@ -31,7 +31,7 @@ class Applied(msgspec.Struct, frozen=True):
     configurations: tuple[Configuration, ...]
 
 
-Fact: TypeAlias = Elected | Installed | Applied
+type Fact = Elected | Installed | Applied
 
 
 class History(NamedTuple):

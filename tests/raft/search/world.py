@@ -6,12 +6,10 @@ code runs only once for each distinct host and action::
     (host 1, ..., host n, inbox 1, ..., inbox n, history and remaining budgets)
 """
 
-from __future__ import annotations
-
 import pickle  # noqa: TID251 - copies our own objects, far faster than deepcopy
 from collections.abc import Callable, Hashable, Iterator
 from functools import cache
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 from raft import events
 from raft.config import RaftConfig
@@ -23,8 +21,7 @@ from tests.raft.search.safety import ORIGIN_INDEX, Fact, History, NodeSummary, c
 STATES_MAX = 500_000
 """A scenario with more states fails, so that a passing one has been exhausted."""
 
-T = TypeVar("T", bound=Hashable)
-State: TypeAlias = tuple[int, ...]
+State = tuple[int, ...]
 
 
 class Budgets(NamedTuple):
@@ -85,7 +82,7 @@ class Label(NamedTuple):
     mode: Mode
 
 
-class Numbering(Generic[T]):
+class Numbering[T: Hashable]:
     """Numbers values in order of appearance."""
 
     def __init__(self) -> None:

@@ -1,7 +1,5 @@
 """Checks that every member names the author of each authenticated write, and each expiry."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvstore.store import commands

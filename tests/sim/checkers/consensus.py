@@ -1,7 +1,5 @@
 """Checks Raft's safety properties for elections, logs, reads and commitment."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raft.codec import decode_configuration

@@ -4,8 +4,6 @@ A batch is decoded once its I/O job has run *and* the disk has synced everything
 A premature acknowledgment is therefore detected immediately, without a crash.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Checks every write against the policy in effect, and every member's history against a model."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import TYPE_CHECKING
 

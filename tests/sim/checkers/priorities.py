@@ -1,7 +1,5 @@
 """Checks the leadership transfers that ``--leader-priority`` causes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Checks that replicas never vote or raise alarms, and that their staleness is bounded."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 from typing import TYPE_CHECKING

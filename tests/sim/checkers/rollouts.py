@@ -1,7 +1,5 @@
 """Checks every step and commit of a rollout against the rules of its policy."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import kvstore.types as t

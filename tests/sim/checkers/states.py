@@ -4,8 +4,6 @@ It also collects the ground truth for the history checkers as members apply entr
 compaction can discard it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvstore.store.apply.snapshot_writer import Capture

@@ -1,7 +1,5 @@
 """Checks that one wrong clock dates no command in the future."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvstore.store import commands

@@ -5,8 +5,6 @@ A fault ends on its own; the world heals any that remain when the workload stops
 applies: a paused member cannot be paused again. Each scales ``fault.amount`` (0 to 1) itself.
 """
 
-from __future__ import annotations
-
 from inspect import isfunction
 
 from tests.sim.faults import disks, leaders, links, members, processes

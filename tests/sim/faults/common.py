@@ -1,13 +1,11 @@
 """Helpers shared by the faults."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvstore.types import DeleteRangeRequest
 
@@ -16,9 +14,7 @@ if TYPE_CHECKING:
     from tests.sim.world import World
     from tests.support.host import Host
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Steps = Generator[Awaitable[Any], Any, None]
+Steps = Generator[Awaitable[Any], Any]
 Rest = Coroutine[Any, Any, None]
 """The remainder of a fault whose first step has already run."""
 FaultKind = Callable[["World", "Fault", random.Random], Rest]
@@ -35,7 +31,7 @@ PADDINGS_MAX = 40
 PADDING_SECONDS = 0.02
 
 
-def immediate(work: Callable[P, Steps]) -> Callable[P, Rest]:
+def immediate[**P](work: Callable[P, Steps]) -> Callable[P, Rest]:
     """Run a generator's first step synchronously, in the middle of a member's current step.
 
     The generator yields awaitables and receives their results. It resumes when the returned
@@ -63,7 +59,7 @@ def cut_again(rng: random.Random) -> int | None:
     return rng.randrange(RECOVERY_STEPS_MAX) if rng.random() < 0.25 else None
 
 
-async def wait(world: World, poll: Callable[[], T], seconds: float) -> T:
+async def wait[T](world: World, poll: Callable[[], T], seconds: float) -> T:
     """Poll until the result is truthy or the timeout expires, and return the last result."""
     deadline = world.now + seconds
     while world.now < deadline and not poll():  # noqa: ASYNC110 - there is no event to wait for

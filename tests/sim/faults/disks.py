@@ -1,7 +1,5 @@
 """Disk faults: power loss at a chosen step, full disks, I/O errors, stalls and corruption."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import functools

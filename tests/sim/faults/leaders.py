@@ -1,7 +1,5 @@
 """Leader faults that leave work half done for the next leader."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Network faults: cut, slow or reset links, and lost, delayed, duplicated or reordered frames."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import TYPE_CHECKING

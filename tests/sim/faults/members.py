@@ -1,7 +1,5 @@
 """Membership changes that are faster than any operator could request."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Process and clock faults: crashes, kills, restarts, pauses, drift and jumps."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Runs seeds of the fleet simulation, and prints each violation and a summary."""
 
-from __future__ import annotations
-
 import faulthandler
 import sys
 import time

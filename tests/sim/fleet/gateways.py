@@ -4,8 +4,6 @@ Balancing, ejection, health states and all counting are the production ``Dispatc
 Only the relay of bytes is a model.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

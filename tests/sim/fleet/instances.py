@@ -3,8 +3,6 @@
 The supervisor blocks, so it runs in a greenlet that yields to the virtual loop whenever it waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """The fleet, the change and the disturbances that a seed chooses."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """The five promises of ``docs/concepts/guarantees.md``, checked against the model's own facts."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A quick subset of the fleet simulation, and a planted bug for each promise."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

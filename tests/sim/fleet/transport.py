@@ -1,7 +1,5 @@
 """A client transport that calls members directly, because HTTP would cost most of a run."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

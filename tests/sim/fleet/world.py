@@ -1,7 +1,5 @@
 """One run of the fleet simulation."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """``python -m tests.sim.mutants``: check that planted bugs are detected."""
 
-from __future__ import annotations
-
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor

@@ -1,7 +1,5 @@
 """Bugs in fair scheduling."""
 
-from __future__ import annotations
-
 from math import inf
 
 from kvstore.member.rpc.fairness.fair_queue import FairQueue, Job, Share

@@ -1,7 +1,5 @@
 """Plants each bug and runs seeds until its intended checker finds it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ A *mutant* temporarily swaps the code of functions in ``raft``, ``wal`` or ``kvs
 changes, and each function keeps its identity, so the bug applies wherever it was imported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Bugs in policies, attribution, hints and retained history."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from kvstore.store.apply import attribution, hints, policies, snapshot_sections

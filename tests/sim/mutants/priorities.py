@@ -1,7 +1,5 @@
 """Bugs in leader priorities."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.member.node.membership.leader_priority import LeaderPriority

@@ -1,7 +1,5 @@
 """Consensus bugs: elections, the log, commitment and quorums."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Bugs that leave a cluster waiting for an operator."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

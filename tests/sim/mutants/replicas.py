@@ -1,7 +1,5 @@
 """Bugs in read replicas."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Bugs in the rollouts that the leader drives, and in their approvals."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Node bugs: the order of effects, proposals, reads and snapshot transfers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

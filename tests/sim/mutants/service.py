@@ -1,7 +1,5 @@
 """Bugs in client-facing guarantees: watches, leases and permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """State machine bugs: revisions, transactions, leases and snapshots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.member.node.snapshots.manager import SnapshotManager

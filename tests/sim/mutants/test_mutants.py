@@ -1,7 +1,5 @@
 """Tests for planting, removing and hunting mutants."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -3,8 +3,6 @@
 The log's unit tests use tiny segments, so most of these bugs need a realistic segment size.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Runs seeds of the traffic simulation, and prints each wrong verdict and a summary."""
 
-from __future__ import annotations
-
 import sys
 import time
 

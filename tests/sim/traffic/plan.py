@@ -1,7 +1,5 @@
 """The service, its traffic and the change that a seed chooses, and how its program responds."""
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """The rates that ``docs/concepts/guarantees.md`` states, measured over many seeds."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

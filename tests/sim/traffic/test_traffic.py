@@ -1,7 +1,5 @@
 """Seeds of each kind of the traffic simulation, and planted bugs that it must notice."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import mock
 

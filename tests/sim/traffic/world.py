@@ -1,7 +1,5 @@
 """One run of the traffic simulation. Time passes only while the driver pauses."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

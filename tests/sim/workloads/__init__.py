@@ -4,8 +4,6 @@ A workload is ``async def name(world, client)`` and runs while ``client.turn`` r
 tolerate every error, since faults are expected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Workloads that grant and revoke permissions while they are in use."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A noisy client that sends bursts of writes, and a light client that must not wait for them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Workloads that read and write shared keys."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import kvstore.types as t

@@ -1,7 +1,5 @@
 """A workload that grants, renews, expires, revokes and reuses leases."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

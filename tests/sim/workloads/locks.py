@@ -1,7 +1,5 @@
 """Workloads for locks and elections."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

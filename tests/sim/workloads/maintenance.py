@@ -1,7 +1,5 @@
 """Maintenance workloads: compaction, defragmentation, hash checks and backups."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Workloads that change the membership and the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A workload that changes policies while clients write the keys, and their hints."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Each drill causes its own incident and knows how soon it must end. Other faults 
 so ``drills`` runs in a profile without any.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

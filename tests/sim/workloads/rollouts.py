@@ -1,7 +1,5 @@
 """A workload of rollouts that need approval, with instances, a reviewer and an impatient author."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

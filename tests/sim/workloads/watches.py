@@ -1,7 +1,5 @@
 """A watch workload that resumes on another member when its stream is lost."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

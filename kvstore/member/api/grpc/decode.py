@@ -24,7 +24,7 @@ module reports errors.
 """
 
 from functools import cache
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from msgspec import Struct
 
@@ -32,8 +32,6 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.grpc.c_codec import codec
 from kvstore.member.api.limits import ApiLimits
 from kvstore.types.schema import Field, FieldKind, fields_of, with_nested
-
-R = TypeVar("R", bound=Struct)
 
 FIELDS_MAX: Final = ApiLimits().fields_max
 """Maximum fields per message. At two bytes each, unlimited fields could stall the event loop."""
@@ -145,7 +143,7 @@ class _Work:
         self.fields_left = fields_max
 
 
-def decode(record: type[R], data: bytes, fields_max: int = FIELDS_MAX) -> R:
+def decode[R: Struct](record: type[R], data: bytes, fields_max: int = FIELDS_MAX) -> R:
     """Decode a message.
 
     Args:

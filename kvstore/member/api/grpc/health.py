@@ -9,7 +9,7 @@ the member can do useful work.
 import asyncio
 import enum
 from collections.abc import Iterable
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 
@@ -33,7 +33,7 @@ class ServingStatus(enum.IntEnum):
     SERVICE_UNKNOWN = 3
 
 
-AnyServingStatus: TypeAlias = Annotated[int, msgspec.Meta(extra={"wire": ServingStatus})]
+AnyServingStatus = Annotated[int, msgspec.Meta(extra={"wire": ServingStatus})]
 
 
 class HealthCheckRequest(Record):

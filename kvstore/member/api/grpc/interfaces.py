@@ -5,7 +5,7 @@ messages. They exchange whole encoded messages, without the five-byte gRPC prefi
 """
 
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 from kvstore.errors import KvError
 from kvstore.member.api.response import Leave, Outcome, Reply
@@ -120,12 +120,12 @@ class MessageStream(Protocol):
         """Mark the stream idle: until the next request, it may be evicted for another call."""
 
 
-Streaming: TypeAlias = Callable[[MessageStream, CallContext], Coroutine[Any, Any, None]]
+Streaming = Callable[[MessageStream, CallContext], Coroutine[Any, Any, None]]
 """Serves one stream until it ends, and raises KvError to end it with an error."""
 
-Call: TypeAlias = Unary | Streaming
+Call = Unary | Streaming
 
-CallsByPath: TypeAlias = dict[str, Call]
+CallsByPath = dict[str, Call]
 """Keyed by path, such as ``/etcdserverpb.KV/Put``."""
 
 

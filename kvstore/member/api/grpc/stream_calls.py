@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -30,8 +30,6 @@ from kvstore.types import (
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row, Shape
 from kvstore.util.time_slicing import Budget
-
-R = TypeVar("R", bound=Record)
 
 EVENTS_PER_SLICE: Final = 256
 """Events (or empty responses) to encode before yielding to the event loop."""
@@ -137,9 +135,7 @@ class StreamHandlers:
     async def _send_responses(self, row: Row, stream: MessageStream, caller: CallContext) -> None:
         """Send every response to a single request."""
         request = await only_request(row.request, stream)
-        responses: AsyncGenerator[Record, None] = getattr(self._service, row.method)(
-            request, caller
-        )
+        responses: AsyncGenerator[Record] = getattr(self._service, row.method)(request, caller)
         async with contextlib.aclosing(responses):
             while True:
                 # The next response may take a long time, so reserve nothing while waiting.
@@ -198,7 +194,7 @@ class StreamHandlers:
             await _cancel(task)
 
 
-async def only_request(message: type[R], stream: MessageStream) -> R:
+async def only_request[R: Record](message: type[R], stream: MessageStream) -> R:
     """Read the single request of a server-streaming RPC.
 
     Raises:
@@ -249,7 +245,7 @@ async def _read_watch_requests(
     return None
 
 
-async def _cancel(task: "asyncio.Future[Any]") -> None:
+async def _cancel(task: asyncio.Future[Any]) -> None:
     if not task.done():
         task.cancel()
         await asyncio.wait([task])

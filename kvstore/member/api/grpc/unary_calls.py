@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import Struct
 
@@ -29,7 +29,7 @@ from kvstore.types.rows import Shape
 from kvstore.types.schema import fields_of
 from kvstore.util.time_slicing import Budget
 
-_Method: TypeAlias = Callable[[Any, CallContext, Reply], Leave | None]
+type _Method = Callable[[Any, CallContext, Reply], Leave | None]
 
 _KEY_TAG = 0x0A
 """The tag of ``RangeRequest.key``: field 1, wire type 2."""

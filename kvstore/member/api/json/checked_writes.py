@@ -5,7 +5,6 @@ Without the header, as from etcd's clients, a write is always made as it is.
 """
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 from kvstore import types as t
 from kvstore.errors import KvError
@@ -13,7 +12,7 @@ from kvstore.member.api.response import Leave, Reply
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 
-_Write: TypeAlias = t.PutRequest | t.DeleteRangeRequest | t.TxnRequest
+type _Write = t.PutRequest | t.DeleteRangeRequest | t.TxnRequest
 
 
 def write_checked(

@@ -10,7 +10,7 @@ import json
 import re
 from contextlib import suppress
 from functools import cache
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from msgspec import Struct
 
@@ -18,8 +18,6 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.json import base64
 from kvstore.types.schema import Field, FieldKind, fields_of, json_name
 from kvstore.util.time_slicing import Budget, Sliced
-
-R = TypeVar("R", bound=Struct)
 
 VALUES_MAX: Final = 50_000
 """Maximum JSON values per body. At a few bytes each, unlimited values could stall the event
@@ -109,7 +107,7 @@ class _JsonDecodingPlan:
 _plan: Final = cache(_JsonDecodingPlan)
 
 
-def decode(message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
+def decode[R: Struct](message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
     """Decode the first JSON value of a body as a message.
 
     Args:
@@ -123,7 +121,9 @@ def decode(message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
     return _decode_tree(message, _parse(body, values_max))
 
 
-def decode_sliced(message: type[R], body: bytes, values_max: int, budget: Budget) -> Sliced[R]:
+def decode_sliced[R: Struct](
+    message: type[R], body: bytes, values_max: int, budget: Budget
+) -> Sliced[R]:
     """Like ``decode``, but pause within long lists of messages."""
     tree = _parse(body, values_max)
     # The final pass reports an invalid item, with its path.
@@ -169,7 +169,7 @@ def _parse(body: bytes, values_max: int) -> Any:
     return tree
 
 
-def _decode_tree(message: type[R], tree: Any) -> R:
+def _decode_tree[R: Struct](message: type[R], tree: Any) -> R:
     try:
         return cast(R, _message(_plan(message), tree, 0))
     except _InvalidValue as error:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from functools import lru_cache
 from types import GenericAlias
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
@@ -51,10 +51,6 @@ class _Fallback(Exception):
 
 class _Form(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     """Base class of the structs that msgspec decodes into."""
-
-
-F = TypeVar("F", bound=_Form)
-T = TypeVar("T")
 
 
 class _Put(_Form):
@@ -111,7 +107,7 @@ class _Txn(_Form):
     failure: list[_Op] | UnsetType = UNSET
 
 
-def _in_camel_case(form: type[F], **types: Any) -> type[F]:
+def _in_camel_case[F: _Form](form: type[F], **types: Any) -> type[F]:
     """Return a copy of a struct type that uses protobuf's camelCase names (``requestPut``).
 
     Args:
@@ -333,7 +329,9 @@ def encode_put(response: PutResponse) -> bytes:
     return f'{{"header":{_header(header)}}}'.encode("ascii")
 
 
-def encode_range(response: RangeResponse, other: Callable[[Any], bytes | T] = encode) -> bytes | T:
+def encode_range[T](
+    response: RangeResponse, other: Callable[[Any], bytes | T] = encode
+) -> bytes | T:
     """Encode a range response with at most one key, or delegate to ``other``."""
     header, kvs, count = response.header, response.kvs, response.count
     if header is None or response.more or len(kvs) != count or count > 1:
@@ -361,7 +359,7 @@ def encode_keep_alive(response: LeaseKeepAliveResponse) -> bytes:
     return text.encode("ascii")
 
 
-def encode_txn(response: TxnResponse, other: Callable[[Any], bytes | T] = encode) -> bytes | T:
+def encode_txn[T](response: TxnResponse, other: Callable[[Any], bytes | T] = encode) -> bytes | T:
     """Encode the response to a transaction of a few puts, or delegate to ``other``."""
     header = response.header
     if header is None or not 0 < len(response.responses) <= SLICE_RECORDS:

@@ -56,7 +56,7 @@ class SingleKeepAlive:
         """
         try:
             text = str(_read(body).ID)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             raise NotSingleError from None
         # A duplicate field shows up as a second colon, since a number contains none.
         if body.count(b":") != 1 or _NUMBER.fullmatch(text) is None or int(text) > _ID_MAX:

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -41,7 +41,7 @@ from kvstore.util.time_slicing import Budget
 
 R = TypeVar("R", bound=Record)
 
-Stream: TypeAlias = Callable[[JsonConversation, CallContext], Coroutine[Any, Any, None]]
+Stream = Callable[[JsonConversation, CallContext], Coroutine[Any, Any, None]]
 """Serves one stream until it ends, and raises KvError to end it with an error."""
 
 EVENTS_PER_SLICE: Final = 256
@@ -150,9 +150,7 @@ class Streams:
     ) -> None:
         """Send every response to a single request."""
         request = await self._only_request(row.request, conversation)
-        responses: AsyncGenerator[Record, None] = getattr(self._service, row.method)(
-            request, caller
-        )
+        responses: AsyncGenerator[Record] = getattr(self._service, row.method)(request, caller)
         async with contextlib.aclosing(responses):
             async for response in responses:
                 await conversation.send([b'{"result":%b}\n' % encode(response)])
@@ -200,7 +198,7 @@ class Streams:
 
     async def _requests(
         self, message: type[R], conversation: JsonConversation
-    ) -> AsyncGenerator[R, None]:
+    ) -> AsyncGenerator[R]:
         """Yield the requests in a body, stopping at the first malformed one.
 
         Raises:

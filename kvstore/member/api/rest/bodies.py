@@ -6,7 +6,7 @@ msgspec stops at the first problem, so a rejected body is examined again, one fi
 from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import islice
-from typing import Annotated, Any, ClassVar, Final, TypeVar, get_args, get_origin
+from typing import Annotated, Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
 
@@ -24,9 +24,6 @@ class Body(msgspec.Struct, forbid_unknown_fields=True):
 
     example: ClassVar[dict[str, Any]]
     """A valid body, which errors and the OpenAPI document show."""
-
-
-_Body = TypeVar("_Body", bound=Body)
 
 
 class RejectedBodyError(KvError):
@@ -49,7 +46,7 @@ def _shortened(text: str) -> str:
     return text if len(text) <= PROBLEM_LENGTH_MAX else text[:PROBLEM_LENGTH_MAX] + "…"
 
 
-def decode_body(data: bytes, kind: type[_Body]) -> _Body:
+def decode_body[BodyT: Body](data: bytes, kind: type[BodyT]) -> BodyT:
     """Decode a JSON request body.
 
     Raises:

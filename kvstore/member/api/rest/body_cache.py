@@ -2,7 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from kvstore.member.api.json.encode import SLICE_BYTES, SLICE_RECORDS
 from kvstore.member.api.response import HttpResponse
@@ -21,8 +21,6 @@ RECORD_BYTES: Final = 200
 RECORDS_MAX: Final = SOURCE_BYTES_MAX // RECORD_BYTES
 """A longer list is never cached, so measuring it can stop here."""
 
-T = TypeVar("T")
-
 
 class _Entry:
     """A source and its encoding: one ``body``, or ``slices`` that the fastest reader extends."""
@@ -40,7 +38,7 @@ class _Entry:
         self.size_bytes = 0
 
 
-class BodyCache(Generic[T]):
+class BodyCache[T]:
     """The most recently used encodings of lists.
 
     Every request still reads and is authorized, and passes the list that it got. A body is reused

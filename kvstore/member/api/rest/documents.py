@@ -5,7 +5,7 @@ import math
 from collections.abc import AsyncGenerator, Hashable, Iterator, Sequence
 from functools import lru_cache, partial
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import quote
 
 import msgspec
@@ -60,7 +60,7 @@ _MEDIA_TYPES: Final = {
 _PROBLEM_BYTES: Final = 64 * 1024
 """An estimate of the memory of an error with the most violations."""
 
-_Name: TypeAlias = tuple[str, bool, str, tuple[bytes, ...], tuple[bytes, ...]]
+type _Name = tuple[str, bool, str, tuple[bytes, ...], tuple[bytes, ...]]
 """A cached document's format, whether it is a JSON value, its rollouts, layers and empty layers."""
 
 
@@ -252,7 +252,7 @@ class RestDocuments:
         caller: CallContext,
         *,
         optional: tuple[bytes, ...],
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         read = t.ConfigViewRequest(reporter)
         sent: object = None
         while True:

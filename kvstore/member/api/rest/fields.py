@@ -1,6 +1,6 @@
 """Field types for the structs that declare REST bodies."""
 
-from typing import Annotated, Any, Final, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
@@ -11,12 +11,12 @@ INT64_MAX: Final = (1 << 63) - 1
 
 _T = TypeVar("_T")
 
-Maybe: TypeAlias = _T | UnsetType
+Maybe = _T | UnsetType
 """A field that is omitted while it has its default, ``UNSET``."""
-Count: TypeAlias = Annotated[int, Meta(ge=0, le=INT64_MAX)]
-Base64: TypeAlias = Annotated[str, Meta(extra_json_schema={"contentEncoding": "base64"})]
-Timestamp: TypeAlias = Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
-Skipped: TypeAlias = list[str] | UnsetType
+Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
+Base64 = Annotated[str, Meta(extra_json_schema={"contentEncoding": "base64"})]
+Timestamp = Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
+Skipped = list[str] | UnsetType
 """The reasons why a result may be partial. A complete result omits the field."""
 
 
@@ -30,7 +30,7 @@ class _Base64Bytes(Struct, forbid_unknown_fields=True):
             raise ValueError("invalid base64") from None
 
 
-Bytes: TypeAlias = str | _Base64Bytes
+Bytes = str | _Base64Bytes
 """A key or value in a request: a string, or ``{"base64": "…"}``."""
 
 

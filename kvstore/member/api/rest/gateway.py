@@ -298,7 +298,7 @@ class _DocumentHistory:
         self._service = service
         self._caller = caller
 
-    async def get(self, key: bytes, *, revision: int) -> "Item | None":
+    async def get(self, key: bytes, *, revision: int) -> Item | None:
         """Return a key's value at a revision (0 for the current one)."""
         from kvstore.client.models import item_of
 

@@ -426,7 +426,7 @@ def _value_head(accepted: list[str], value: bytes) -> bytes:
     for media in accepted:
         try:
             _VALUE_TYPES[media](value)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             continue
         charset = "; charset=utf-8" if media == "text/plain" else ""
         return f"Content-Type: {media}{charset}\r\n".encode() + VALUE_OPTIONS

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, TypeAlias, Union, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
 import msgspec
 
@@ -20,7 +20,7 @@ from kvstore.member.api.rest.router import GROUPS
 from kvstore.member.api.rest.type_warnings import WARNING
 from kvstore.types import FrozenRecord, Record
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 TAG: Final = "REST"
 

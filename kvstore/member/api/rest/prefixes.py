@@ -165,7 +165,7 @@ async def lines(service: Service, query: RangeRequest, caller: CallContext) -> S
 
 async def _lines(
     service: Service, query: RangeRequest, caller: CallContext
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     async for reply in service.range_stream(query, caller):
         response = reply.range_response
         assert response is not None, "every chunk has a range response"

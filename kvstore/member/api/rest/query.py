@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cache, lru_cache, partial
-from typing import Annotated, Any, ClassVar, Final, NamedTuple, TypeAlias, get_args
+from typing import Annotated, Any, ClassVar, Final, NamedTuple, get_args
 
 import msgspec
 
@@ -133,20 +133,20 @@ def _time_or_age(value: bytes, what: str) -> int:
 
 _NUMBER: Final = {"type": "integer", "format": "int64", "minimum": 0, "maximum": INT64_MAX}
 
-Flag: TypeAlias = Annotated[bool, Syntax(_flag, {"type": "boolean"})]
-Override: TypeAlias = Annotated[bool, Syntax(_flag, {"type": "boolean"}, may_be_empty=False)]
+Flag = Annotated[bool, Syntax(_flag, {"type": "boolean"})]
+Override = Annotated[bool, Syntax(_flag, {"type": "boolean"}, may_be_empty=False)]
 """A flag that turns off a safeguard, which an unset variable in ``force=$FORCE`` must not do."""
-Number: TypeAlias = Annotated[int, Syntax(_number, _NUMBER)]
-Bytes: TypeAlias = Annotated[bytes, Syntax(lambda value, _: value, {"type": "string"})]
-UnixMs: TypeAlias = Annotated[int, Syntax(_unix_ms, {"type": "string", "format": "date-time"})]
-TimeOrAge: TypeAlias = Annotated[int, Syntax(_time_or_age, {"type": "string", "examples": ["1h"]})]
+Number = Annotated[int, Syntax(_number, _NUMBER)]
+Bytes = Annotated[bytes, Syntax(lambda value, _: value, {"type": "string"})]
+UnixMs = Annotated[int, Syntax(_unix_ms, {"type": "string", "format": "date-time"})]
+TimeOrAge = Annotated[int, Syntax(_time_or_age, {"type": "string", "examples": ["1h"]})]
 """Unix milliseconds or, if negative, milliseconds before now. Parsed queries are cached."""
-LeaseId: TypeAlias = Annotated[int, Syntax(parse_lease, matching(LEASE_PATTERN))]
-Seconds: TypeAlias = Annotated[float, duration()]
+LeaseId = Annotated[int, Syntax(parse_lease, matching(LEASE_PATTERN))]
+Seconds = Annotated[float, duration()]
 
-Serializable: TypeAlias = Annotated[Flag, "read from this member only, which may be stale"]
-Watch: TypeAlias = Annotated[Flag, "send each change as a server-sent event"]
-Wait: TypeAlias = Annotated[
+Serializable = Annotated[Flag, "read from this member only, which may be stale"]
+Watch = Annotated[Flag, "send each change as a server-sent event"]
+Wait = Annotated[
     float, duration(WAIT_SECONDS_MAX), "respond at the next change, or with 304 after this duration"
 ]
 

@@ -87,7 +87,7 @@ def registration_problems(body: bytes) -> list[str]:
         problems = error.problems
     try:
         fields = msgspec.json.decode(body) if len(body) <= EXAMINED_BYTES_MAX else {}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return problems
     return [*_value_problems(fields), *problems]
 
@@ -101,7 +101,7 @@ def _value_problems(fields: dict[str, Any]) -> Iterator[str]:
         candidate = valid | {name: fields[name]}
         try:
             _value(msgspec.json.encode(candidate))
-        except (msgspec.ValidationError, RecursionError):
+        except msgspec.ValidationError, RecursionError:
             continue  # ``decode_body`` reports wrong types.
         except ValueError as error:
             yield str(error)

@@ -58,7 +58,7 @@ class RestRequest:
         self.stream_error: KvError | None = None
         """Why a stream failed to open, if its response reports that with status 200."""
 
-    def with_body(self, body: bytes) -> "RestRequest":
+    def with_body(self, body: bytes) -> RestRequest:
         """Return a copy with a different body."""
         return RestRequest(self.method, self.path, self.query, self.headers, body)
 

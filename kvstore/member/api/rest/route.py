@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from kvstore.member.api.response import HttpResponse, PreparedCall
 from kvstore.member.api.rest.query import QueryParser, parser_of
@@ -20,9 +20,9 @@ WRITE_HEADERS: Final = CONDITIONS + ATTRIBUTION
 REVISION: Final = ("X-Kvstore-Revision",)
 TAGGED: Final = ("ETag", *REVISION)
 
-Response: TypeAlias = HttpResponse | Streaming
-Handler: TypeAlias = Callable[[Any, RestRequest, Any, CallContext], Coroutine[Any, Any, Response]]
-Prepare: TypeAlias = Callable[[Any, RestRequest, Any], PreparedCall | None]
+Response = HttpResponse | Streaming
+Handler = Callable[[Any, RestRequest, Any, CallContext], Coroutine[Any, Any, Response]]
+Prepare = Callable[[Any, RestRequest, Any], PreparedCall | None]
 
 
 class Returns(NamedTuple):

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import LOGGED_IN
@@ -75,7 +75,7 @@ _OUTDATED: Final = (
     ErrorKind.USER_EMPTY.error(),
 )
 
-_Methods: TypeAlias = dict[str, list[tuple[Route, Handlers, OperationCounts]]]
+type _Methods = dict[str, list[tuple[Route, Handlers, OperationCounts]]]
 """The routes of each method: one, or one for each number of path segments."""
 
 

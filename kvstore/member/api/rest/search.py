@@ -139,8 +139,8 @@ async def search(
 
 
 async def _lines(
-    first: SearchResponse, responses: AsyncGenerator[SearchResponse, None]
-) -> AsyncGenerator[bytes, None]:
+    first: SearchResponse, responses: AsyncGenerator[SearchResponse]
+) -> AsyncGenerator[bytes]:
     async with aclosing(responses):
         yield _progress(first)
         hit_count = 0

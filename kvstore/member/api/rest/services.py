@@ -427,7 +427,7 @@ class RestServices(Handlers):
         except UnknownOutcomeError:
             # The deletion could otherwise return 412 because of this write.
             raise
-        except (KvError, ValueError, RecursionError):
+        except KvError, ValueError, RecursionError:
             return 0
         return revision_of(result) if result.succeeded else 0
 
@@ -543,7 +543,7 @@ def _instance(item: t.KeyValue, status: str | None) -> bytes:
     if item.version:
         try:
             fields |= msgspec.to_builtins(_registration(normalized(item.key, item.value)))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             fields["address"] = item.value.decode("utf-8", "replace")
     if status:
         fields["status"] = status

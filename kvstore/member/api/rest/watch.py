@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iter
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from itertools import groupby
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -47,10 +47,10 @@ _TRANSIENT_STATUSES: Final = frozenset({429, 500, 503, 504})
 
 T = TypeVar("T")
 
-Run: TypeAlias = Callable[[Coroutine[Any, Any, None], float | None], Awaitable[None]]
+type Run = Callable[[Coroutine[Any, Any, None], float | None], Awaitable[None]]
 """Runs a coroutine, raising KvError on timeout or shutdown."""
 
-IdleTimeout: TypeAlias = Callable[[], AbstractAsyncContextManager[object]]
+type IdleTimeout = Callable[[], AbstractAsyncContextManager[object]]
 """Bounds one wait for a change, raising TimeoutError when the stream has been idle too long."""
 
 
@@ -61,7 +61,7 @@ class Streaming(NamedTuple):
     """
 
     head: bytes
-    chunks: AsyncGenerator[bytes, None]
+    chunks: AsyncGenerator[bytes]
     encode_error: Callable[[KvError], bytes]
     """Encodes an error that ends the response early."""
     first: bytes = b""
@@ -77,7 +77,7 @@ class _Poll(msgspec.Struct):
     after: int | None
     caller: CallContext
     service: ServiceEvents | None
-    changes: "ChangeReader | None" = None
+    changes: ChangeReader | None = None
     has_changed: bool = False
 
 
@@ -228,7 +228,7 @@ class RestWatches:
 
     async def _open(
         self, watched: Range, after: int | None, caller: CallContext, service: ServiceEvents | None
-    ) -> "ChangeReader":
+    ) -> ChangeReader:
         # Nothing can change without a leader, so fail and let the client try another member.
         stream_caller = msgspec.structs.replace(caller, timeout_seconds=None, has_leader=True)
         changes = ChangeReader(
@@ -246,7 +246,7 @@ class RestWatches:
         return changes
 
     async def _begin(
-        self, changes: "ChangeReader", watched: Range, after: int | None, caller: CallContext
+        self, changes: ChangeReader, watched: Range, after: int | None, caller: CallContext
     ) -> None:
         create = WatchCreateRequest(*watched, start_revision=0 if after is None else after + 1)
         changes.send(WatchRequest(create_request=create))
@@ -268,7 +268,7 @@ class RestWatches:
         after: int | None,
         caller: CallContext,
         service: ServiceEvents | None,
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         changes = await self._open(watched, after, caller, service)
         try:
             yield b": changes follow\n" + _start(request, after, changes.revision)
@@ -447,7 +447,7 @@ def _reset(revision: int) -> bytes:
     return event(b"compacted", msgspec.json.encode(data), revision)
 
 
-async def _empty() -> AsyncGenerator[bytes, None]:
+async def _empty() -> AsyncGenerator[bytes]:
     return
     yield
 
@@ -473,9 +473,7 @@ def _encode_events(events: list[Event], shared: SharedEvents) -> Iterator[bytes]
         yield shared.encode(change) + (b"id: %d\n\n" % revision if is_last else b"\n")
 
 
-async def _service_chunks(
-    response: WatchResponse, service: ServiceEvents
-) -> AsyncGenerator[bytes, None]:
+async def _service_chunks(response: WatchResponse, service: ServiceEvents) -> AsyncGenerator[bytes]:
     """Encode a response of a service watch. As above, an ID follows each complete revision."""
     by_revision = groupby(
         response.events, lambda change: change.kv.mod_revision if change.kv else 0

@@ -9,8 +9,6 @@ Names sort by time. Several clusters can share a destination; retention applies 
 separately.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import re

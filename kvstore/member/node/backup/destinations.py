@@ -3,8 +3,6 @@
 A file is written under a temporary name and verified there before it is renamed.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os
@@ -195,7 +193,7 @@ def _request(files: Any, path: str, action: str, s3_permission: str) -> Iterator
     """Convert a store's exceptions to an ``OSError`` that names the URL and the failed action."""
     try:
         yield
-    except (KvstoreError, WalError):
+    except KvstoreError, WalError:
         raise
     except Exception as error:
         url = files.unstrip_protocol(path)

@@ -114,7 +114,9 @@ def encrypt(fetch: Fetch, recipients: Sequence[Any], write: Callable[[bytes], ob
     pipe(fetch, run)
 
 
-def decrypting(read: Read, path: str, identities: Sequence[Any], consume: Callable[[Read], T]) -> T:
+def decrypting[T](
+    read: Read, path: str, identities: Sequence[Any], consume: Callable[[Read], T]
+) -> T:
     """Run ``consume`` on a stream, which is decrypted first if it is encrypted.
 
     Raises:
@@ -167,7 +169,7 @@ class _Callbacks:
         self._write = write
         self._error: BaseException | None = None
 
-    def __enter__(self) -> "_Callbacks":
+    def __enter__(self) -> _Callbacks:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.errors import KvstoreError
 from kvstore.member.node.backup.quorum_recovery import Survivor, examine, recover_administration
@@ -12,14 +12,12 @@ from wal.encryption import Keyring
 from wal.errors import WalError
 from wal.interfaces import Disk
 
-T = TypeVar("T")
-
 READ_ERRORS: Final = (KvstoreError, WalError, OSError)
 READS_MAX: Final = 3
 """A running member may write or delete a file while it is read, which looks like corruption."""
 
 
-def read_with_retries(read: Callable[[], T]) -> T:
+def read_with_retries[T](read: Callable[[], T]) -> T:
     """Return the result of the first read that succeeds, or raise the last one's error."""
     for _ in range(READS_MAX - 1):
         with suppress(*READ_ERRORS):

@@ -1,7 +1,5 @@
 """Backup metrics, served over HTTP or written to a file for node_exporter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -52,7 +50,7 @@ class BackupMetrics(Collector):
         """
         try:
             families = list(text_string_to_metric_families(path.read_text("utf-8")))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return
         values = {sample.name: sample.value for family in families for sample in family.samples}
         self.last_success = values.get(_LAST_SUCCESS, 0.0)

@@ -4,8 +4,6 @@ A backup has no cluster ID, and a restore changes it. Two states are therefore r
 members' IDs, which a seed keeps as removed ones, or through a secret that both have.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial

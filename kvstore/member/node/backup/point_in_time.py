@@ -1,7 +1,5 @@
 """Point-in-time recovery from a backup and a member's log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any

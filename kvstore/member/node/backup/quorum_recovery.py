@@ -1,7 +1,5 @@
 """Recovery from quorum loss, using the data directories of stopped members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

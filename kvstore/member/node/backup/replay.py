@@ -4,8 +4,6 @@ A target revision is reached exactly: an entry that creates several revisions is
 Times are those of the commands (``kvstore/store/commands.py``).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator
 from typing import Final

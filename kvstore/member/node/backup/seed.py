@@ -61,7 +61,7 @@ def snapshot_revision(disk: Disk, data_dir: str, keys: Keyring = NO_KEYS) -> int
     for name in sorted(snapshot_names(disk, directory), reverse=True):
         try:
             return summarize_path_or_url(disk, os.path.join(directory, name), keys=keys).revision
-        except (WalError, StateError, OSError):
+        except WalError, StateError, OSError:
             # Corruption may be the reason for the restore.
             continue
     return 0

@@ -39,7 +39,7 @@ class SnapshotExports:
         self.exported_total = 0
         self.rejected_total = 0
 
-    async def stream(self) -> AsyncGenerator[tuple[bytes, int], None]:
+    async def stream(self) -> AsyncGenerator[tuple[bytes, int]]:
         """Yield a current snapshot in chunks, each with the number of bytes remaining.
 
         Raises:
@@ -78,7 +78,7 @@ class SnapshotExports:
 
     async def _file(
         self, capture: Capture, encoder: SnapshotEncoder, padding_bytes: int
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield the padded file in chunks of ``CHUNK_BYTES``, except for the last."""
         parts, size = [encoder.head], len(encoder.head)
         async with aclosing(self._sections(capture)) as sections:
@@ -91,7 +91,7 @@ class SnapshotExports:
                     yield data[:CHUNK_BYTES]
         yield b"".join([*parts, encoder.foot(), bytes(padding_bytes)])
 
-    async def _sections(self, capture: Capture) -> AsyncGenerator[bytes, None]:
+    async def _sections(self, capture: Capture) -> AsyncGenerator[bytes]:
         """Yield the captured state, pausing so that other requests are served."""
         budget = ClockBudget(self._clock, SLICE_SECONDS)
         commands = self._snapshots.commands_total

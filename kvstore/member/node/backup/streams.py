@@ -5,13 +5,11 @@ import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
-T = TypeVar("T")
-
-Fetch: TypeAlias = Callable[[Callable[[bytes], object]], object]
+type Fetch = Callable[[Callable[[bytes], object]], object]
 """Streams a file in chunks to the given function."""
-Read: TypeAlias = Callable[[int], bytes]
+type Read = Callable[[int], bytes]
 """Returns up to this many bytes of a stream, or none at its end."""
 
 _BUFFER_BYTES: Final = 256 * 1024
@@ -52,7 +50,7 @@ class ForwardFile:
         return self._sha.digest()
 
 
-def pipe(fetch: Fetch, consume: Callable[[Read], T]) -> T:
+def pipe[T](fetch: Fetch, consume: Callable[[Read], T]) -> T:
     """Run ``consume`` in a thread, on a stream of what ``fetch`` writes, and return its result.
 
     If one side fails, the other one stops, and the original error is raised.

@@ -40,8 +40,8 @@ SHARE_SECONDS_MAX = 0.02
 
 
 def with_equal_share(
-    work: "Sliced[T]", budget: "Budget", clock: Callable[[], float], until: float = 0.0
-) -> "Sliced[T]":
+    work: Sliced[T], budget: Budget, clock: Callable[[], float], until: float = 0.0
+) -> Sliced[T]:
     """Run slices in each loop iteration for as long as the rest of the iteration took.
 
     All writes wait for a huge command. With one slice per iteration, busy readers would stretch it
@@ -85,13 +85,13 @@ class Applier:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        machine: "StateMachine",
+        machine: StateMachine,
         clock: Callable[[], float],
-        budget: "Budget",
-        on_outcome: Callable[["Applied"], None],
+        budget: Budget,
+        on_outcome: Callable[[Applied], None],
         wake: Callable[[], None],
         on_failure: Callable[[BaseException], None],
-        times: "EntryTimes",
+        times: EntryTimes,
         slow_seconds: float,
     ) -> None:
         self._loop = loop
@@ -122,7 +122,7 @@ class Applier:
         """Whether a run is partially applied, or a huge command is not yet visible."""
         return self._huge is not None
 
-    def enqueue(self, entries: "list[Entry]") -> None:
+    def enqueue(self, entries: list[Entry]) -> None:
         """Queue committed entries for the next ``run``."""
         self._queue.extend(entries)
         self._enqueued_at = now = self._clock()
@@ -163,7 +163,7 @@ class Applier:
                     return
                 left = CHECK_EVERY
 
-    def _applied(self, result: "Applied") -> int:
+    def _applied(self, result: Applied) -> int:
         """Report an entry's outcome, and return its number of commands."""
         count = len(result.results) if isinstance(result, RunOutcome) else 1
         self.commands_total += count
@@ -176,10 +176,10 @@ class Applier:
             self.state_hashes.note(result.index, self.machine.effects_hash)
         return count
 
-    def _start_huge(self, work: "Sliced[Applied]", until: float = 0.0) -> None:
+    def _start_huge(self, work: Sliced[Applied], until: float = 0.0) -> None:
         began = self._loop.time()
 
-        def done(result: "Applied | BaseException") -> None:
+        def done(result: Applied | BaseException) -> None:
             self._huge = None
             if isinstance(result, BaseException):
                 self._on_failure(result)
@@ -197,7 +197,7 @@ class Applier:
         if task.running:
             self._huge = task
 
-    def replace(self, machine: "StateMachine") -> None:
+    def replace(self, machine: StateMachine) -> None:
         """Switch to a snapshot's state.
 
         The snapshot covers all queued entries. A partially applied command is discarded with the

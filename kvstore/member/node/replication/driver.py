@@ -86,7 +86,7 @@ class Driver:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        raft: "RaftNode",
+        raft: RaftNode,
         tick_seconds: float,
         on_fatal: Callable[[BaseException], None],
         round_trips: RoundTrips,
@@ -128,12 +128,12 @@ class Driver:
     def wire(
         self,
         *,
-        wal: "Wal",
-        peers: "Peers",
-        applier: "Applier",
-        proposals: "Proposals",
-        reads: "Reads",
-        command_times: "CommandTimes",
+        wal: Wal,
+        peers: Peers,
+        applier: Applier,
+        proposals: Proposals,
+        reads: Reads,
+        command_times: CommandTimes,
         send_snapshot: Callable[[NodeId, Term], None],
         install_snapshot: Callable[[SnapshotMeta], None],
     ) -> None:
@@ -155,7 +155,7 @@ class Driver:
         """Register a callback that receives the loop's time at every tick."""
         self._on_tick.append(callback)
 
-    def on_role(self, callback: "Callable[[RoleChange], None]") -> None:
+    def on_role(self, callback: Callable[[RoleChange], None]) -> None:
         """Register a callback for changes of role, term or leader."""
         self._on_role.append(callback)
 
@@ -349,7 +349,7 @@ class Driver:
             if effects.is_last:
                 return
 
-    def _carry_out(self, effects: "Effects") -> None:
+    def _carry_out(self, effects: Effects) -> None:
         send = self._peers.send
         for message in effects.messages:
             if type(message) is InstallSnapshot:
@@ -411,7 +411,7 @@ class Driver:
                 if applier:
                     self.wake()
 
-    def _change_role(self, change: "RoleChange") -> None:
+    def _change_role(self, change: RoleChange) -> None:
         if change.leader != self.leader:
             if change.leader != NO_NODE:
                 self.leader_changes_total += 1

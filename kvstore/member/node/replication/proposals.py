@@ -69,7 +69,7 @@ class Pending(msgspec.Struct):
     size: int
     identity: Identity
     metadata: WriteMetadata
-    reply: Callable[["CommandOutcome | KvError"], None]
+    reply: Callable[[CommandOutcome | KvError], None]
     deadline: float
     internal: bool
     once: bool
@@ -88,7 +88,7 @@ class _Deferred(msgspec.Struct):
     need: Need
     size: int
     submit: Callable[[], None]
-    reply: Callable[["CommandOutcome | KvError"], None]
+    reply: Callable[[CommandOutcome | KvError], None]
     deadline: float
     ticks_left: int
 
@@ -194,7 +194,7 @@ class Proposals:
         self,
         kind: commands.Kind,
         body: commands.Body,
-        reply: Callable[["CommandOutcome | KvError"], None],
+        reply: Callable[[CommandOutcome | KvError], None],
         deadline: float,
         *,
         identity: Identity = ANONYMOUS,
@@ -358,7 +358,7 @@ class Proposals:
             data = commands.encode_run(*envelope, [each.body for each in run], *details)
         return Proposal(first, data)
 
-    def resolve(self, outcome: "Applied") -> None:
+    def resolve(self, outcome: Applied) -> None:
         """Reply with an entry's outcome, if this process proposed it."""
         if outcome.member != self._member or outcome.incarnation != self._incarnation:
             return
@@ -374,7 +374,7 @@ class Proposals:
                 except Exception:
                     log.exception("failed to deliver a response")
 
-    def reject(self, rejected: "Rejected") -> None:
+    def reject(self, rejected: Rejected) -> None:
         """Fail or resend the commands of a proposal that was not appended to any log."""
         token = rejected.token
         for sequence in range(token, token + commands.RUN_COMMANDS_MAX):

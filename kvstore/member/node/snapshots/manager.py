@@ -219,7 +219,7 @@ class SnapshotManager:
             self._frees_space = self._awaits_mark = True
             self._peak_bytes = size_bytes
 
-    def take(self) -> "asyncio.Task[SnapshotFile]":
+    def take(self) -> asyncio.Task[SnapshotFile]:
         """Start taking a snapshot, or return the task that is already doing so."""
         if self._taking is None:
             self._taking = self._loop.create_task(self._take())
@@ -272,14 +272,14 @@ class SnapshotManager:
             raise ErrorKind.STOPPED.error()
         return taking.result()
 
-    async def _wait_for(self, taking: "asyncio.Task[SnapshotFile]") -> None:
+    async def _wait_for(self, taking: asyncio.Task[SnapshotFile]) -> None:
         self._awaited += 1
         try:
             await asyncio.wait({taking})
         finally:
             self._awaited -= 1
 
-    def _on_taken(self, task: "asyncio.Task[SnapshotFile]") -> None:
+    def _on_taken(self, task: asyncio.Task[SnapshotFile]) -> None:
         self._taking = None
         if task.cancelled():
             return
@@ -450,7 +450,7 @@ class SnapshotManager:
 
     # --- receiving --------------------------------------------------------------------------------
 
-    async def receive(self, offer: SnapshotOffer) -> "SnapshotSink | str":
+    async def receive(self, offer: SnapshotOffer) -> SnapshotSink | str:
         """Return a sink for a leader's snapshot, or the reason to reject it."""
         raft = self._view.raft
         if offer.term < raft.term:

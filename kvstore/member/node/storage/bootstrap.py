@@ -203,7 +203,7 @@ def _recover(
                 machine = _load(disk, start.file, states.loader(), keys)
         recovery = Recovery(identity, bootstrap_info, wal, recovered, start, machine)
         check_owner(config, recovered, machine)
-    except (ConfigError, StateError):
+    except ConfigError, StateError:
         wal.close(lambda _: None)
         raise
     return recovery

@@ -114,7 +114,7 @@ class EarlyReplay:
             with closing(self._disk.open_to_read(path)) as file:
                 self._file = read_sections(file, path, loader.feed, keys=self._keys)
             self.machine = finish(loader.finish(), loader.budget)
-        except (FileNotFoundError, CorruptError, EncryptionKeyError, FormatError, StateError):
+        except FileNotFoundError, CorruptError, EncryptionKeyError, FormatError, StateError:
             # The next attempt finds the same error, and reports it.
             return None
         self._configuration = self._file.meta.configuration

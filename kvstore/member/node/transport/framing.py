@@ -46,7 +46,7 @@ class FrameLink(asyncio.Protocol):
     def __init__(
         self,
         on_frame: Callable[[bytes], None],
-        on_lost: Callable[["FrameLink", str], None],
+        on_lost: Callable[[FrameLink, str], None],
         clock: Callable[[], float],
     ) -> None:
         self._on_frame = on_frame

@@ -53,8 +53,8 @@ class Handshake(asyncio.Protocol):
         self,
         *,
         client: bool,
-        on_head: Callable[["Handshake"], None],
-        on_lost: Callable[["Handshake", str], None],
+        on_head: Callable[[Handshake], None],
+        on_lost: Callable[[Handshake, str], None],
         explain: Callable[[], str] | None = None,
     ) -> None:
         self._explain = explain

@@ -106,7 +106,7 @@ class NetworkReceiver(Protocol):
         a member's URLs.
         """
 
-    async def on_snapshot(self, offer: SnapshotOffer) -> "SnapshotSink | str":
+    async def on_snapshot(self, offer: SnapshotOffer) -> SnapshotSink | str:
         """Return a sink for a leader's snapshot, or the reason to reject it."""
 
     def members_json(self) -> bytes:

@@ -89,6 +89,6 @@ def _is_grpc(payload: bytes, flags: int) -> bool:
         if flags & frames.HAS_PRIORITY:
             payload = payload[_PRIORITY_BYTES:]
         fields = dict(new_field_decoder(_FIELDS_BYTES_MAX).decode(payload))
-    except (IndexError, OverflowError):
+    except IndexError, OverflowError:
         return False
     return fields.get(b"content-type", b"").startswith(b"application/grpc")

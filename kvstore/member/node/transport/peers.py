@@ -174,7 +174,7 @@ class Peers:
         """Call several peers, and call ``reply`` once all of them have responded or failed."""
         responses: PeerResponses = {}
 
-        def on_response(member: int, response: "bytes | KvError") -> None:
+        def on_response(member: int, response: bytes | KvError) -> None:
             responses[member] = response
             if len(responses) == len(members):
                 reply(responses)
@@ -193,7 +193,7 @@ class Peers:
     def _time_out(self, call: int) -> None:
         self._settle(call, ErrorKind.TIMEOUT.error())
 
-    def _settle(self, call: int, response: "bytes | KvError") -> None:
+    def _settle(self, call: int, response: bytes | KvError) -> None:
         waiting = self._calls.pop(call, None)
         if waiting is not None:
             _, _, reply, timer = waiting
@@ -206,7 +206,7 @@ class Peers:
         except msgspec.DecodeError as error:
             raise self._fault(member, f"malformed call: {error}") from error
 
-        def respond(result: "bytes | KvError") -> None:
+        def respond(result: bytes | KvError) -> None:
             if not isinstance(result, KvError) and len(result) > CALL_BYTES_MAX:
                 result = ErrorKind.RESPONSE_TOO_LARGE.error()
             if isinstance(result, KvError):

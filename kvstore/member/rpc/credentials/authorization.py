@@ -85,7 +85,7 @@ class Authorizer:
         view: NodeStatus,
         reads: Reads,
         revocations: Revocations,
-        tokens: "SimpleTokens | JwtTokens",
+        tokens: SimpleTokens | JwtTokens,
         service_tokens: ServiceTokens,
         issuers: IssuerVerifier,
         worker: AuthWorker,

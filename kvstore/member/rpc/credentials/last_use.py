@@ -7,7 +7,7 @@ members.
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -19,7 +19,7 @@ PRUNE_SECONDS: Final = 60.0
 PEER_SECONDS_MAX: Final = 1.0
 
 _METHOD: Final = "auth.last_use"
-_Use: TypeAlias = tuple[bytes, float]
+_Use = tuple[bytes, float]
 """A token's digest, and a Unix time."""
 
 

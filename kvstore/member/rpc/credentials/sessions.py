@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
@@ -49,7 +49,7 @@ _SHARE: Final = "auth.session"
 _LIST: Final = "auth.sessions"
 _LOG_OUT: Final = "auth.logout"
 
-_Row: TypeAlias = tuple[bytes, str, float, float]
+_Row = tuple[bytes, str, float, float]
 """A session on the wire: token hash, owner, and the seconds until ``idle_at`` and ``ends_at``."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_row: Final = msgspec.msgpack.Decoder(_Row).decode
@@ -75,7 +75,7 @@ class Sessions:
     """
 
     def __init__(
-        self, view: NodeStatus, peers: Peers, wall_clock: Callable[[], float], rng: "random.Random"
+        self, view: NodeStatus, peers: Peers, wall_clock: Callable[[], float], rng: random.Random
     ) -> None:
         self._view = view
         self._peers = peers

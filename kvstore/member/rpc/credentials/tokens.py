@@ -65,7 +65,7 @@ class ServiceTokens:
     """
 
     def __init__(
-        self, last_use: LastUse, wall_clock: Callable[[], float], rng: "random.Random"
+        self, last_use: LastUse, wall_clock: Callable[[], float], rng: random.Random
     ) -> None:
         self.last_use = last_use
         self._wall_clock = wall_clock

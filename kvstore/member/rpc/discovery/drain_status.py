@@ -1,6 +1,6 @@
 """The DrainStatus RPC, which reads the gateways' status on behalf of a draining instance."""
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 
@@ -12,7 +12,7 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.health_rule import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
-_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+type _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class _Status(msgspec.Struct):
@@ -67,7 +67,7 @@ class DrainHandlers:
                 yield
             try:
                 status = _decode(item.value)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 continue
             applied = (each for prefix, each in status.revisions.items() if key.startswith(prefix))
             name = item.key.removeprefix(GATEWAYS).decode(errors="replace")

@@ -1,7 +1,7 @@
 """The first half of a write with a TTL: reading the key and renewing its lease."""
 
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.lease_manager import LeaseManager
@@ -31,9 +31,7 @@ A delay costs the leader two more renewals, which would triple its work just whe
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 
-KeepAlive: TypeAlias = Callable[
-    [LeaseKeepAliveRequest, CallContext, Reply[LeaseKeepAliveResponse]], None
-]
+type KeepAlive = Callable[[LeaseKeepAliveRequest, CallContext, Reply[LeaseKeepAliveResponse]], None]
 
 
 class Repetition(NamedTuple):
@@ -140,7 +138,7 @@ class Heartbeats:
         passes: Callable[[int], bool] | None,
         *,
         needs_value: bool = False,
-    ) -> "Heartbeat":
+    ) -> Heartbeat:
         """Register a request until ``close``.
 
         Args:
@@ -158,7 +156,7 @@ class Heartbeats:
             self._schedule()
         return heartbeat
 
-    def close(self, heartbeat: "Heartbeat") -> None:
+    def close(self, heartbeat: Heartbeat) -> None:
         """Stop renewing for a request."""
         del self._due[heartbeat]
 

@@ -10,7 +10,6 @@ peer's notes only once. Each note carries the peer's applied index, at which it 
 
 import math
 from collections.abc import Iterator
-from typing import TypeAlias
 
 import msgspec
 
@@ -18,7 +17,7 @@ from kvstore.member.node.peer_notes import Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.store.apply.failures import Failure
 
-_Note: TypeAlias = tuple[int, Failure]
+_Note = tuple[int, Failure]
 
 
 class ServiceNotes:

@@ -6,7 +6,7 @@ Callers need no permission on those records, and learn only about the instances 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import groupby, islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -47,7 +47,7 @@ CACHED_RANGES_MAX: Final = 1024
 CACHED_REPORTS_MAX: Final = 200_000
 
 _GATEWAYS_END: Final = prefix_end(GATEWAYS)
-_Registrations: TypeAlias = frozenset[tuple[bytes, int]]
+type _Registrations = frozenset[tuple[bytes, int]]
 
 
 class Statuses:

@@ -1,7 +1,7 @@
 """The one verdict on each service, which every screen and command shows with its reason."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -32,8 +32,6 @@ from kvstore.types.service_health import (
 )
 from kvstore.util.quoting import escape_text
 from kvstore.util.time_slicing import Budget, Sliced
-
-T = TypeVar("T")
 
 INSTANCES_MAX: Final = 50_000
 """The limit on the registrations of one request, and on its reports."""
@@ -299,7 +297,7 @@ def _evidence(summary: ServiceSummary, *, lacks_gateway: bool) -> Iterator[str]:
         yield "no gateway is running for its routes"
 
 
-def _for_each(items: Sequence[T], visit: Callable[[T], None], budget: Budget) -> Sliced[None]:
+def _for_each[T](items: Sequence[T], visit: Callable[[T], None], budget: Budget) -> Sliced[None]:
     for count, item in enumerate(items, 1):
         visit(item)
         if not count % _STEP and budget.spent():

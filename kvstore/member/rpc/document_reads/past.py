@@ -1,7 +1,7 @@
 """The layers of a document as they were at a past revision or time."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.keys import is_lock_key
@@ -9,7 +9,7 @@ from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
 from kvstore.shared.policy.checker import checks_values
 
-ReadState: TypeAlias = Callable[[t.PrefixStateRequest], Awaitable[t.PrefixStateResponse]]
+type ReadState = Callable[[t.PrefixStateRequest], Awaitable[t.PrefixStateResponse]]
 """Makes the call as the reader, who therefore needs its permissions."""
 
 

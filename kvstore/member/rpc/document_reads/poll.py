@@ -5,7 +5,7 @@ import logging
 import traceback
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
@@ -22,7 +22,7 @@ WAIT_MS_MAX: Final = 600_000
 BACKGROUND_WAIT_MS_MIN: Final = 1000
 """A poll that waits at least this long shares its quorum rounds with other background requests."""
 
-_Outcome: TypeAlias = t.ConfigViewResponse | KvError | None
+type _Outcome = t.ConfigViewResponse | KvError | None
 """The result of a step, which is None if the call continues later."""
 
 

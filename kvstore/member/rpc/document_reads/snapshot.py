@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.keys import is_lock_key
@@ -22,9 +22,9 @@ TAKES_MAX: Final = 8
 _STEP: Final = 32
 _LARGE_BYTES: Final = 4096
 
-Changes: TypeAlias = dict[bytes, bytes | None]
+Changes = dict[bytes, bytes | None]
 """New values by key. None deletes the key."""
-FindViolations: TypeAlias = Callable[
+type FindViolations = Callable[
     [Sequence[bytes], Changes, Mapping[bytes, str], int], Awaitable[list[t.Violation]]
 ]
 """Checks the rules that span keys under some prefixes, with changes and hints, at a revision."""

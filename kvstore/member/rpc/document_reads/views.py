@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
@@ -35,8 +35,6 @@ REPLACING_MAX: Final = 64
 This keeps the queues short for a poll whose wait ends in the meantime, and which must not time out.
 """
 
-T = TypeVar("T")
-
 
 class Wait(Protocol):
     """A poll that waits for a snapshot to become outdated."""
@@ -48,7 +46,7 @@ class Wait(Protocol):
         """Fail the poll."""
 
 
-class SharedResult(Generic[T]):
+class SharedResult[T]:
     """Work that runs once, and whose result or error any number of calls wait for."""
 
     result: T | KvError
@@ -84,7 +82,7 @@ class SharedView:
         KvError: The member has too many watch streams.
     """
 
-    def __init__(self, views: "ConfigViews", hub: WatchHub, prefixes: tuple[bytes, ...]) -> None:
+    def __init__(self, views: ConfigViews, hub: WatchHub, prefixes: tuple[bytes, ...]) -> None:
         self._views = views
         self._prefixes = prefixes
         self._values: dict[tuple[str, ...], SharedResult[Values]] = {}

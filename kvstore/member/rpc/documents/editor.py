@@ -1,7 +1,5 @@
 """Runs the engine (``kvstore/changes/``) for a member's callers, and reads a prefix as text."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext

@@ -1,7 +1,5 @@
 """The handlers of the Documents service, which load the parsers and the planner on first use."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 

@@ -1,7 +1,5 @@
 """A member as the host of the engine, for one request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

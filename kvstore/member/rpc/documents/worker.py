@@ -9,7 +9,7 @@ import sys
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
@@ -19,10 +19,8 @@ from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
 from kvstore.util.cycles import copy_of, drop_frames
 
-T = TypeVar("T")
 
-
-async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> T:
+async def compute[T](workers: Workers, client: Hashable, work: Callable[[], T]) -> T:
     """Run pure work in a client's queue. Size limits bound it, because parsers cannot be paused.
 
     Raises:
@@ -55,7 +53,7 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
     return result
 
 
-async def drive(
+async def drive[T](
     workers: Workers, client: Hashable, work: Callable[[], Coroutine[Any, Any, T]]
 ) -> T:
     """Run a coroutine in a client's queue. It may await only ``on_loop``.
@@ -73,7 +71,7 @@ async def drive(
     return steps.result
 
 
-class _Steps(Generic[T]):
+class _Steps[T]:
     """A coroutine that is created by its first step, because a queued step can be dropped."""
 
     result: T
@@ -94,7 +92,7 @@ class _Steps(Generic[T]):
 
 
 @types.coroutine
-def on_loop(call: Callable[[], Awaitable[T]]) -> Generator[Any, T | KvError, T]:
+def on_loop[T](call: Callable[[], Awaitable[T]]) -> Generator[Any, T | KvError, T]:
     """Suspend a coroutine that ``drive`` runs, while the event loop awaits ``call()``."""
     outcome = yield call
     if isinstance(outcome, KvError):

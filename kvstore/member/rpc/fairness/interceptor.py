@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -22,7 +22,7 @@ from kvstore.types import calls
 from kvstore.types.rows import Lane, Row
 from kvstore.util.cycles import copy_of
 
-_Cancel: TypeAlias = Callable[[], None] | None
+type _Cancel = Callable[[], None] | None
 
 LIST_KEYS_MIN: Final = 256
 """A range of at least this many keys is a list."""
@@ -168,7 +168,7 @@ class FairInterceptor:
 
     async def _range_stream(
         self, handler: Handler, request: t.RangeRequest, caller: CallContext
-    ) -> AsyncGenerator[t.RangeStreamResponse, None]:
+    ) -> AsyncGenerator[t.RangeStreamResponse]:
         """Schedule each chunk as a list of its own."""
         async with aclosing(handler(request, caller)) as chunks:
             while True:

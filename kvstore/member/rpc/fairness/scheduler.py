@@ -74,7 +74,7 @@ class Call(msgspec.Struct):
         began: When it was queued or, if it is timed, started.
     """
 
-    scheduler: "Scheduler"
+    scheduler: Scheduler
     lane: Lane
     client: Client
     share: Share

@@ -1,15 +1,13 @@
 """Recent usage by client and by prefix, in bounded memory."""
 
 from collections import Counter
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
 from kvstore import types as t
 from kvstore.store.mvcc.store import Store
 from kvstore.util.time_slicing import Budget, Sliced
-
-K = TypeVar("K")
 
 ROWS_KEPT: Final = 256
 """A table keeps this many of its heaviest rows whenever it reaches twice that size."""
@@ -31,7 +29,7 @@ class Tally(msgspec.Struct, gc=False):
     cost: float = 0.0
     address: str = ""
 
-    def add(self, other: "Tally") -> None:
+    def add(self, other: Tally) -> None:
         """Add later calls."""
         self.reads += other.reads
         self.writes += other.writes
@@ -40,7 +38,7 @@ class Tally(msgspec.Struct, gc=False):
         self.address = other.address
 
 
-class HeavyHitters(Generic[K]):
+class HeavyHitters[K]:
     """The costliest keys of a stream. Totals are lower bounds, because light rows are dropped."""
 
     def __init__(self) -> None:
@@ -71,7 +69,7 @@ class HeavyHitters(Generic[K]):
         return _heaviest(merged, count)
 
 
-def _heaviest(rows: dict[K, Tally], count: int) -> list[tuple[K, Tally]]:
+def _heaviest[K](rows: dict[K, Tally], count: int) -> list[tuple[K, Tally]]:
     return sorted(rows.items(), key=lambda row: -row[1].cost)[:count]
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,7 +27,7 @@ SUPPLIERS_MAX: Final = 64
 _CHUNK_KEYS: Final = 256
 _CHUNK_BYTES: Final = 1024 * 1024
 
-Layers: TypeAlias = tuple[bytes, ...]
+type Layers = tuple[bytes, ...]
 """The prefixes that an instance reads. A later one overrides an earlier one."""
 
 
@@ -38,7 +38,7 @@ def range_of(prefix: bytes) -> tuple[bytes, bytes]:
 
 async def chunks(
     backend: Backend, prefix: bytes, revision: int = 0
-) -> AsyncGenerator[list[t.KeyValue], None]:
+) -> AsyncGenerator[list[t.KeyValue]]:
     """Read a prefix, except for its locks, in chunks at a revision or else at the latest."""
     round_robin = backend.round_robin
     first, range_end = range_of(prefix)

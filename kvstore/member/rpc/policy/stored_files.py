@@ -13,7 +13,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
@@ -30,7 +30,7 @@ _NEIGHBORS_MAX: Final = 8
 _SEPARATORS: Final = (b"/", b".", b"-", b"_")
 _SEPARATOR: Final = re.compile(rb"[/._-]")
 
-Records: TypeAlias = dict[bytes, t.KeyValue]
+type Records = dict[bytes, t.KeyValue]
 
 
 class _Child(NamedTuple):

@@ -8,7 +8,7 @@ import asyncio
 import re
 from collections.abc import Iterable, Iterator
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -30,7 +30,7 @@ from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import request_cost
 from kvstore.store.mvcc.value_types import current_hint
 
-_Operation: TypeAlias = t.PutRequest | t.DeleteRangeRequest
+type _Operation = t.PutRequest | t.DeleteRangeRequest
 _GATEWAY_STATUS: Final = b"gateway/members/"
 """Running gateways publish their status here, without messages."""
 _GENERATED_LEASE: Final = re.compile(rb"[0-9a-f]{8,16}")
@@ -40,7 +40,7 @@ class ElectionContext(CallContext, frozen=True, gc=False):
     """A call that the Election service makes for a client, whose value no policy restricts."""
 
     @classmethod
-    def of(cls, caller: CallContext) -> "ElectionContext":
+    def of(cls, caller: CallContext) -> ElectionContext:
         """Mark a client's call."""
         return cls(*msgspec.structs.astuple(caller))
 
@@ -106,7 +106,7 @@ class WriteGuard:
                 deadline=deadline,
             )
 
-    def _retry(self, write: "PendingProposal | _Write") -> None:
+    def _retry(self, write: PendingProposal | _Write) -> None:
         """Start over with the current policies, within the write's original deadline."""
         if self._backend.loop.time() >= write.deadline:
             self._time_out(write)
@@ -115,7 +115,7 @@ class WriteGuard:
                 write.kind, write.body, write.caller, write.reply, write.identity, write.deadline
             )
 
-    def _check(self, write: "_Write") -> None:
+    def _check(self, write: _Write) -> None:
         store = self._applier.machine.store
         try:
             operations = _operations(store, write.body, write.caller)
@@ -130,7 +130,7 @@ class WriteGuard:
                 write.reply.pause()
             self._tasks.start(self._validate(write, values), partial(self._conclude, write))
 
-    async def _validate(self, write: "_Write", values: list[Value]) -> list[t.Violation]:
+    async def _validate(self, write: _Write, values: list[Value]) -> list[t.Violation]:
         client = (write.identity.user, write.caller.address, values[0].policy.prefix)
         try:
             async with asyncio.timeout_at(write.deadline):
@@ -140,7 +140,7 @@ class WriteGuard:
             error.hint = "the write was not applied: it was still waiting for validation"
             raise self._backend.error_for(write.caller, 0.0, error) from None
 
-    def _conclude(self, write: "_Write", result: list[t.Violation] | KvError) -> None:
+    def _conclude(self, write: _Write, result: list[t.Violation] | KvError) -> None:
         if isinstance(result, KvError):
             write.reply(result)
         elif result:
@@ -150,7 +150,7 @@ class WriteGuard:
         else:
             self._propose(write)
 
-    def _propose(self, write: "_Write") -> None:
+    def _propose(self, write: _Write) -> None:
         self._backend.propose(
             write.kind,
             write.body,
@@ -163,7 +163,7 @@ class WriteGuard:
             deadline=write.deadline,
         )
 
-    def _reject(self, write: "_Write", rejection: KvError) -> None:
+    def _reject(self, write: _Write, rejection: KvError) -> None:
         """Reject a write after catching up, since the policy may just have been relaxed."""
 
         def current() -> None:
@@ -177,7 +177,7 @@ class WriteGuard:
 
         self._backend.read(write.caller, write.reply, current)
 
-    def _time_out(self, write: "PendingProposal | _Write") -> None:
+    def _time_out(self, write: PendingProposal | _Write) -> None:
         error = ErrorKind.TIMEOUT.error()
         write.reply(self._backend.error_for(write.caller, write.deadline, error))
 

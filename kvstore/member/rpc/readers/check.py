@@ -6,7 +6,7 @@ The check builds each reader's response before and after the change, with the co
 import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.unmasked import describe_unmasked
@@ -53,7 +53,7 @@ _ITEM_BYTES: Final = 200
 _TYPED_FORMATS: Final = ("json", "yaml")
 """In the other formats, and in typed settings, the program parses the text itself."""
 
-ViewViolations: TypeAlias = Callable[..., Awaitable[list[t.Violation]]]
+type ViewViolations = Callable[..., Awaitable[list[t.Violation]]]
 """A ``FindViolations`` that also takes a ``proposed`` policy."""
 
 

@@ -1,7 +1,6 @@
 """The readers that a member has copied from its peers, which outlast those members' restarts."""
 
 from collections.abc import Callable, Iterator
-from typing import TypeAlias
 
 from sortedcontainers import SortedList
 
@@ -9,7 +8,7 @@ from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.readers import table
 from kvstore.member.rpc.readers.table import Client, LastRead, Reader, Selection
 
-_Dated: TypeAlias = tuple[float, Client, Selection]
+type _Dated = tuple[float, Client, Selection]
 
 
 class ReaderCopies:

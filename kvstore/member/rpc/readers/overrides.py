@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
@@ -29,9 +29,9 @@ class Overridden(NamedTuple):
     overriding_key: bytes
 
 
-Overrides: TypeAlias = dict[tuple[bytes, Path], Overridden]
+type Overrides = dict[tuple[bytes, Path], Overridden]
 """By written key and property. A key that holds a file has several properties."""
-Unmasked: TypeAlias = dict[tuple[bytes, Path], bytes]
+type Unmasked = dict[tuple[bytes, Path], bytes]
 """The secret key that each written key and property overrides."""
 
 

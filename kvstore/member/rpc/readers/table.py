@@ -3,7 +3,7 @@
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -20,9 +20,9 @@ REMEMBERED_SECONDS: Final = 30 * 86_400
 RESEND_SECONDS: Final = 3600
 """How often a reader that only repeats its read counts as changed, so that peers copy it again."""
 
-Client: TypeAlias = tuple[str, str]
+Client = tuple[str, str]
 """A user and an address."""
-Selection: TypeAlias = tuple[tuple[bytes, ...], str, bool]
+type Selection = tuple[tuple[bytes, ...], str, bool]
 """A URL's layers and format, and whether all of its layers are required."""
 
 
@@ -45,7 +45,7 @@ class LastRead(msgspec.Struct, gc=False):
     changed_at: float = -math.inf
 
 
-Reader: TypeAlias = tuple[Client, Selection, LastRead]
+type Reader = tuple[Client, Selection, LastRead]
 
 
 def size_of(client: Client, selection: Selection) -> int:

@@ -132,7 +132,7 @@ def report_in(record: t.KeyValue | None) -> t.InstanceReport | None:
         return None
     try:
         return _decode_report(record.value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -144,7 +144,7 @@ def rollout_in(
         return None
     try:
         rollout = _decode_rollout(record.value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     # Records are found by their prefix, so a record must not reach beyond it.
     key = record.key.rpartition(b"\0")[0] if namespace == HISTORY else record.key

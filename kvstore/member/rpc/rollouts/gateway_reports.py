@@ -5,7 +5,7 @@ Callers need no permission on those records, and learn only about the instances 
 
 from collections.abc import Iterable
 from itertools import zip_longest
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 from zlib import crc32
 
 import msgspec
@@ -15,13 +15,13 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.types.health_rule import SERVICES
 
-_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
-_Rate: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=2**32)]
-_Latencies: TypeAlias = Annotated[
+type _Count = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
+type _Rate = Annotated[float, msgspec.Meta(ge=0, le=2**32)]
+type _Latencies = Annotated[
     list[_Count], msgspec.Meta(max_length=len(t.LATENCY_BOUNDS_SECONDS) + 1)
 ]
-_Traffic: TypeAlias = tuple[_Count, _Count, _Count, _Latencies]
-_Windows: TypeAlias = Annotated[list[tuple[_Count, _Count]], msgspec.Meta(max_length=16)]
+type _Traffic = tuple[_Count, _Count, _Count, _Latencies]
+type _Windows = Annotated[list[tuple[_Count, _Count]], msgspec.Meta(max_length=16)]
 
 
 class _Status(msgspec.Struct):
@@ -55,7 +55,7 @@ class GatewayReports:
             version = record.key, record.mod_revision
             try:
                 status = known[version] if version in known else _decode(record.value)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 status = None
             self._parsed[version] = status
             # A record without a lease is a copy, which no gateway updates.

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.errors import ConfigError
@@ -22,7 +22,7 @@ class _Target(NamedTuple):
     is_used: bool
 
 
-_Targets: TypeAlias = Mapping[bytes, frozenset[_Target]]
+type _Targets = Mapping[bytes, frozenset[_Target]]
 """The targets of each route, by its text."""
 
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -38,7 +38,7 @@ _STEP: Final = 32
 _MAPPING: Final = re.compile(rb"\A\s*\{|:(\s|\Z)")
 """Matches the start of anything that may be a JSON or YAML mapping."""
 
-States: TypeAlias = Callable[[Sequence[t.KeyValue]], list[str]]
+type States = Callable[[Sequence[t.KeyValue]], list[str]]
 """Returns the current states of registered instances, by the rule that lookups use."""
 
 

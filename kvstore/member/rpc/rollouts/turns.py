@@ -23,7 +23,7 @@ A turn can outlast the report of an instance that is killed; see ``killed_turns.
 
 import math
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import RESULTS
@@ -39,7 +39,7 @@ STOPPED_SECONDS: Final = 30
 SWEEP_SECONDS: Final = 10.0
 SWEEP_KEYS_MAX: Final = 1024
 
-Write: TypeAlias = Callable[[list[t.Compare], list[t.RequestOp]], Awaitable[bool]]
+type Write = Callable[[list[t.Compare], list[t.RequestOp]], Awaitable[bool]]
 """Stores the report with more operations if the conditions hold, and returns whether they did."""
 
 

@@ -67,7 +67,7 @@ class CallHead(msgspec.Struct):
         """The caller's timeout."""
         return self.caller.timeout_seconds
 
-    def for_call(self, seconds: float | None, address: str) -> "CallHead":
+    def for_call(self, seconds: float | None, address: str) -> CallHead:
         """Return a copy with a call's timeout and its client's address."""
         caller = replace(self.caller, timeout_seconds=seconds, address=address)
         return CallHead(

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -39,7 +39,7 @@ RENEWAL_PLANS_MAX: Final = 2
 _RENEWAL_PATHS: Final = ("/v1/services/", "/v1/instances/")
 _GRPC: Final = (b"content-type", b"application/grpc")
 
-_Head: TypeAlias = CallHead | Plans
+type _Head = CallHead | Plans
 
 
 class GrpcServer:
@@ -76,9 +76,7 @@ class GrpcServer:
         self._emptied = asyncio.Event()
         self.connections = GrpcConnections(limits, counters, loop, budget, sending, intake)
 
-    def __call__(
-        self, http: Dispatcher | None = None, *, serves_grpc: bool = True
-    ) -> "GrpcProtocol":
+    def __call__(self, http: Dispatcher | None = None, *, serves_grpc: bool = True) -> GrpcProtocol:
         """Create the protocol for a new connection.
 
         Args:

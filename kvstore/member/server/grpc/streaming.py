@@ -127,7 +127,7 @@ class StreamingCall(CallStream):
         await granted
         return self._assembly is assembly
 
-    def _grant_slice(self, granted: "asyncio.Future[None]") -> None:
+    def _grant_slice(self, granted: asyncio.Future[None]) -> None:
         if not granted.done():
             # The read happens in a later iteration and may be slow, so end this slice.
             self._shared.scheduler.end()
@@ -441,6 +441,6 @@ class StreamingCall(CallStream):
         self._shared.wake(self.connection)
 
 
-def _wake(future: "asyncio.Future[None] | None") -> None:
+def _wake(future: asyncio.Future[None] | None) -> None:
     if future is not None and not future.done():
         future.set_result(None)

@@ -3,8 +3,6 @@
 ``Http2Pool`` and ``ClientStream`` mirror ``Pool`` and ``ClientConnection`` in ``http/client.py``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from functools import partial

@@ -5,8 +5,6 @@ streams receive callbacks. A protocol violation resets only its stream where the
 and otherwise closes the connection. ``limits.py`` bounds everything that a peer can make us do.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container
@@ -315,7 +313,7 @@ class Connection(ABC):
         try:
             start, end = _block_bounds(payload, 0, len(payload), flags)
             return self._preview.read(payload[start:end])
-        except (ConnectionFault, IndexError, OverflowError):
+        except ConnectionFault, IndexError, OverflowError:
             return b"", b""
 
     def set_writable(self, now: float, *, is_writable: bool) -> None:

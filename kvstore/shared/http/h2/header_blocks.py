@@ -8,7 +8,7 @@ the table changes.
 import enum
 import re
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kvstore.shared.http.h2.frames import ConnectionFault, ErrorCode
 from kvstore.shared.http.h2.hpack_decode import Field, RequestPreview, new_field_decoder
@@ -18,7 +18,6 @@ from kvstore.util.cycles import released
 MEMO_BLOCKS_MAX: Final = 64
 MEMO_BLOCK_BYTES_MAX: Final = 1024
 
-T = TypeVar("T")
 
 _NAME: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9a-z]+")
 _NUL, _CR, _LF = b"\0\r\n"
@@ -82,7 +81,7 @@ def validate_request_head(fields: list[Field]) -> MalformedHeaders | None:
     return None
 
 
-class HeaderBlocks(Generic[T]):
+class HeaderBlocks[T]:
     """The header block decoder of one connection. Blocks must be decoded in order.
 
     Args:

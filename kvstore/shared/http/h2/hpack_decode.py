@@ -3,7 +3,7 @@
 The optional ``_hpack.c`` is the same decoder in C.
 """
 
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from hpack import HPACKError
 from hpack.huffman_table import decode_huffman
@@ -21,7 +21,7 @@ _SHIFT_MAX: Final = 28
 PREVIEWED_FIELDS_MAX: Final = 32
 """Bounds the work of a preview, which runs outside any time budget."""
 
-Field: TypeAlias = tuple[bytes, bytes]
+type Field = tuple[bytes, bytes]
 
 
 class FieldDecoder(Protocol):

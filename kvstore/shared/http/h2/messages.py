@@ -7,7 +7,7 @@ is rejected.
 import re
 from collections.abc import Container
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.shared.http.bodies import CHUNKED
 from kvstore.shared.http.h2.header_blocks import (
@@ -39,9 +39,9 @@ _METHODS_WITH_BODY: Final = (b"PATCH", b"POST", b"PUT")
 _LENGTH_DIGITS_MAX: Final = 18
 
 
-Requests: TypeAlias = tuple[Request, Request]
+type Requests = tuple[Request, Request]
 """A request with and without a body. The header block alone does not determine which applies."""
-ResponseFields: TypeAlias = tuple[ResponseHead, ResponseHead]
+type ResponseFields = tuple[ResponseHead, ResponseHead]
 """A response head with and without a body."""
 
 

@@ -3,8 +3,6 @@
 ``Connections`` holds the state that connections share: limits, the clock and the write schedule.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

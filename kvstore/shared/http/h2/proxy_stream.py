@@ -4,8 +4,6 @@ Its window is large, for the benefit of distant clients, unless the connection h
 paused reader closes only its own stream's window, because other callers may share the connection.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from kvstore.shared.http.h2.connection import Stream

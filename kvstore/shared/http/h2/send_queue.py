@@ -6,7 +6,7 @@ connection window and the socket. Ready streams alternate, one frame each.
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import msgspec
 
@@ -31,7 +31,7 @@ grows.
 STREAM_BYTES_MAX: Final = 32 * 1024 * 1024
 """The default limit on queued bytes, above which streaming calls pause."""
 
-Chunk: TypeAlias = bytes | memoryview
+Chunk = bytes | memoryview
 
 
 class Deferred(msgspec.Struct):
@@ -45,7 +45,7 @@ class Deferred(msgspec.Struct):
         return self.size_bytes
 
 
-Part: TypeAlias = Chunk | Deferred
+Part = Chunk | Deferred
 
 NOTHING: Final[deque[Part]] = deque(maxlen=0)
 """The shared empty queue. Most streams never wait, and need no queue of their own."""

@@ -1,9 +1,7 @@
 """The server side of an HTTP/2 connection, without I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kvstore.shared.http.h2.connection import KEEPALIVE_PING, Connection, Stream
 from kvstore.shared.http.h2.frames import (
@@ -37,8 +35,6 @@ from kvstore.shared.http.h2.limits import (
 from kvstore.shared.http.h2.rate_limits import TokenBucket
 from kvstore.util.cycles import released
 
-H = TypeVar("H")
-
 TOO_MANY_PINGS: Final = "too_many_pings"
 """The GOAWAY message after which gRPC clients ping less often."""
 DRAIN_PING: Final = b"kvdrain\0"
@@ -55,7 +51,7 @@ _BDP_ACK: Final = frame(PING, ACK, 0, BDP_PING)
 _NOT_REQUESTS: Final = (MalformedHeaders, bytes)
 
 
-class Http2Connection(Connection, Generic[H]):
+class Http2Connection[H](Connection):
     """A connection that accepts streams, and limits how much work its client can cause.
 
     ``open_stream`` creates the stream for a request from the connection, the stream ID and the head

@@ -1,7 +1,5 @@
 """TLS for outgoing connections."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvstore.shared.http.tls.contexts import DialContext, Watched, dial_context

@@ -1,7 +1,5 @@
 """The client certificates that are in use on a port, so that their expiry can be announced."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ to the next connection. If the new files are unusable, such as a certificate who
 arrived yet, the previous context stays in effect.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl
@@ -14,7 +12,7 @@ import stat
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, Generic, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from kvstore.errors import ConfigError
 from kvstore.file_advice import why_unreadable
@@ -30,8 +28,6 @@ BUILD_RETRY_SECONDS: Final = 1.0
 """The retry interval for unusable files that have not changed. Each attempt takes milliseconds, and
 clients can connect at any rate.
 """
-
-C = TypeVar("C", bound=ssl.SSLContext)
 
 
 class _ClientHandshake(ssl.SSLObject):
@@ -240,7 +236,7 @@ def reason(error: BaseException) -> str:
     return getattr(error, "strerror", None) or str(error) or type(error).__name__
 
 
-class Watched(Generic[C]):
+class Watched[C: ssl.SSLContext]:
     """A context that is rebuilt when one of its files changes.
 
     Args:

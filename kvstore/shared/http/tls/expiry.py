@@ -1,7 +1,5 @@
 """Expiry times and issuers of a port's certificates, and the contents of its revocation lists."""
 
-from __future__ import annotations
-
 import logging
 import warnings
 from collections.abc import Iterator, Mapping

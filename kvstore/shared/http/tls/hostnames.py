@@ -4,8 +4,6 @@ Certificates have the form that ``ssl.SSLObject.getpeercert`` returns, and are e
 peer presented no verified certificate.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Mapping
 from typing import Any, Final

@@ -1,13 +1,11 @@
 """The last valid contents of a port's TLS files, so that one bad file does not block the others."""
 
-from __future__ import annotations
-
 import logging
 import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import IO, TypeAlias
+from typing import IO
 
 from msgspec.structs import replace
 
@@ -18,7 +16,7 @@ from kvstore.shared.http.tls.sni import coverage_of
 
 log = logging.getLogger("kvstore.http.tls")
 
-_Pair: TypeAlias = tuple[str, str]
+type _Pair = tuple[str, str]
 
 
 class LastValidFiles:

@@ -1,7 +1,5 @@
 """A member's TLS configuration for listening and for dialing peers."""
 
-from __future__ import annotations
-
 import datetime
 import logging
 import ssl

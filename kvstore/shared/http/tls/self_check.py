@@ -1,7 +1,5 @@
 """An in-memory handshake of a member with itself, to find TLS errors at startup."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from typing import Final

@@ -8,8 +8,6 @@ expire::
     data-dir/fixtures/peer/cert.pem, key.pem
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import ipaddress
@@ -81,7 +79,7 @@ def _is_valid_for(path: Path, now: datetime.datetime, at_least: datetime.timedel
 
     try:
         kept = x509.load_pem_x509_certificate(path.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return False
     return kept.not_valid_after_utc - now >= at_least
 

@@ -1,7 +1,5 @@
 """TLS for incoming connections."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ssl

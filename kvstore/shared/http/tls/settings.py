@@ -1,7 +1,5 @@
 """The TLS settings of a port, and the names of cipher suites."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Final
 

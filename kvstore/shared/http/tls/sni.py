@@ -1,7 +1,5 @@
 """Selects one of several certificates by the name that the client requests (RFC 6066 §3)."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 import warnings

@@ -5,18 +5,14 @@ each of those maps and unmaps memory, which can double the cost of a small reque
 the connection without sending the alert that explains a failed handshake.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.resolver import RESOLVER, STALE_SECONDS, connect_any
 from kvstore.util.cycles import drop_frames
-
-P = TypeVar("P", bound=asyncio.Protocol)
 
 HANDSHAKE_SECONDS_MAX: Final = 5.0
 """Enough for several round trips on a slow network."""
@@ -328,7 +324,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._plain.set_write_buffer_limits(high, low)
 
 
-async def create_connection(
+async def create_connection[P: asyncio.Protocol](
     new_protocol: Callable[[], P],
     address: tuple[str, int] | str,
     context: ssl.SSLContext | None = None,

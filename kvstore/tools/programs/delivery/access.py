@@ -5,8 +5,6 @@ start finds. Folders above the user's are ignored: a program may enter its folde
 its user, or use ``chroot``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

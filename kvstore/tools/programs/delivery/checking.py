@@ -1,7 +1,5 @@
 """``run --check``: the program's own checker, on staged files or in place."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The conversion of a view to the files of ``--file`` or ``--dir``."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """The folder in which ``run`` maintains a program's files, beside those of the user."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

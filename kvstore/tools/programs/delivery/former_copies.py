@@ -1,7 +1,5 @@
 """Moves the copies that versions up to 0.11.0 left in subfolders, where a program may load them."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import re

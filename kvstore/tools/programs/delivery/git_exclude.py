@@ -4,8 +4,6 @@ The copy of an ignored ``.env`` matches none of the user's rules. Their ``.gitig
 the patterns go to ``info/exclude``, which is local to one clone. See gitignore(5).
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final
@@ -31,7 +29,7 @@ def exclude_hidden_files(folder: Path) -> bool:
     marker = next(filter(os.path.lexists, markers), None)
     try:
         return marker is None or _add_patterns(_repository_of(marker), marker.lstat().st_uid)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

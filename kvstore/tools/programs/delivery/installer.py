@@ -4,8 +4,6 @@ All new contents are written to temporary files, and only then renamed. So a ful
 permission changes nothing, and a watching program sees the changes together.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The locks through which the processes that use one folder notice each other."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The record of the files that ``run`` maintains in a folder. See docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

@@ -1,7 +1,5 @@
 """The file names that a key may have under ``--dir``, and those of the hidden files."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

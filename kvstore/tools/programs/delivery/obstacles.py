@@ -4,8 +4,6 @@ A package upgrade can replace a delivered file with a script, a link or a folder
 unchanged, nobody has asked to replace that, so it stays, and the program still starts.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

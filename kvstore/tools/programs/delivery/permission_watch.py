@@ -1,7 +1,5 @@
 """Notices changes to the permissions of delivered files, at a cost that does not grow with them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The state of a folder, and the plan that leads from it to another version."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

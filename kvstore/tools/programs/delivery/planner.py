@@ -13,9 +13,7 @@ overridden  The user's file differed.                      The user's file retur
 A user's file counts as overridden while its key is only a candidate. An edited file always stays.
 """
 
-from __future__ import annotations
-
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -37,8 +35,6 @@ from kvstore.util.private_keys import contains_private_key
 
 REMOVED_MAX: Final = 1_000
 """How many removed files, and how many removed folders, can return with their permissions."""
-
-T = TypeVar("T")
 
 
 class Planner:
@@ -335,5 +331,5 @@ def _have_same_content(copy: DiskFile | None, file: DiskFile) -> bool:
     return copy.content == file.content
 
 
-def _latest(records: dict[str, T], *, without: set[str]) -> dict[str, T]:
+def _latest[T](records: dict[str, T], *, without: set[str]) -> dict[str, T]:
     return dict([item for item in records.items() if item[0] not in without][-REMOVED_MAX:])

@@ -1,7 +1,5 @@
 """Reads the state of a folder, from which an installation is planned."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -5,8 +5,6 @@ secret. So another user's manifest counts only where that user could have acted 
 gives its manifest only to a user who could do and read all that it describes.
 """
 
-from __future__ import annotations
-
 import stat
 import sys
 

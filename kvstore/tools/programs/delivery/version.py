@@ -1,10 +1,7 @@
 """One version of a program's files, and the keys that it comes from."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from kvstore.client.recipes.config_view import ConfigView
 
@@ -24,7 +21,7 @@ class File:
     has_own_key: bool = field(default=False, compare=False)
 
 
-Files: TypeAlias = Mapping[str, File]
+type Files = Mapping[str, File]
 """Files by their paths relative to the folder, which contain no links."""
 
 

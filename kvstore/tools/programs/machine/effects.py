@@ -4,10 +4,7 @@ The supervisor performs the effects in order, and then makes the next observatio
 can fail is the last of its list, and that observation has its ``error``.
 """
 
-from __future__ import annotations
-
 import enum
-from typing import TypeAlias
 
 import msgspec
 
@@ -156,7 +153,7 @@ class Action(enum.Enum):
     RESET_READINESS = enum.auto()
 
 
-Effect: TypeAlias = (
+type Effect = (
     Check
     | Rehearse
     | Start

@@ -43,8 +43,6 @@ The generated tests check these invariants:
 - After any bad values, crashes and kills, the program serves again.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """The transitions between the phases of ``state.py``."""
 
-from __future__ import annotations
-
 import math
 
 from kvstore.tools.programs.machine.effects import (

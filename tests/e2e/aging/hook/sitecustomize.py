@@ -4,8 +4,6 @@ On SIGUSR2, the process runs the command in ``$HEAP_REQUESTS/PID.request``, and 
 to ``PID.response``.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -3,8 +3,6 @@
 It does so while the directory in ``FAULTY_DNS`` contains a file named ``slow`` or ``failed``.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

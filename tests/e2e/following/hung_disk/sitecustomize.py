@@ -1,7 +1,5 @@
 """A startup hook that makes a member's syncs hang while the file ``HUNG_DISK_FILE`` exists."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

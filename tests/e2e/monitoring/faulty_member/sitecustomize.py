@@ -4,8 +4,6 @@ Python imports ``sitecustomize`` before anything else. The member stores a wrong
 ``differs``, fails to read the key ``fails``, and leaks file descriptors.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 

@@ -5,6 +5,5 @@ the runbook's first applicable step.
 """
 
 from collections.abc import Generator
-from typing import TypeAlias
 
-Script: TypeAlias = Generator[None, None, None]
+type Script = Generator[None]

@@ -1,7 +1,5 @@
 """Incidents of the backup service."""
 
-from __future__ import annotations
-
 import resource
 
 from tests.e2e.cluster import HOST, free_ports

@@ -1,7 +1,5 @@
 """Incidents of certificates, tokens and issuers."""
 
-from __future__ import annotations
-
 import socket
 from datetime import UTC, datetime, timedelta
 

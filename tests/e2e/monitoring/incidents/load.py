@@ -1,7 +1,5 @@
 """Incidents of slow members, and of clients that ask too much."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

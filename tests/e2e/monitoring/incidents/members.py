@@ -1,7 +1,5 @@
 """Incidents of members that are down, disconnected, corrupt or misconfigured."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Incidents of changes that do not reach their instances."""
 
-from __future__ import annotations
-
 import json
 
 import kvstore.types as t

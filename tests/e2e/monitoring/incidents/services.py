@@ -1,7 +1,5 @@
 """Incidents of services that lose their instances."""
 
-from __future__ import annotations
-
 from tests.e2e.monitoring.incidents import Script
 from tests.e2e.monitoring.site import Site
 

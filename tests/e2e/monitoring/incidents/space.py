@@ -1,7 +1,5 @@
 """Incidents of quotas and full disks."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

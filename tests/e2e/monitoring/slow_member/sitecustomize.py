@@ -1,7 +1,5 @@
 """A startup hook that overloads a member without using the CPU: marked requests block its loop."""
 
-from __future__ import annotations
-
 import time
 
 from kvstore.shared.http.server_connection import ServerConnection

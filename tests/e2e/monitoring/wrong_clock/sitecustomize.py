@@ -1,7 +1,5 @@
 """A startup hook that sets the wall clock ahead by the seconds in the file ``CLOCK_FILE``."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -4,8 +4,6 @@ Python imports ``sitecustomize`` before anything else. ``LATE_SYNCS_SECONDS`` se
 which the member keeps running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """The data that ``make.py`` stores in an archive, and the requests that read it back."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager

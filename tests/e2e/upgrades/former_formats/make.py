@@ -22,8 +22,6 @@ The archives in ``one_member`` cover the other releases. They hold keys, a lease
 directory of one cleanly stopped member, a backup, and a restored directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A model of a cluster's configuration, tokens and failures, in place of ``Members``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, field
@@ -69,7 +67,7 @@ class ClusterModel:
             return Reply("member", 304, headers, b"", has_waited=False)
         return Reply("member", 200, headers, body, has_waited=False)
 
-    async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes, None]:
+    async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes]:
         """Yield the auth status."""
         assert (url, request) == ("member", AUTH_STATUS)
         if self.health != "up":

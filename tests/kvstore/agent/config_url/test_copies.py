@@ -1,7 +1,5 @@
 """The agent's copies of documents, and the credentials that they belong to."""
 
-from __future__ import annotations
-
 import hmac
 import math
 import time

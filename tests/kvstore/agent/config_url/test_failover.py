@@ -1,7 +1,5 @@
 """How a fleet of agents treats slow, hung and unavailable members, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

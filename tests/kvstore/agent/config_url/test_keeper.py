@@ -1,7 +1,5 @@
 """A service that has started once starts again, whatever happens, until its token is revoked."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Strategies for realistic keys, and for keys that are awkward as file names."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 MARKUP = b"<img src=x onerror=alert(1)>"

@@ -1,7 +1,5 @@
 """A file yields the same value, however an editor, Git or Windows saved it."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 

@@ -1,7 +1,5 @@
 """Keys round-trip through files, and an export changes only its own files."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Commands warn about what they break or expose, with and without ``--dry-run``."""
 
-from __future__ import annotations
-
 import io
 import json
 import shlex

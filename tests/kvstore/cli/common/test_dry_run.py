@@ -1,7 +1,5 @@
 """``--dry-run`` previews a command without changing anything."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

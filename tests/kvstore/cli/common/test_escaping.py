@@ -1,7 +1,5 @@
 """Stored bytes are printed as harmless text on one line."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """Each log record is one line, which logged input cannot forge."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

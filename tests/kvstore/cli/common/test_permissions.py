@@ -1,7 +1,5 @@
 """``--dry-run`` fails as the real command would, and names the missing permission."""
 
-from __future__ import annotations
-
 import io
 import sys
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Options are parsed by the rules of Go's pflag and cobra."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.types import RangeResponse

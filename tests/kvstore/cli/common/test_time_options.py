@@ -1,7 +1,5 @@
 """``--time`` reads past values, and accepts several time formats."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

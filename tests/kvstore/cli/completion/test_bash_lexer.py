@@ -1,7 +1,5 @@
 """Unfinished lines are lexed as bash would, and completions survive its quoting."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

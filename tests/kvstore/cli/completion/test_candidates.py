@@ -1,7 +1,5 @@
 """Tab completion of commands, options, values and names from the store."""
 
-from __future__ import annotations
-
 import pytest
 from click.shell_completion import get_completion_class
 

@@ -1,7 +1,5 @@
 """Auth services in ``explain``, in the access report and in ``doctor``."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

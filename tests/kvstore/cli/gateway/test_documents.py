@@ -1,7 +1,5 @@
 """The ``kvstore gateway`` commands that manage documents and consumers."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The ``kvstore gateway explain`` command."""
 
-from __future__ import annotations
-
 import json
 from hashlib import sha256
 

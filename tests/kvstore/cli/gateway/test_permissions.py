@@ -1,10 +1,8 @@
 """A team needs permissions only for the documents that it changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -14,7 +12,7 @@ from tests.kvstore.cli.conftest import ask_in_memory
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
-Run: TypeAlias = Callable[..., tuple[int, bytes, str]]
+type Run = Callable[..., tuple[int, bytes, str]]
 
 
 @pytest.fixture(autouse=True)

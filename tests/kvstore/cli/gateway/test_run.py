@@ -1,7 +1,5 @@
 """The ``kvstore gateway run`` command."""
 
-from __future__ import annotations
-
 import socket
 
 import click

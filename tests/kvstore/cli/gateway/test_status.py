@@ -1,7 +1,5 @@
 """The ``kvstore gateway status`` command."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """The gateway's commands send no stored control character to a terminal."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for line diffs and three-way merges of values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

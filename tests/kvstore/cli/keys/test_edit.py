@@ -1,7 +1,5 @@
 """Tests for ``kvstore edit``: storing the edited value, and keeping the draft on failure."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """Tests for ``kvstore history`` and ``kvstore search``."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests for ``kvstore lock`` and ``kvstore elect``."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """Tests for ``kvstore tree``."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for ``kvstore txn``."""
 
-from __future__ import annotations
-
 import io
 import sys
 

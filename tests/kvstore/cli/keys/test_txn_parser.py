@@ -1,7 +1,5 @@
 """Tests that transaction lines are parsed as etcdctl parses them, or rejected."""
 
-from __future__ import annotations
-
 import click
 import pytest
 from hypothesis import given

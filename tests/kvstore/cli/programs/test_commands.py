@@ -1,7 +1,5 @@
 """``run`` and ``render --once`` against an in-memory server."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client import Client

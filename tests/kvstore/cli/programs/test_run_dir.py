@@ -1,7 +1,5 @@
 """``run --dir`` and ``--check``, and the messages that lead to them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

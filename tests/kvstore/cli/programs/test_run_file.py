@@ -1,7 +1,5 @@
 """``run --file`` against an in-memory server."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """The commands that warn about files that a program has no permission to read."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

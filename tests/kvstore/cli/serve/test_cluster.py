@@ -1,7 +1,5 @@
 """``kvstore cluster``: node layout, output and failure handling."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

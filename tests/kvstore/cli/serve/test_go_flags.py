@@ -1,7 +1,5 @@
 """``kvstore serve`` accepts flags as etcd's unit files and scripts write them."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.cli.serve import serve

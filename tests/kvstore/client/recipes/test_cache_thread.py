@@ -1,7 +1,5 @@
 """Feeds and mirrors keep following the store while the disk of their cache file hangs."""
 
-from __future__ import annotations
-
 import os
 import threading
 from queue import SimpleQueue

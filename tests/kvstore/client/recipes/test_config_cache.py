@@ -1,7 +1,5 @@
 """The cache file, and when a feed writes it and starts from it."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """The configuration feed: when it yields, and what it reports."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What a drain waits for, on a virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """One periodic call renews an instance's report, registration and health. All times are virtual."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

@@ -1,7 +1,5 @@
 """The state machine of a kept instance."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A mirror follows a prefix, and keeps its contents while the cluster is unavailable."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

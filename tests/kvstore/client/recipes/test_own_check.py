@@ -1,7 +1,5 @@
 """The probe, and the check that a registration runs with it."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Queues with lost responses, and atomic updates with concurrent writers."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A new registration keeps a manual drain only while another process runs. Times are virtual."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A watch delivers each event once and in order, even if its streams fail."""
 
-from __future__ import annotations
-
 import json
 import threading
 

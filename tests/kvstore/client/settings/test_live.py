@@ -1,7 +1,5 @@
 """Live settings follow the cluster, keep their last good value and report each result."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import traceback

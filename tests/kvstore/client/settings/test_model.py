@@ -1,7 +1,5 @@
 """Layered keys become a typed value, and are parsed as a policy's schema parses them."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import itertools

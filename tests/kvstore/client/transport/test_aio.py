@@ -1,7 +1,5 @@
 """The asyncio connection parses responses however they are split, and tasks share logins."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

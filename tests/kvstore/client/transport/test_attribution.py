@@ -1,7 +1,5 @@
 """Messages and commits travel with writes as percent-encoded headers."""
 
-from __future__ import annotations
-
 from urllib.parse import unquote
 
 import pytest

@@ -1,7 +1,5 @@
 """Background loops share their attempts to connect, and a caller's requests do not."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

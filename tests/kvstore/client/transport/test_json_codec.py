@@ -1,7 +1,5 @@
 """The client's v3 JSON codec."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

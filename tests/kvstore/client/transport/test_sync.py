@@ -1,7 +1,5 @@
 """Retries, failover and unknown outcomes in the synchronous transport."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Logging in, refreshing tokens, and the Auth service's methods."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

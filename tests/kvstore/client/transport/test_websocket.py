@@ -1,7 +1,5 @@
 """The WebSocket client handles any server data, however it is split."""
 
-from __future__ import annotations
-
 import io
 import itertools
 

@@ -1,7 +1,5 @@
 """Consumer credentials, and a consumer registry with a manual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from functools import cache

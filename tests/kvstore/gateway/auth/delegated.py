@@ -1,7 +1,5 @@
 """A proxy whose routes to ``web`` ask a scripted auth service."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Test issuers, keys and tokens."""
 
-from __future__ import annotations
-
 import json
 from base64 import urlsafe_b64encode
 from functools import cache

@@ -1,7 +1,5 @@
 """Auth service documents, and which of them a request needs."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Authentication of requests."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from itertools import product

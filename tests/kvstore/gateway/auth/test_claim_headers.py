@@ -1,7 +1,5 @@
 """Instances get a token's verified claims as headers, which no caller can supply."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

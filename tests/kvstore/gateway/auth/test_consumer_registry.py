@@ -1,7 +1,5 @@
 """The slow parts of authentication: password checks and key fetches."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """Key sets as identity providers publish them: pasted, fetched and discovered."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A public issuer's token passes only the rules that name its customer."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.kvstore.gateway.auth.delegated import apply, route

@@ -1,7 +1,5 @@
 """The last valid version of a document stays in effect across workers and restarts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

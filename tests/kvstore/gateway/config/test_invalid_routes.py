@@ -1,7 +1,5 @@
 """An invalid route without a valid version blocks the requests that it might have protected."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

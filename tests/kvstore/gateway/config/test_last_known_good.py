@@ -1,7 +1,5 @@
 """Lookup of a document's last valid version."""
 
-from __future__ import annotations
-
 from kvstore.client import AsyncStore
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.testing import MemoryServer

@@ -1,7 +1,5 @@
 """Parsing of route documents, and its error messages."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from contextlib import suppress

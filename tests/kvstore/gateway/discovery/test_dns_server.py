@@ -1,7 +1,5 @@
 """The DNS listener on loopback sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

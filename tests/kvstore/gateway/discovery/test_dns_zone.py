@@ -1,7 +1,5 @@
 """DNS responses for the registered services."""
 
-from __future__ import annotations
-
 import random
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """An instance that registers again is reached at its host name's new address."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 

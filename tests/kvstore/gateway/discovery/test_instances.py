@@ -1,7 +1,5 @@
 """Parsing of instance registrations in all supported formats."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 from typing import Any

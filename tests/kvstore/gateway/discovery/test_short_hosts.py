@@ -1,7 +1,5 @@
 """A short host that has named a service never falls back to the path."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

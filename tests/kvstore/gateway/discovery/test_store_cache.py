@@ -1,7 +1,5 @@
 """The store cache: saving, restoring and staleness."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """The proxy asks an auth service about each request, and acts on its response."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

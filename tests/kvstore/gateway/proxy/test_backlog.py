@@ -1,7 +1,5 @@
 """Slow streams hold a bounded amount of memory, and do not block other calls."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

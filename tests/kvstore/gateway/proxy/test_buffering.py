@@ -1,7 +1,5 @@
 """A route with ``buffer`` reads the whole request body before it picks an instance."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

@@ -1,7 +1,5 @@
 """``X-Forwarded-For`` is believed only from trusted proxies."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.errors import ConfigError

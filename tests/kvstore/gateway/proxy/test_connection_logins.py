@@ -1,7 +1,5 @@
 """A connection on which a client logs in with NTLM or Negotiate never serves another client."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Instances that a gateway keeps after they expire."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests from other sites that carry a browser's password or client certificate."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

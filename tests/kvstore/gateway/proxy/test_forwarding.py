@@ -1,7 +1,5 @@
 """Messages pass through unchanged, between any two HTTP versions."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route

@@ -1,7 +1,5 @@
 """Tests that a request gains nothing from a similar one that the gateway has admitted."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Health checks eject failing instances and restore them."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections import Counter

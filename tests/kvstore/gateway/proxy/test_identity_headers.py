@@ -1,7 +1,5 @@
 """An instance receives neither an identity that a client claims, nor a consumer's password."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import pytest

@@ -1,7 +1,5 @@
 """Instance selection, ejection and draining."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import product

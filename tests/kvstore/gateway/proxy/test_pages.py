@@ -1,7 +1,5 @@
 """Calls by name from web pages."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """An error on a public address has a request ID, and only the log has its cause."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A change of the documents ends the streams that it would reject or move, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64encode

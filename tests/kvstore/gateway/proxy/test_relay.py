@@ -1,7 +1,5 @@
 """Relaying of requests and responses, including failures and retries."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

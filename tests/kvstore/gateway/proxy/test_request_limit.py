@@ -1,7 +1,5 @@
 """``max_requests`` limits an instance's concurrent requests; others wait or are shed."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """A route with ``buffer`` stores the part of a response that a slow client has not taken."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

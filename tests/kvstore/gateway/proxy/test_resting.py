@@ -1,7 +1,5 @@
 """An instance that returns only server errors rests, and bad requests make none rest."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

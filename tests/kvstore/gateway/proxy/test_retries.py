@@ -1,7 +1,5 @@
 """Retries after a refused connection, or after a race with the close of an idle one."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """A new instance's share of the requests rises over its slow start period."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """An event stream ends at an event boundary, however the bytes are chunked."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """A route with ``sticky`` pins each client to an instance."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A response that was cut short never looks complete."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

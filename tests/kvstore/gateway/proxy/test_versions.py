@@ -1,7 +1,5 @@
 """A version whose instances are all ejected or rest yields to the service's other versions."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

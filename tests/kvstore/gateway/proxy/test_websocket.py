@@ -1,7 +1,5 @@
 """A WebSocket closes at a frame boundary, however the bytes are chunked."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Accidents that open or close routes are found, and the changes that resemble them are not."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

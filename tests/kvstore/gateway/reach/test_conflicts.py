@@ -1,7 +1,5 @@
 """Warnings about routes that never apply."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway.dry_run import build_request_head, describe_routes

@@ -1,7 +1,5 @@
 """The routes of all guides work together."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 from pathlib import Path

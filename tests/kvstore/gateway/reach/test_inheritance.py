@@ -1,7 +1,5 @@
 """The list of the routes that inherit a rule."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The index finds the same patterns as comparing each pair."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """A small world of random routes, in which every request can be routed."""
 
-from __future__ import annotations
-
 import json
 import random
 from itertools import product

@@ -1,7 +1,5 @@
 """Routing tables built from route documents."""
 
-from __future__ import annotations
-
 from kvstore.gateway.dry_run import build_request_head, build_table
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.routing.table import RoutingTable

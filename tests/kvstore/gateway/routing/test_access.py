@@ -1,7 +1,5 @@
 """A route's ``allow`` protects the paths that it forwards to, however a request arrives."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

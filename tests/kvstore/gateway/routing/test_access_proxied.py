@@ -1,7 +1,5 @@
 """No spelling of a request skips an access rule, and ``explain`` agrees with the proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

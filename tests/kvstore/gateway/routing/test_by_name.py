@@ -1,7 +1,5 @@
 """A route with ``by_name`` applies to its service's calls by name, and to nothing else."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

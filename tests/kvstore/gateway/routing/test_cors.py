@@ -1,7 +1,5 @@
 """CORS and response header edits, from the route document to the bytes that a client receives."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 import pytest

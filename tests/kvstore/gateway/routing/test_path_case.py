@@ -1,7 +1,5 @@
 """A different spelling of a path cannot bypass access rules on a server that ignores case."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Public addresses serve only routes, and no internal hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of

@@ -1,7 +1,5 @@
 """The gateway's own redirects."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway.dry_run import build_request_head

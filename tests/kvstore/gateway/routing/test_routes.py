@@ -1,7 +1,5 @@
 """Examples of route precedence. ``test_explain.py`` has the property tests."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway.discovery.instances import ServiceInstance

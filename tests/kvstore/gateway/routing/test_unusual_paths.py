@@ -1,7 +1,5 @@
 """Unusual paths are forwarded unless they could bypass a route."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route

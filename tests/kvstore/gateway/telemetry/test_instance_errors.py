@@ -1,7 +1,5 @@
 """Tests for the failure counts that gateways publish."""
 
-from __future__ import annotations
-
 import random
 
 from kvstore.gateway.telemetry.instance_errors import IDLE_SECONDS, PUBLISHED_MAX, InstanceErrors

@@ -1,7 +1,5 @@
 """Tests for the traffic that gateways publish during a rollout."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Per-service request rates."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Tests for counting the requests that get no response."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

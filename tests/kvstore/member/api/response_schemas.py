@@ -1,7 +1,5 @@
 """Checks a response against a schema of the OpenAPI document."""
 
-from __future__ import annotations
-
 from kvstore.member.api.openapi import document
 from tests.kvstore.member.api.json_schema import faults
 

@@ -3,8 +3,6 @@
 It checks every exchange against the OpenAPI document.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any

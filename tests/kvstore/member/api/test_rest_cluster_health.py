@@ -1,7 +1,5 @@
 """``GET /v1/cluster/health``: its format and access control."""
 
-from __future__ import annotations
-
 from kvstore.member.rpc.context import CallContext
 from tests.kvstore.member.api.response_schemas import fits
 from tests.kvstore.member.api.rest_client import RestClient

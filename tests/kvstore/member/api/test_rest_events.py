@@ -1,7 +1,5 @@
 """Server-sent events on a three-member cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """The cache of Basic credentials does not help anyone guess a password."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """A sample call for each unary JSON path."""
 
-from __future__ import annotations
-
 from kvstore import types as t
 from kvstore.member.api.json.unary import unary_calls
 from kvstore.member.rpc.context import ANONYMOUS_CALLER

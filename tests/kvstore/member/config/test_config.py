@@ -1,7 +1,5 @@
 """Loading a configuration, and the errors for invalid settings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

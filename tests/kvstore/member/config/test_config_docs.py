@@ -1,7 +1,5 @@
 """docs/reference/configuration.md matches the settings defined in code."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Each is accepted, ignored with a warning, or rejected with a reason.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.errors import ConfigError

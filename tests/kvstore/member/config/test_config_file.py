@@ -1,7 +1,5 @@
 """Parsing of --config-file, whether written by hand or by a template."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import json

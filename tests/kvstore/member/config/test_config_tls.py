@@ -1,7 +1,5 @@
 """TLS settings: their sources, conflicts and warnings."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.errors import ConfigError

@@ -1,7 +1,5 @@
 """A simulated console page."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

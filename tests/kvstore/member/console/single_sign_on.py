@@ -1,7 +1,5 @@
 """A simulated identity provider, and the steps of signing in with it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64decode

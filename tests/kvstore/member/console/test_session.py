@@ -1,7 +1,5 @@
 """Tests for console sessions on in-process clusters."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 

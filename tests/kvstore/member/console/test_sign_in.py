@@ -1,7 +1,5 @@
 """Single sign-on on in-process clusters, with a simulated provider."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

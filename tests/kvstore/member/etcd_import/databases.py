@@ -4,8 +4,6 @@ Run ``python -m tests.kvstore.member.etcd_import.databases ETCD…`` with one et
 Each snapshot is saved next to this file as ``etcd-VERSION.db.gz``.
 """
 
-from __future__ import annotations
-
 import gzip
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A test rig for pending proposals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.member.node.replication.proposals import Proposals

@@ -1,7 +1,5 @@
 """A user whose permission a test revokes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import types as t

@@ -1,7 +1,5 @@
 """Creates replicated state of every kind."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helpers that reconfigure, stall and wait for the members of an in-process cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A backup is renamed only after verification, and older ones are deleted only after that."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta

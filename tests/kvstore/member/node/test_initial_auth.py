@@ -1,7 +1,5 @@
 """A cluster that is created with authentication enabled, and resets of its root password."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

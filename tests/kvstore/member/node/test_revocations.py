@@ -1,7 +1,5 @@
 """No member honors a permission after its revocation is acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext, suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Every RPC, with the permissions that it requires."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Settings for members that require client certificates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 DEMANDED: dict[str, Any] = {

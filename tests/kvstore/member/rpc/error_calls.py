@@ -1,7 +1,5 @@
 """For each simple error, the calls that trigger it."""
 
-from __future__ import annotations
-
 from tests.kvstore.member.rpc.error_table import Way
 from tests.kvstore.member.rpc.json_client import JsonObject, b64
 

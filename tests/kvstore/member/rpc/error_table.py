@@ -3,8 +3,6 @@
 This is deliberately independent of ``kvstore/errors.py``, so that a mistake there shows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path

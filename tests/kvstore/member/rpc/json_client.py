@@ -3,8 +3,6 @@
 It goes through the real JSON handlers and skips only the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

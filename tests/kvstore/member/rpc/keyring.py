@@ -1,7 +1,5 @@
 """Helpers for users, roles and tokens on an in-process cluster."""
 
-from __future__ import annotations
-
 import base64
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Lock and election clients for an in-process cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The audit log has one line per call, with keys and names but no values or secrets."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

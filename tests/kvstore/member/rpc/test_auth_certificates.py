@@ -1,7 +1,5 @@
 """Client certificates identify users only with --client-cert-auth."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

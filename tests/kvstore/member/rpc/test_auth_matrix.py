@@ -1,7 +1,5 @@
 """Every RPC, called anonymously, with too few permissions, with enough, and as root."""
 
-from __future__ import annotations
-
 from kvstore import types as t
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.context import CallContext

@@ -1,7 +1,5 @@
 """A member without a leader serves no unknown caller, but its rejections are not final."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Elections on a cluster: one leader at a time, and observers that miss none."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

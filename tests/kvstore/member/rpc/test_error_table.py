@@ -1,7 +1,5 @@
 """Each API error as a client sees it, triggered by a real call on a cluster."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Errors about users, roles, tokens and learners, and a check that none is untested."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.kvstore.member.rpc.error_calls import WAYS

@@ -1,7 +1,5 @@
 """History and Revisions on a cluster: attribution, secrets, permissions and retained versions."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

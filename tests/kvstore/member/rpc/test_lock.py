@@ -1,7 +1,5 @@
 """Locks on a cluster: mutual exclusion and FIFO order under failures."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

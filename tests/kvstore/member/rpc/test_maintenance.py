@@ -255,7 +255,7 @@ async def _take(host: Host) -> SnapshotFile:
     return await host.node.storage.snapshots.take()
 
 
-async def _start_download(host: Host) -> tuple[AsyncGenerator[t.SnapshotResponse, None], bytes]:
+async def _start_download(host: Host) -> tuple[AsyncGenerator[t.SnapshotResponse], bytes]:
     """Write more than one chunk, and read the start of a snapshot."""
     for number in range(20):
         await host.put(b"k%02d" % number, bytes([number]) * 40_000)
@@ -267,7 +267,7 @@ async def _start_download(host: Host) -> tuple[AsyncGenerator[t.SnapshotResponse
     return stream, await host.running.spawn(first())
 
 
-async def _rest(stream: AsyncGenerator[t.SnapshotResponse, None]) -> bytes:
+async def _rest(stream: AsyncGenerator[t.SnapshotResponse]) -> bytes:
     return b"".join([chunk.blob async for chunk in stream])
 
 

@@ -1,7 +1,5 @@
 """The revisions since a time: permissions, compaction, limits and rollouts."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Children, Search and Revisions on a cluster: failover, permissions and limits."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The calls that a leaderless member serves, with and without authentication."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

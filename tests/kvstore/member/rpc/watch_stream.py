@@ -1,7 +1,5 @@
 """A watch stream that is read only on demand."""
 
-from __future__ import annotations
-
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
 from kvstore.util.time_slicing import CountedBudget

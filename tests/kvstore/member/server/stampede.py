@@ -1,7 +1,5 @@
 """A fleet that behaves like etcd's Go clients, on members that are charged for their CPU time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

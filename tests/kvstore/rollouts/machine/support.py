@@ -1,7 +1,5 @@
 """A scripted service for the state machine, with exact counts and one observation per second."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

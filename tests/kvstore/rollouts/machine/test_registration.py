@@ -1,7 +1,5 @@
 """A canary whose registration disappears while its reports continue."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

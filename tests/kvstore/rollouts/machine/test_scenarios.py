@@ -1,7 +1,5 @@
 """One scenario for each special case of the judgment. Each fails if its case is removed."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import types as t

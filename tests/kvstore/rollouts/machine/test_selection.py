@@ -1,7 +1,5 @@
 """Tests for the choice of canaries."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import types as t

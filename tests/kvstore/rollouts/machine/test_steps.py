@@ -1,7 +1,5 @@
 """Tests for the verdict of a step, at each of its documented thresholds."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import types as t

@@ -41,7 +41,7 @@ class Server:
         self.loop.now += READ_SECONDS
         self.done.append(name)
 
-    def send(self, data: bytes) -> "Client":
+    def send(self, data: bytes) -> Client:
         """Receive data on another connection."""
         client = Client(self)
         client.send(data)

@@ -1,7 +1,5 @@
 """A slow client loses its connection, with an error response where possible."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

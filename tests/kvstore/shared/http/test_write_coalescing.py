@@ -33,7 +33,7 @@ class Setting:
         self._soon: list[Any] = []
         self.batching = Batching(self._soon.append)
 
-    def after_two(self) -> "Setting":
+    def after_two(self) -> Setting:
         """Create a rig whose last iteration had two responses."""
         self.batching.write(self.one, b"a")
         self.batching.write(self.other, b"b")

@@ -1,7 +1,5 @@
 """Tests for fetching issuer keys and identifying consumers by certificate over real TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

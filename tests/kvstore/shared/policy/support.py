@@ -1,7 +1,5 @@
 """Helpers that build validators and format their violations."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``check_formats``, and the warnings about schemas."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The cost and the errors of schemas that reach the same value on many paths."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated, Any, Literal
 

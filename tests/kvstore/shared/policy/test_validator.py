@@ -1,7 +1,5 @@
 """Validation of values and prefixes against schemas."""
 
-from __future__ import annotations
-
 import enum
 import json
 from typing import Annotated, Literal

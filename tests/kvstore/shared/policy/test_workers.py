@@ -1,7 +1,5 @@
 """Scheduling of validation on the quick and the slow thread."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from typing import Any

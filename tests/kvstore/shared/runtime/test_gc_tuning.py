@@ -41,7 +41,7 @@ def collector_for(pause_seconds_max: float, slice_seconds: float = 0.0) -> Cycle
     return CycleCollector(pause_seconds_max, itertools.count(0.0, slice_seconds).__next__)
 
 
-def old_cycle() -> "weakref.ref[Connection]":
+def old_cycle() -> weakref.ref[Connection]:
     connection = Connection()
     gc.collect(1)
     return weakref.ref(connection)

@@ -1,7 +1,5 @@
 """A state machine rig that validates nothing, but stamps writes as a member would."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from kvstore.store.apply.snapshot_format import FORMAT

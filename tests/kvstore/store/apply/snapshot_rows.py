@@ -1,7 +1,5 @@
 """Converts between snapshot streams and their rows."""
 
-from __future__ import annotations
-
 import msgpack
 
 

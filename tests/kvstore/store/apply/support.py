@@ -1,7 +1,5 @@
 """A test rig that feeds commands to a state machine."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from kvstore.store.apply import (

@@ -1,7 +1,5 @@
 """The author of every authenticated write, in state formats 7 and 8."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import types as t

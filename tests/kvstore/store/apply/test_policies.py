@@ -1,7 +1,5 @@
 """Policy commands, the policy revision check, attribution and their encodings."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

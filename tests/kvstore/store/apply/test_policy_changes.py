@@ -1,7 +1,5 @@
 """The writes in flight that a policy change rejects, in state formats 4 and 5."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

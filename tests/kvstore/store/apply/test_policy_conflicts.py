@@ -1,7 +1,5 @@
 """A policy change applies only to the policies that it was planned on."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import types as t

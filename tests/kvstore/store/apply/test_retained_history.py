@@ -1,7 +1,5 @@
 """Retained history, attribution and prefix sizes, against a model that keeps every write."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from itertools import chain, pairwise
 from typing import Any

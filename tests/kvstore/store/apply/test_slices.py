@@ -1,7 +1,5 @@
 """Tests that large commands run in bounded slices and become visible atomically."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

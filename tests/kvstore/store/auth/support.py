@@ -1,7 +1,5 @@
 """Helpers for creating users and roles."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvstore.store.auth.identity import Identity

@@ -1,7 +1,5 @@
 """A reference model of the store that keeps a full copy of every revision."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch

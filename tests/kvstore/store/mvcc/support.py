@@ -1,7 +1,5 @@
 """Helpers that run sliced store operations."""
 
-from __future__ import annotations
-
 from kvstore.store.mvcc.keyrange import Area, prefix_area
 from kvstore.store.mvcc.search import Search
 from kvstore.store.mvcc.store import Store

@@ -1,7 +1,5 @@
 """Tests for directory-style listing against a brute-force model."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 from unittest.mock import patch
 

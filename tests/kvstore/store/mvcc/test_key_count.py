@@ -1,7 +1,5 @@
 """Tests for key counting, including pagination under concurrent writes."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The policy table against a brute-force scan, and the masking of secrets."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Tests for both search strategies against a brute-force scan."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """Model-based tests of the store with interleaved writes, sweeps and reads."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for mapping times to revisions."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Tests for transaction semantics, including behavior observed in etcd."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -42,7 +42,7 @@ class WatchedStore(Store):
         super().compact(revision)
         finish(self.sweep(CountedBudget(4)), CountedBudget(4))
 
-    def copy(self) -> "WatchedStore":
+    def copy(self) -> WatchedStore:
         copy = WatchedStore()
         records, _ = self.log_slice(0, 1_000_000)
         found = Restoration()

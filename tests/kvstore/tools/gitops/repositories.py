@@ -1,7 +1,5 @@
 """Real Git repositories that do not depend on the user's configuration."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """``apply --watch`` applies whole commits or stable files, and survives errors."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

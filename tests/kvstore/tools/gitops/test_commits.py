@@ -1,7 +1,5 @@
 """A commit has the same keys as a checkout of it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Reads and writes stay within one folder, whatever it contains."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """A live import is complete, wherever it is interrupted and whatever clients do."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

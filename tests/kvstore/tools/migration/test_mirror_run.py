@@ -1,7 +1,5 @@
 """A restarted mirror misses no change, or stops."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext

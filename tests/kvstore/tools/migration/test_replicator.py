@@ -1,7 +1,5 @@
 """Batching of mirrored changes into transactions, and retries."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.cli.migrate.remote_options import describe_not_copied

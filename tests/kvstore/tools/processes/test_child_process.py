@@ -1,7 +1,5 @@
 """Signals reach a real command, and its descendants stop with it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

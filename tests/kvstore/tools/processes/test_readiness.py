@@ -1,7 +1,5 @@
 """Readiness checks by URL and by command."""
 
-from __future__ import annotations
-
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 

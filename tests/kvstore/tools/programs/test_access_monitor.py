@@ -1,7 +1,5 @@
 """``run`` follows the users of a program and its workers, and does little while it is idle."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest import mock

@@ -1,7 +1,5 @@
 """A check that runs while the supervisor keeps observing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvstore.tools.programs.check_command import CheckCommand, RunningCheck

@@ -1,7 +1,5 @@
 """A generated file is checked, replaced, reloaded and restored in the right order."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

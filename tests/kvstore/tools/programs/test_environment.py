@@ -1,7 +1,5 @@
 """Keys become environment variables, unless that is ambiguous, impossible or dangerous."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

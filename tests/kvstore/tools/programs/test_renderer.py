@@ -1,7 +1,5 @@
 """Retries and partial updates of a rendered file, on a virtual clock."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which file a canary returns to, with a scripted feed and a modeled command."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 from typing import Any

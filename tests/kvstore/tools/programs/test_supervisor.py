@@ -1,7 +1,5 @@
 """The supervisor's decisions, with scripted changes and fake processes."""
 
-from __future__ import annotations
-
 import signal
 from typing import Any
 from unittest.mock import Mock

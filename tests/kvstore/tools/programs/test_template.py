@@ -1,7 +1,5 @@
 """Templates read keys and instances, and fail with a location instead of guessing."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

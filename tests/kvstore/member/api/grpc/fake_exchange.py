@@ -1,7 +1,5 @@
 """A fake gRPC client stream."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

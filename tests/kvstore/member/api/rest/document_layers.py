@@ -1,7 +1,5 @@
 """Sample layers of a document, and helpers that store them over REST."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A sample document, and helpers that write it over REST."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from typing import Any

@@ -1,7 +1,5 @@
 """Basic authentication checks a password once, and again when users change."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reading a merged document, editing it, and storing it back."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The ``/v1/gateway`` endpoints."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from hashlib import sha256

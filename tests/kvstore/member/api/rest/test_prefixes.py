@@ -1,7 +1,5 @@
 """Atomic prefix deletion and single-revision listings on a three-member cluster."""
 
-from __future__ import annotations
-
 import json
 
 from kvstore.types import CompactionRequest

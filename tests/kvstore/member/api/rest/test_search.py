@@ -1,7 +1,5 @@
 """``?children``, ``?search``, ``time=`` and ``/v1/revisions`` from a client's point of view."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Service registration, cluster status and leases over REST on a three-member cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

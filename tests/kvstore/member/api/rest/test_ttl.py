@@ -1,7 +1,5 @@
 """``PUT …?ttl=`` on a three-member cluster: a key expires unless it is rewritten."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext

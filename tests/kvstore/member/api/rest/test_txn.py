@@ -1,7 +1,5 @@
 """REST transactions and key history on a three-member cluster."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """A client for REST watches that calls the router directly."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

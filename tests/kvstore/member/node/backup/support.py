@@ -1,7 +1,5 @@
 """Helpers that back up, destroy and recover an in-process cluster."""
 
-from __future__ import annotations
-
 import random
 from contextlib import aclosing
 from typing import Any

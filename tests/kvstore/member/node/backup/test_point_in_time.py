@@ -1,7 +1,5 @@
 """Point-in-time recovery from a backup and a member's log."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

@@ -1,7 +1,5 @@
 """Helpers that exhaust a member's quota or disk, or corrupt its state."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

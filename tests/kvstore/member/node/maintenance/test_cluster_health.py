@@ -1,7 +1,5 @@
 """Any member reports the whole cluster's health, through failures and upgrades."""
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 from typing import Any

@@ -3,8 +3,6 @@
 The tables match etcd 3.7's ``mayAddMember`` and ``mayRemoveMember``.
 """
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """The order of the driver's steps within an iteration."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A round trip is measured from a heartbeat to its own response only."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.member.node.replication.rtt import SECONDS_BOUNDS, RoundTrips

@@ -1,7 +1,5 @@
 """Helpers that fill and list a member's log segments and snapshots."""
 
-from __future__ import annotations
-
 from tests.support.host import Host
 
 WAL = "/data/member/wal"

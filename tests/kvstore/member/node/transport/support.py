@@ -1,7 +1,5 @@
 """One side of a peer handshake."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -83,7 +83,7 @@ async def test_every_kind_of_failure_is_slowed_but_a_correct_password_is_not(
     await host.call("user_add", t.AuthUserAddRequest("cert", "", t.UserAddOptions(True)), root)
     session = await log_in(host, "root")
 
-    def attempt(name: str, password: str) -> "asyncio.Future[object]":
+    def attempt(name: str, password: str) -> asyncio.Future[object]:
         request = t.AuthenticateRequest(name, password)
         return asyncio.ensure_future(error_of(host, "authenticate", request, CallContext()))
 

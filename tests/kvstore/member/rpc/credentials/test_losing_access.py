@@ -170,7 +170,7 @@ class Streams:
         assert not any(each.has_replied for each in (self._poll, *self._waits.values()))
 
     async def _pause(
-        self, method: Callable[..., AsyncGenerator[Any, None]], request: t.Record
+        self, method: Callable[..., AsyncGenerator[Any]], request: t.Record
     ) -> Awaitable[bool]:
         """Read a stream's first response now, and the rest in ``working``."""
         started = asyncio.Event()

@@ -1,7 +1,5 @@
 """Members tell an expiry from every deliberate removal."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Own checks and kept instances in the lookups of a three-member cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """The fair queue: shares, order, deadlines and bounds."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from math import inf

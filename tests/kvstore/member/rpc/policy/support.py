@@ -1,7 +1,5 @@
 """Helpers that set policies and make writes that they check."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

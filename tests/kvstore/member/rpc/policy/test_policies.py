@@ -1,7 +1,5 @@
 """Policies on a three-member cluster: every write path, races, permissions and REST."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

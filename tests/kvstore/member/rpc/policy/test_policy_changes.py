@@ -1,7 +1,5 @@
 """Changing policies on a cluster: retained history, lost rules, races and REST."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from functools import partial

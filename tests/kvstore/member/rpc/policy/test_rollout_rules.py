@@ -1,7 +1,5 @@
 """``require_rollout`` and ``require_approval``: no direct write changes a protected key."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from functools import partial

@@ -1,7 +1,5 @@
 """Private keys without a policy, and secret policies on a part of a value."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

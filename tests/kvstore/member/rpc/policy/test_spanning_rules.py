@@ -1,7 +1,5 @@
 """Schema rules that span keys, on the merged layers that instances read."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

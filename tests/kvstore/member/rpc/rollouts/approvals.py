@@ -1,7 +1,5 @@
 """Helpers for rollouts that require approval."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import types as t

@@ -1,7 +1,5 @@
 """Helpers that request restart turns."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import types as t

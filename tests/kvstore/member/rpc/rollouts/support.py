@@ -1,7 +1,5 @@
 """Helpers that call the Rollouts service of an in-process member."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Approvals, and the author in whose name the leader commits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Starting and ending rollouts: checks, conflicts, drivers, permissions and attribution."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Rollouts that arrive through a restore or a copy."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from kvstore import types as t

@@ -1,7 +1,5 @@
 """Rollouts, lookups, commands and the console agree about the health of an instance."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import combinations_with_replacement, product
 from typing import Any

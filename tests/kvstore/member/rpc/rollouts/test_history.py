@@ -1,7 +1,5 @@
 """The history of rollouts, their audit lines, and the reports on those that need attention."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -1,7 +1,5 @@
 """A killed instance keeps its turn, but only against the values that it was trying."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A policy's minimum bake time, and the state format that it needs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

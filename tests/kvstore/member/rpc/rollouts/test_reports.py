@@ -1,7 +1,5 @@
 """Views and instance reports: long polls, leases, permissions, limits and REST."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest import mock

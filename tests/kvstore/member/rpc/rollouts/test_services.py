@@ -1,7 +1,5 @@
 """Listings, conflicts, permissions and turns follow a service and its keys, not a folder."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 from zlib import crc32

@@ -1,7 +1,5 @@
 """Stopped and starting instances count as down, for a bounded time."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

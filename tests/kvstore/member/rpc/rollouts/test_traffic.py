@@ -1,7 +1,5 @@
 """The member's part in judging by traffic: the services to count, their sums, and the options."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest import mock

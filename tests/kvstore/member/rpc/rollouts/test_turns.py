@@ -1,7 +1,5 @@
 """Restart turns, workers and exits, as a member sees them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest import mock

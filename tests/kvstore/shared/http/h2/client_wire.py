@@ -1,7 +1,5 @@
 """A client connection without sockets, driven by raw server bytes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for the HTTP/2 client."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -62,7 +62,7 @@ def test_arbitrary_bytes_match_hpack_or_are_rejected(blocks):
         try:
             decoder.decode(block, raw=True)
             is_good = True
-        except (HPACKError, IndexError):
+        except HPACKError, IndexError:
             is_good = False
         try:
             if block not in ours.memo:

@@ -1,7 +1,5 @@
 """Under random peer behavior, each request ends once and leaks nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

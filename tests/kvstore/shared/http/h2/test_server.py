@@ -1,7 +1,5 @@
 """The HTTP/1 port also serves HTTP/2, through the same handler interface."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

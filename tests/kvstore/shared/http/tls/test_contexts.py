@@ -1,7 +1,5 @@
 """Tests for building and reloading TLS contexts."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Tests for matching certificates against allowed names and hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

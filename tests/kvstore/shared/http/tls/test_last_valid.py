@@ -1,7 +1,5 @@
 """One unusable TLS file does not block changes to the others."""
 
-from __future__ import annotations
-
 import datetime
 import ssl
 from pathlib import Path

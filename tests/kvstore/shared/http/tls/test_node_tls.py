@@ -1,7 +1,5 @@
 """A member logs certificate problems at startup."""
 
-from __future__ import annotations
-
 import datetime
 import logging
 import ssl

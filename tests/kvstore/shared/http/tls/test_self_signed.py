@@ -1,7 +1,5 @@
 """A self-signed certificate is generated once, kept until near expiry, and private."""
 
-from __future__ import annotations
-
 import datetime
 import ssl
 from pathlib import Path

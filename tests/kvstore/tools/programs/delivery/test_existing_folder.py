@@ -1,7 +1,5 @@
 """Adoption, rollbacks, stages and hidden files in a folder that already has a program's files."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os
@@ -265,7 +263,7 @@ def test_replacement_keeps_an_access_control_list(root: Path) -> None:
     acl = b"\2\0\0\0" + b"".join(struct.pack("<HHi", *each) for each in entries)
     try:
         os.setxattr(root / "d/a", "system.posix_acl_access", acl)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         pytest.skip("this file system has no ACLs")
     deliver(root, {"d/a": "1"})
     assert os.getxattr(root / "d/a", "system.posix_acl_access") == acl

@@ -1,7 +1,5 @@
 """A folder has exactly one version's files, and nothing of the user's is lost."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -4,8 +4,6 @@ After each step, the program starts from its cache. The kernel must then deny it
 that its report names.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random
@@ -16,7 +14,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import pytest
 
@@ -34,7 +32,7 @@ NAMES: Final = ("a", ".env", "d/b", "d/c", "e/f/g")
 FILE_ONLY, FIRST_WITH_DIR, COPIES_BESIDE, CURRENT = "461ea0cd", "9f9a255b", "33da7cf8", "current"
 FORMER: Final = (FILE_ONLY, FIRST_WITH_DIR, COPIES_BESIDE)
 
-Workers: TypeAlias = "dict[str, subprocess.Popen[str]]"
+type Workers = "dict[str, subprocess.Popen[str]]"
 
 
 @pytest.fixture(scope="module")

@@ -4,8 +4,6 @@ Each line of its input is a job, which runs in a new process, as a given user. T
 killed just before any of its changes to the disk. Each line of the output is a job's result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import itertools

@@ -1,7 +1,5 @@
 """Generated changes, rollbacks, crashes, kills and outages keep the invariants of ``world.py``."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

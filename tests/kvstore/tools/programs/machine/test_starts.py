@@ -1,7 +1,5 @@
 """Which values a process starts with after earlier ones were killed."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import closing

@@ -8,8 +8,6 @@ A value is ``KIND-NUMBER``. Its kind is its effect on the program:
     hang     it is never ready        sick     it responds, but only with errors
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random
