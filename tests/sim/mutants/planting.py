@@ -4,6 +4,7 @@ A *mutant* temporarily swaps the code of functions in ``raft``, ``wal`` or ``kvs
 changes, and each function keeps its identity, so the bug applies wherever it was imported.
 """
 
+from annotationlib import Format
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -41,7 +42,10 @@ class Mutant(msgspec.Struct):
         """Return a decorator that replaces another function as part of this mutant."""
 
         def add(replacement: Original) -> Original:
-            given, wanted = signature(replacement).parameters, signature(original).parameters
+            given, wanted = (
+                signature(each, annotation_format=Format.FORWARDREF).parameters
+                for each in (replacement, original)
+            )
             takes_any = any(str(each).startswith("*") for each in given.values())
             assert takes_any or len(given) == 1 + len(wanted), f"{replacement}: signature mismatch"
             self.patches.append((original, replacement))
@@ -89,7 +93,7 @@ async def _await(*args: Any, _replacement: Original, **kwargs: Any) -> Any:
 
 
 def _forwarder(original: Original) -> Original:
-    """Return a forwarder of the same kind, since Python 3.13 deprecates changing the kind."""
+    """Return a forwarder of the same kind, since Python deprecates changing the kind."""
     if iscoroutinefunction(original):
         return _await
     return _yield_from if isgeneratorfunction(original) else _call
