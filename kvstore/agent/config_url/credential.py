@@ -49,7 +49,8 @@ def credential_of(
     if scheme.lower() == "basic":
         try:
             # Some versions of Spring encode a URL's credentials with the URL-safe alphabet.
-            user, _, token = b64decode(token, altchars="-_", validate=True).decode().partition(":")
+            standard = token.replace("-", "+").replace("_", "/")
+            user, _, token = b64decode(standard, validate=True).decode().partition(":")
         except ValueError:
             return Credential(authorization, None)
         if user and not _SERVICE_TOKEN.fullmatch(token):
