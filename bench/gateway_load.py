@@ -68,7 +68,7 @@ def signed_in_users(count: int) -> tuple[str, list[Headers]]:
     for number in range(count):
         claims = {"iss": _ISSUER, "aud": "shop", "exp": _YEAR_2100}
         claims |= {"sub": secrets.token_hex(16), "email": f"user-{number}@example.org"}
-        token = jwt.encode(claims, key, "RS256")
+        token = jwt.encode(claims, jwt.Key.load(key, "RS256"))
         cookie = f"session={secrets.token_hex(32)}; csrf={secrets.token_hex(16)}; theme=dark"
         users.append(_BROWSER | {"Authorization": f"Bearer {token}", "Cookie": cookie})
     public = RSAAlgorithm.to_jwk(key.public_key(), as_dict=True)

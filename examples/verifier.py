@@ -33,7 +33,8 @@ class Handler(BaseHTTPRequestHandler):
             return ""
         try:
             # If your tokens have an 'aud' claim, pass audience= too.
-            claims = jwt.decode(token, SECRET, ["HS256"], {"require": ["exp", "sub"]})
+            secret = jwt.Key.load(SECRET, "HS256")
+            claims = jwt.decode(token, secret, options={"require": ["exp", "sub"]})
         except jwt.InvalidTokenError:
             return ""
         return str(claims["sub"])

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 if TYPE_CHECKING:
-    from jwt import PyJWS
+    from jwt import Key, PyJWS
 
 TOKEN_BYTES_MAX: Final = 16 * 1024
 
@@ -62,7 +62,7 @@ def has_valid_signature(token: bytes, key: Any, algorithm: str) -> bool:
     from jwt import PyJWTError
 
     try:
-        _jws().decode_complete(token, key, algorithms=[algorithm])
+        _jws().decode_complete(token, _bind(key, algorithm), algorithms=[algorithm])
     except PyJWTError, RecursionError:
         return False
     return True
@@ -70,7 +70,13 @@ def has_valid_signature(token: bytes, key: Any, algorithm: str) -> bool:
 
 def sign(claims: dict[str, Any], key: Any, algorithm: str) -> str:
     """Return a signed token with the given claims."""
-    return _jws().encode(msgspec.json.encode(claims), key, algorithm)
+    return _jws().encode(msgspec.json.encode(claims), _bind(key, algorithm))
+
+
+def _bind(key: Any, algorithm: str) -> Key:
+    from jwt import Key
+
+    return Key.load(key, algorithm, jws=_jws())
 
 
 @cache
@@ -79,7 +85,6 @@ def _jws() -> PyJWS:
     from jwt import PyJWS
 
     decoder = PyJWS()
-    if "Ed25519" not in decoder.get_algorithms():
-        # The name from RFC 9864.
-        decoder.register_algorithm("Ed25519", decoder.get_algorithm_by_name("EdDSA"))
+    # The name from RFC 9864.
+    decoder.register_algorithm("Ed25519", decoder.get_algorithm_by_name("EdDSA"))
     return decoder

@@ -49,7 +49,7 @@ def get(port: int, path: str, headers: dict[str, str] | None = None) -> tuple[in
 
 def bearer(secret: str | None = SECRET, **claims: object) -> dict[str, str]:
     payload = {"sub": "ada", "exp": YEAR_2100} | claims
-    token = jwt.encode(payload, secret or "", "HS256" if secret else "none")
+    token = jwt.encode(payload, jwt.Key.from_secret(secret) if secret else "", None)
     return {"Authorization": f"Bearer {token}"}
 
 

@@ -55,7 +55,9 @@ def body_of(copies: Copies, subject: Subject = SHOP) -> bytes | None:
 
 
 def expiring(at: float, subject: str = "shop") -> Subject:
-    return SHOP._replace(token=jwt.encode({"exp": at, "sub": subject}, "k" * 32))
+    return SHOP._replace(
+        token=jwt.encode({"exp": at, "sub": subject}, jwt.Key.from_secret("k" * 32))
+    )
 
 
 def test_golden_file_is_readable(tmp_path: Path) -> None:

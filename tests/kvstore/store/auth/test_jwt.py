@@ -83,7 +83,7 @@ def test_every_method_round_trips_and_produces_standard_tokens(method: str) -> N
     jwts = tokens(text, files)
     token = jwts.sign("alice", 7)
     assert jwts.identify(token, 99) == Identity("alice", 7)
-    claims = pyjwt.decode(token, public, algorithms=[method], options={"verify_exp": False})
+    claims = pyjwt.decode(token, pyjwt.Key.load(public, method), options={"verify_exp": False})
     assert claims == {"username": "alice", "revision": 7, "exp": int(NOW) + 600}
     assert_invalid(jwts, forge(jwts, token, username="root", revision=7))
     assert_invalid(jwts, token[:-2])
@@ -151,7 +151,7 @@ def test_token_cannot_choose_the_algorithm() -> None:
 )
 def test_invalid_claims_are_rejected(claims: dict[str, Any]) -> None:
     jwts = tokens("jwt,sign-method=HS256,priv-key=priv", {"priv": SECRET})
-    assert_invalid(jwts, pyjwt.encode(claims, SECRET, algorithm="HS256"))
+    assert_invalid(jwts, pyjwt.encode(claims, pyjwt.Key.from_secret(SECRET)))
 
 
 def test_noncanonical_signature_is_rejected() -> None:
