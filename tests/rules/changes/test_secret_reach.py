@@ -1,5 +1,7 @@
 """Which keys and values a secret policy protects: parts, spellings, neighbors and lost history."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -72,6 +74,39 @@ def test_spelling_that_a_reader_merges_is_rejected(layers, name):
 def test_unrelated_key_is_no_spelling(layers, name):
     layers.cli(f"put config/{name} x")
     assert layers.contents()[f"config/{name}"] == "x"
+
+
+def test_variable_that_overrides_a_secret_under_run_needs_consent(site, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    site.cli("put config/shop/db/pin hunter2 --secret")
+    site.db.put("config/prod/name", "prod")
+    command = [sys.executable, "-m", "kvstore", f"--endpoints={site.url}", "run"]
+    command += ["--prefix=config/shop/", "--prefix=config/prod/", "--"]
+    command += [sys.executable, "-uc", "print('started'); input()"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline().strip() == b"started"
+            with pytest.raises(RejectedError, match=r"the secret config/shop/db/pin.*--unmask"):
+                site.cli("put config/prod/DB_PIN x")
+            site.cli("put config/prod/DB_HOST x")
+            site.cli("put config/prod/DB_PIN x --unmask")
+        finally:
+            process.terminate()
+
+
+@pytest.mark.parametrize(
+    ("one", "other"), [("db/pin", "db.pin"), ("db.pin", "db/pin"), ("DB_PIN", "db/pin")]
+)
+def test_keys_outside_any_folder_have_spellings_too(site, one, other):
+    site.db.put(other, "abc")
+    with pytest.raises(RejectedError, match=f"policy set {other} --secret"):
+        site.cli(f"put {one} new --secret")
+    site.db.delete(other)
+    site.cli(f"put {one} new --secret")
+    with pytest.raises(RejectedError, match=f"another spelling of the secret {one}"):
+        site.cli(f"put {other} x")
+    site.cli("put d-b/pins x")
 
 
 def test_spelling_in_the_written_document_is_rejected(site):

@@ -53,7 +53,7 @@ class _Spellings:
             key.startswith(later)
             and secret.startswith(earlier)
             and loose_name(key[len(later) :]) == loose_name(secret[len(earlier) :]) != b""
-            for earlier, later in (*((each, each) for each in folders if each), *self.pairs)
+            for earlier, later in (*((each, each) for each in folders), *self.pairs)
         )
 
 
@@ -81,9 +81,10 @@ async def respelled_secrets(
         return not (is_secret or is_placeholder(put.value))
 
     spellings = _Spellings(readers, document)
-    top, slash, _ = common_prefix([put.key for put in puts]).partition(b"/")
+    initial = common_prefix([put.key for put in puts])[:1]
     below = {each: secret_prefixes(each) for each in {earlier for earlier, _ in spellings.pairs}}
-    prefixes = set(secret_prefixes(top + slash if slash else b"")).union(*below.values())
+    nearby = map(secret_prefixes, {initial.lower(), initial.upper()})
+    prefixes = {prefix for each in (*nearby, *below.values()) for prefix in each}
     overriding = [pair for pair in spellings.pairs if pair[0] != pair[1] and below[pair[0]]]
     keys: defaultdict[bytes, list[bytes]] = defaultdict(list)
     for key in (put.key for put in puts if prefixes and is_new_and_shown(put)):
@@ -114,10 +115,10 @@ async def check_stored_spellings(
     """
     store = backend.machine.store
     own = store.get(secret)
-    if secret.endswith(b"/") or (own is not None and not is_placeholder(own.value)):
+    if secret[-1:] in (b"", b"/") or (own is not None and not is_placeholder(own.value)):
         return
     spellings = _Spellings(await readers_under(secret))
-    folders = [secret[: end + 1] for end, byte in enumerate(secret) if byte == ord("/")]
+    folders = [b"", *(secret[: end + 1] for end, byte in enumerate(secret) if byte == ord("/"))]
     starts = {
         later + spell(secret[len(earlier) :][:1])
         for earlier, later in (*((each, each) for each in folders[-DEPTH_MAX:]), *spellings.pairs)
