@@ -290,6 +290,10 @@ class Worker:
     def _on_short_hosts(self, hosts: frozenset[bytes]) -> None:
         self.proxy.table = self.proxy.table.with_short_hosts(hosts)
 
+    def _remember_services(self) -> None:
+        if self.proxy.table.routes.has_hostless:
+            self._short_hosts.add_services(self.proxy.table.services.by_name)
+
     def _on_services(self, changes: Mapping[bytes, bytes | None], _: int, is_event: bool) -> None:
         entries: Entries = {
             key: None if value is None else read_instance(key, value)
@@ -315,6 +319,7 @@ class Worker:
                 log.warning("ignoring %s: %s", entry.key.decode(errors="replace"), entry.reason)
         self._dispatcher.revision = max(each.revision for each in self._caches)
         self.proxy.table = self.proxy.table.with_instances(entries)
+        self._remember_services()
         self._dispatcher.balancer.follow(self.proxy.table.services, entries, self._dispatcher.now())
         if any(isinstance(entry, ServiceInstance) and entry.draining for entry in entries.values()):
             self._registration.changed.set()
@@ -370,6 +375,7 @@ class Worker:
         self._is_checked = balancer.has_started = True
 
     def _on_documents(self) -> None:
+        self._remember_services()
         self._rechecks.is_due.set()
         self._dispatcher.revision = max(each.revision for each in self._caches)
         self._registration.changed.set()

@@ -1,7 +1,8 @@
 """The gateway's documents before and after a change. Each is read and parsed once per action."""
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from functools import lru_cache
+from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
@@ -18,6 +19,13 @@ from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.routing.routes import Routes
 from kvstore.gateway.routing.table import RoutingTable
+
+KEPT_ROUTES_MAX: Final = 4096
+"""The number of parsed routes to keep between actions, each of which needs all routes."""
+KEPT_ROUTE_BYTES_MAX: Final = 1024
+"""Larger routes are parsed again for each action, which bounds the memory."""
+
+_kept_route: Final = lru_cache(KEPT_ROUTES_MAX)(read_route)
 
 
 class History:
@@ -48,8 +56,9 @@ async def parsed[D](
     """Return a document, or None if it is invalid."""
     cache = await reader.once(_new_cache)
     if (parse, name, value) not in cache:
+        is_kept = parse is read_route and len(value) <= KEPT_ROUTE_BYTES_MAX
         try:
-            cache[parse, name, value] = parse(name, value)
+            cache[parse, name, value] = (_kept_route if is_kept else parse)(name, value)
         except ConfigError:
             cache[parse, name, value] = None
     document: D | None = cache[parse, name, value]

@@ -20,18 +20,20 @@ from kvstore.changes.consequences.gateway_documents import (
     stored_documents,
 )
 from kvstore.changes.consequences.reader import Reader
+from kvstore.client.models import item_of
+from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.document_types import validation_error
-from kvstore.gateway.config.route_parser import ROUTES, lacks_conditions, read_route
+from kvstore.gateway.config.route_parser import ANYONE, ROUTES, lacks_conditions, read_route
 from kvstore.gateway.reach.closings import closed_routes, routes_without_login
 from kvstore.gateway.reach.conflicts import ambiguous_routes
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.routing.matchers import is_identity_header
 from kvstore.gateway.sections import lenient_text
 from kvstore.shared.issuers.issuer import Issuer
-from kvstore.util.quoting import escape_text, noun_with_names
+from kvstore.util.quoting import escape_text, noun_with_names, some_of
 
 _INVALID: Final = t.NoticeKind.INVALID_DOCUMENT
 _UNINTENDED: Final = t.NoticeKind.UNINTENDED_ACCESS
@@ -44,6 +46,7 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
         (_INVALID, "whether the documents are valid", _invalid_documents, ""),
         (_INVALID, "whether the routes need an auth service", _missing_logins, ""),
         (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES),
+        (_UNINTENDED, "whether all gateways can read the routes", _unreadable_routes, ""),
         (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
         (
             _UNINTENDED,
@@ -117,6 +120,27 @@ async def _missing_logins(reader: Reader, changes: KeyChanges) -> AsyncIterator[
     if changes.written(ROUTES.encode()):
         for problem in routes_without_login(await route_change(reader, changes)):
             yield problem
+
+
+async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    """Yield the new routes with ``allow: anyone``, if gateways of 0.13.0 are running.
+
+    Those gateways consider such a document invalid. They can only keep an earlier version.
+    """
+    if not changes.written(ROUTES.encode()):
+        return
+    change = await route_change(reader, changes)
+    names = [name for name, it in change.new.items() if it.admits_anyone and name not in change.old]
+    if not names:
+        return
+    stored = await reader.under(GATEWAYS.encode())
+    records = (Gateway.of(item_of(t.KeyValue(key, value=it))) for key, it in stored.items())
+    if outdated := sorted({each.gateway for each in records if each and not each.version}):
+        yield (
+            f"gateways of 0.13.0 ({some_of(outdated)}) cannot read 'allow: {ANYONE}', and would "
+            f"respond with 503 to all that the new {noun_with_names('route', names)} may match; "
+            "upgrade them first, or store the route without that line and then add it"
+        )
 
 
 async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

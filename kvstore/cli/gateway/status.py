@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -25,8 +25,11 @@ from kvstore.client.recipes.gateway_status import (
     wait_gateways,
 )
 from kvstore.client.recipes.registry import Lookup
+from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
+from kvstore.gateway.config.route_parser import ANYONE, ROUTES, changed_routes
+from kvstore.gateway.config.stored_issuers import void_grants
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -34,10 +37,12 @@ from kvstore.gateway.discovery.instances import (
     names_of,
     read_instance,
 )
+from kvstore.gateway.reach.inheritance import inherited_rules
+from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
-from kvstore.util.quoting import escape_text, some_of
+from kvstore.util.quoting import escape_text, noun_with_names, some_of
 from kvstore.version import PREVIOUS_VERSION
 
 LATE_SECONDS: Final = 2.0
@@ -52,8 +57,9 @@ class Status(msgspec.Struct, frozen=True):
         instances: The service, name, address and state of each instance.
         gateways: The name, address, revision and state of each worker process.
         wrong_documents: Invalid documents, each with its error and the version in effect.
+        inherited: The routes that inherit rules, each with the routes that those come from.
         stale: Why the state, read from a single member, may be outdated; empty if it is current.
-        warnings: A warning about the gateways whose release is too old, if there are any.
+        warnings: Warnings about gateways of older releases, and about issuers without effect.
         health: The members' verdict on each service, or None if it is unknown.
     """
 
@@ -62,6 +68,7 @@ class Status(msgspec.Struct, frozen=True):
     instances: list[dict[str, Any]]
     gateways: list[dict[str, Any]]
     wrong_documents: list[dict[str, str]]
+    inherited: list[dict[str, Any]] = []
     stale: str = ""
     warnings: list[str] = []
     health: list[Verdict] | None = None
@@ -75,6 +82,7 @@ def status(client: Client, service: str | None) -> int:
 
     With SERVICE, show only that service. A gateway is behind if it has not applied the latest
     change. Invalid documents are listed with their error and the version that is in effect instead.
+    Routes that inherit another route's allow are listed too, even if gateways of 0.13.0 ignore it.
 
     A gateway that loses the store keeps serving, but leaves the list within 5 seconds. A listed one
     is stale if it can write its status but cannot follow changes. While the store has no leader,
@@ -100,6 +108,14 @@ def status(client: Client, service: str | None) -> int:
         for rows in (report.instances, report.gateways, report.wrong_documents):
             if rows:
                 write_table(list(rows[0]), [row.values() for row in rows])
+        if report.inherited:
+            write_table(
+                ["route", "inherits the allow of", "requests"],
+                [
+                    [it["route"], some_of(it["from"]), "all" if it["whole"] else "some"]
+                    for it in report.inherited
+                ],
+            )
         if not report.gateways:
             print(
                 "no gateways are running, or none can reach the store and write to gateway/members/"
@@ -191,7 +207,34 @@ def _status(
         if (problem := validation_error(item.key_bytes, item.value))
     ]
     services = _services(instances, running)
-    return Status(revision, services, instances, rows, invalid, warnings=_unsupported(running))
+    routes = changed_routes({item.key_bytes: item.value for item in stored[ROUTES]})[0]
+    table = RoutingTable().with_routes(routes)
+    void = void_grants({item.key_bytes: item.value for item in stored[ISSUERS]})
+    warnings = [*_unsupported(running), *_unreadable(table, running)]
+    warnings += [f"{name_of(ISSUERS + name)}: {reason}" for name, reason in void.items()]
+    inherited = _inherited(table, service)
+    return Status(revision, services, instances, rows, invalid, inherited, warnings=warnings)
+
+
+def _inherited(table: RoutingTable, service: str | None) -> list[dict[str, Any]]:
+    rows: dict[str, dict[str, Any]] = {}
+    for name, source, is_whole in inherited_rules(table):
+        if service is None or service in table.routes.by_name[name].services:
+            row = rows.setdefault(name, {"route": name, "from": [], "whole": False})
+            row["from"].append(source)
+            row["whole"] |= is_whole
+    return list(rows.values())
+
+
+def _unreadable(table: RoutingTable, running: Sequence[Gateway]) -> Iterator[str]:
+    outdated = sorted({each.gateway for each in running if not each.version})
+    names = sorted(name for name, route in table.routes.by_name.items() if route.admits_anyone)
+    if outdated and names:
+        yield (
+            f"gateways of 0.13.0 ({some_of(outdated)}) cannot read 'allow: {ANYONE}' in "
+            f"{noun_with_names('route', names)}; they keep an earlier version, or respond with 503 "
+            "if they have none; upgrade them before the next compaction"
+        )
 
 
 def _unsupported(running: Sequence[Gateway]) -> list[str]:

@@ -33,3 +33,9 @@ def invalid_auth_services(documents: Mapping[bytes, bytes]) -> tuple[InvalidAuth
         for key, value in documents.items()
         if key.startswith(ISSUERS.encode()) and validation_error(key, value)
     )
+
+
+def void_grants(documents: Mapping[bytes, bytes]) -> dict[str, str]:
+    """Return why a part of each public issuer's document has no effect, by the issuer's name."""
+    issuers = (each for each in valid_issuers(documents) if isinstance(each, Issuer))
+    return {each.name: each.void_reason for each in issuers if each.void_reason}

@@ -3,11 +3,15 @@
 ``http://cart/users/7`` is a call to ``cart``, and ``http://gateway/users/7`` one to ``users``. Once
 ``cart`` has no instance, only its past distinguishes the two. The key has one host per line, oldest
 first.
+
+A route without a host must not take the calls to ``cart`` or ``cart.internal`` either. While there
+is such a route, the host of every service is remembered, whether or not a client has used it.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Final
 
 from kvstore.client import KvError, op
@@ -23,6 +27,7 @@ log = logging.getLogger("kvstore.gateway")
 HOSTS_MAX: Final = 4096
 """Beyond this many, the oldest hosts are forgotten. The longest ones still fit in one request."""
 RETRY_SECONDS: Final = 5.0
+_HOST: Final = re.compile(rb"[a-z0-9._-]{1,253}")
 
 
 def read_short_hosts(value: bytes | None) -> frozenset[bytes]:
@@ -42,6 +47,7 @@ class ShortHosts:
         self._on_changed = on_changed
         self._stored: frozenset[bytes] = frozenset()
         self._unsaved: set[bytes] = set()
+        self._services: set[str] = set()
         self._has_work = asyncio.Event()
         self.cache = PrefixCache(db, SHORT_HOSTS.decode(), self._on_stored)
 
@@ -50,6 +56,13 @@ class ShortHosts:
         if host not in self._stored and len(self._unsaved) < HOSTS_MAX:
             self._unsaved.add(host)
             self._has_work.set()
+
+    def add_services(self, names: Collection[str]) -> None:
+        """Remember the host of each service, unless it was also in the previous call."""
+        for name in sorted(set(names) - self._services):
+            if _HOST.fullmatch(host := name.lower().encode()):
+                self.add(host)
+        self._services = set(names)
 
     async def run(self) -> None:
         """Store new hosts until canceled."""

@@ -28,13 +28,11 @@ def closed_routes(change: RouteChange) -> Iterator[str]:
 
 
 def routes_without_login(change: RouteChange) -> Iterator[str]:
-    """Describe each written route that needs an auth service's groups, but would never ask it."""
+    """Describe each new route that needs an auth service's groups, but would never ask it."""
     for name, route in change.new.items():
-        old = change.old.get(name)
-        if route.has_allow or not (source := _login_rule(change.after.table, route)):
+        if route.has_allow or name in change.old:
             continue
-        # Removing allow: anyone is a deliberate way to close a route.
-        if old is None or old.policy.rules or not _login_rule(change.before.table, old):
+        if source := _login_rule(change.after.table, route):
             assert source.policy.rules is not None, "it is a rule"
             yield (
                 f"route {name} lies under the allow of route {source.name}, but only a route's own "

@@ -1,12 +1,12 @@
 """The routes that inherit another route's rule (``routing/access.py``)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from itertools import islice
 from typing import Final, NamedTuple
 
 from kvstore.gateway.reach.path_index import PathIndex
 from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import entrances_of
+from kvstore.gateway.reach.samples import Sample, entrances_of
 from kvstore.gateway.routing.access import Rule, Scope
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
@@ -44,10 +44,16 @@ def whole_rules(table: RoutingTable, route: GatewayRoute) -> Iterator[str]:
 
 
 class InheritanceSearch:
-    """Finds the rules that the routes of one table inherit."""
+    """Finds the rules that the routes of one table inherit.
 
-    def __init__(self, table: RoutingTable) -> None:
+    Args:
+        table: The routes.
+        sources: If given, it considers only the rules of these routes.
+    """
+
+    def __init__(self, table: RoutingTable, sources: Set[str] | None = None) -> None:
         self._table = table
+        self._sources = sources
         self._prober = Prober(table)
         self._indexes: dict[str, PathIndex[Rule]] = {}
 
@@ -59,30 +65,39 @@ class InheritanceSearch:
     def overlapping(self, service: str, scope: Scope) -> Iterator[Rule]:
         """Yield a service's rules that have a path in common with a scope."""
         if service not in self._indexes:
-            rules = self._table.access.of_service(service)
+            rules = [
+                rule
+                for rule in self._table.access.of_service(service)
+                if self._sources is None or not self._sources.isdisjoint(rule.routes.values())
+            ]
             self._indexes[service] = PathIndex((it.scope.folded().path, it) for it in rules)
         return self._indexes[service].overlapping(scope.folded().path)
 
-    def _search(self, route: GatewayRoute) -> Iterator[Inheritance]:
+    def examples(self, route: GatewayRoute) -> Iterator[tuple[Rule, Sample]]:
+        """Yield each rule that a route inherits, with one of its requests that must pass it."""
         rules = self._table.access.of_route(route)
         if rules is None:
             return
         scope = Scope.of(route)
         for service in sorted(route.used_services):
             for rule in self.overlapping(service, scope):
-                if not rule.is_replaced_by(rules.own) and self._takes_requests(route, rule.scope):
-                    is_whole = rule.scope.folded().contains(scope.folded())
-                    yield from (
-                        Inheritance(route.name, it, is_whole) for it in rule.routes.values()
-                    )
+                if rule.is_replaced_by(rules.own):
+                    continue
+                if sample := self._request_in(route, rule.scope):
+                    yield rule, sample
 
-    def _takes_requests(self, route: GatewayRoute, scope: Scope) -> bool:
-        """Return whether a route gets a request in a scope, or another always takes precedence."""
+    def _search(self, route: GatewayRoute) -> Iterator[Inheritance]:
+        for rule, _ in self.examples(route):
+            is_whole = rule.scope.folded().contains(Scope.of(route).folded())
+            yield from (Inheritance(route.name, it, is_whole) for it in rule.routes.values())
+
+    def _request_in(self, route: GatewayRoute, scope: Scope) -> Sample | None:
+        """Return a route's request in a scope, or None if another always takes precedence."""
         table = self._table
         if route.is_by_name and table.routes.closing_route(route.targets[0].service):
-            return False
+            return None
         for entrance in entrances_of(table.services, route):
             for sample in entrance.requests_in(scope, self._prober.depth):
                 if self._prober.match(sample) is (None if route.is_by_name else route):
-                    return True
-        return False
+                    return sample
+        return None

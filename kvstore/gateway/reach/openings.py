@@ -38,11 +38,16 @@ SAMPLES_MAX: Final = 100_000
 
 
 class Opening(NamedTuple):
-    """A request that the rule of the route ``lost`` no longer protects."""
+    """A request that the rule of the route ``lost`` no longer protects.
+
+    Attributes:
+        was_inherited: Whether the request keeps its route, which inherited that rule.
+    """
 
     lost: str
     sample: Sample
     access: Access
+    was_inherited: bool
 
     def describe(self, change: RouteChange) -> str:
         """State the effect, and how to avoid or confirm it."""
@@ -50,16 +55,21 @@ class Opening(NamedTuple):
         way = f"route {access.route}" if access.route else "a call by name"
         if not access.route:
             service = min(access.services)
-            advice = f"add a route with service: {service}, by_name: true and an allow"
-        elif change.after.routes[access.route].has_allow:
-            advice = "keep a route with allow for those requests"
-        else:
+            advice = f"first add a route with service: {service}, by_name: true and an allow"
+        elif self.was_inherited:
+            advice = (
+                f"route {access.route} only inherits that rule, so force the change if it should "
+                "admit these callers, and otherwise first add a route with allow for those requests"
+            )
+        elif access.route in change.new and not change.new[access.route].has_allow:
             advice = f"add allow to route {access.route}"
+        else:
+            advice = "keep a route with allow for those requests"
         cause = next((it for it in (self.lost, access.route) if it in change.names), None)
         return (
             f"{change.subject(cause) if cause else 'this change'} exposes {access.destination}: "
             f"{access.callers} can then reach it through {self.sample} ({way}), which the "
-            f"allow of route {self.lost} now prevents; {advice} in the same change"
+            f"allow of route {self.lost} now prevents; {advice}"
         )
 
 
@@ -90,6 +100,7 @@ class _Search:
         self._after = Prober(change.after.table, names)
         self._depth = max(self._before.depth, self._after.depth)
         self._old_rules = InheritanceSearch(self._before.table)
+        self._written = {(name, it.policy.rules) for name, it in change.new.items()}
         self._entrances: dict[str, _Entrances] = {}
         self._methods: dict[str, list[bytes]] = {}
 
@@ -169,9 +180,11 @@ class _Search:
         new = self._after.access(sample)
         if new is None:
             return
+        old = self._before.access(sample)
         for name, rules in self._former_rules(sample, new):
             if new.exceeds(rules) and not self._is_intended(name, rules, sample, new):
-                yield Opening(name, sample, new)
+                was_inherited = old is not None and old.route == new.route != name
+                yield Opening(name, sample, new, was_inherited)
 
     def _former_rules(self, sample: Sample, new: Access) -> Iterator[tuple[str, Rules]]:
         """Yield the rules that kept callers from the handler that a request now reaches."""
@@ -181,7 +194,7 @@ class _Search:
             (old.route and old.route == new.route)
             or (old.path == new.path and old.services & new.services)
         ):
-            yield from old.rules
+            yield from sorted(old.rules.entries - new.rules.entries)
             return
         if route is None or route.is_by_name:
             called = min(new.services)
@@ -202,7 +215,7 @@ class _Search:
         """Return whether an ``allow`` that the change writes takes the place of a lost rule."""
         change = self._change
         former = self._before.routes.get(lost)
-        for name in (lost, new.route, *(name for name, _ in new.rules)):
+        for name in (lost, new.route, *(name for name, _ in new.rules.entries & self._written)):
             route = change.new.get(name)
             if route is None or not route.has_allow:
                 continue

@@ -1,17 +1,22 @@
 """The intended effects of a change to the routes, with one line for each route."""
 
 from collections.abc import Iterator
+from itertools import islice
+from typing import Final
 
 from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.inheritance import InheritanceSearch
+from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch
 from kvstore.gateway.reach.prober import Access
 from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
 from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.util.quoting import noun_with_names
+from kvstore.util.quoting import counted, noun_with_names
+
+EFFECTS_MAX: Final = 3
+"""The maximum number of paths to describe for a route that inherits rules."""
 
 
 def plan_lines(change: RouteChange) -> Iterator[str]:
-    """Yield who can call each changed route, and which routes newly inherit a rule."""
+    """Yield who can call each changed route, and who loses access through an inherited rule."""
     suffix = change.before.table.services.suffix
     routes = change.before.routes.values()
     public = {it for route in routes if route.is_public(suffix) for it in route.used_services}
@@ -68,12 +73,34 @@ def _effect(sample: Sample, old: Access | None, new: Access | None) -> str:
 
 
 def _new_inheritances(change: RouteChange) -> Iterator[str]:
-    before, after = InheritanceSearch(change.before.table), InheritanceSearch(change.after.table)
+    """Describe the rules that each written route inherits, and the effect of each written rule."""
+    table = change.after.table
+    all_rules, written_rules = InheritanceSearch(table), InheritanceSearch(table, change.new.keys())
     services = {service for route in change.new.values() for service in route.services}
     for name, route in sorted(change.after.routes.items()):
-        if services.isdisjoint(route.services) or not (inherited := after.of(route)):
+        if services.isdisjoint(route.services):
             continue
-        old = change.before.routes.get(name)
-        known = {each.source for each in before.of(old)} if old else set()
-        if sources := [each.source for each in inherited if each.source not in known]:
-            yield f"route {name} inherits the allow of {noun_with_names('route', sources)}"
+        search = all_rules if name in change.new else written_rules
+        sources: set[str] = set()
+        effects: dict[str, None] = {}
+        for _, sample in islice(search.examples(route), SOURCES_MAX):
+            old, new = change.before.access(sample), change.after.access(sample)
+            if new is None or _is_same(old, new):
+                continue
+            rules = new.rules.entries - old.rules.entries if old else new.rules.entries
+            if added := {source for source, _ in rules if source != name}:
+                sources |= added
+                effects[_inherited_effect(sample, old, new)] = None
+        if sources:
+            shown = list(effects)
+            if more := shown[EFFECTS_MAX:]:
+                shown[EFFECTS_MAX:] = [f"likewise for {counted(len(more), 'more path')}"]
+            line = f"route {name} inherits the allow of {noun_with_names('route', sorted(sources))}"
+            advice = "to exempt those requests, give them a route with its own allow"
+            yield f"{line}: {'; '.join(shown)}; {advice}"
+
+
+def _inherited_effect(sample: Sample, old: Access | None, new: Access) -> str:
+    if old and any(old.exceeds(rules) for _, rules in new.rules.entries - old.rules.entries):
+        return f"{old.callers} loses access to {sample}, which then admits only {new.callers}"
+    return f"{sample} admits only {new.callers}"

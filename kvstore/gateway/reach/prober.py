@@ -11,7 +11,38 @@ from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
-from kvstore.util.quoting import noun_with_names
+from kvstore.util.quoting import NAMES_MAX, counted, noun_with_names
+
+
+class NamedRules(tuple[tuple[str, Rules], ...]):
+    """Rules, each with its route's name. All requests that must pass the same ones share it.
+
+    Hundreds of routes can inherit hundreds of rules, so each result is computed only once.
+    """
+
+    @cached_property
+    def entries(self) -> frozenset[tuple[str, Rules]]:
+        """The names and rules, as a set."""
+        return frozenset(self)
+
+    @cached_property
+    def description(self) -> str:
+        """A description of the callers that pass all of them."""
+        distinct = sorted({_allowed(rules) for _, rules in self})
+        allowed = " as well as ".join(distinct[:NAMES_MAX])
+        if more := distinct[NAMES_MAX:]:
+            allowed += f" as well as {counted(len(more), 'other rule')}"
+        return f"a caller that matches {allowed}" if len(distinct) > 1 else allowed
+
+    @cached_property
+    def _exceeded(self) -> dict[Rules, bool]:
+        return {}
+
+    def exceeds(self, rules: Rules) -> bool:
+        """Return whether they admit a caller whom other rules reject."""
+        if rules not in self._exceeded:
+            self._exceeded[rules] = not any(is_within(own, rules) for _, own in self)
+        return self._exceeded[rules]
 
 
 class Access(NamedTuple):
@@ -30,23 +61,20 @@ class Access(NamedTuple):
     route: str
     services: frozenset[str]
     path: bytes
-    rules: tuple[tuple[str, Rules], ...]
+    rules: NamedRules
     is_public: bool
     auth_services: tuple[str, ...] = ()
 
     def exceeds(self, rules: Rules) -> bool:
         """Return whether it admits a caller whom these rules reject."""
-        return not any(is_within(own, rules) for _, own in self.rules)
+        return self.rules.exceeds(rules)
 
     @property
     def callers(self) -> str:
         """A description of the clients that it admits."""
         if not self.rules:
             return "any client" if self.is_public else "any internal client"
-        distinct = sorted({_allowed(rules) for _, rules in self.rules})
-        allowed = " as well as ".join(distinct)
-        if len(distinct) > 1:
-            allowed = f"a caller that matches {allowed}"
+        allowed = self.rules.description
         if self.auth_services:
             # It may grant only some of these groups, and identifies none of these consumers.
             allowed += f" (the gateway asks {noun_with_names('auth service', self.auth_services)})"
@@ -77,6 +105,7 @@ class Prober:
         self.table = RoutingTable(catalog, table.routes, table.invalid, table.auth_services)
         self.routes = table.routes.by_name
         self._results: dict[Sample, Access | None] = {}
+        self._rules: dict[tuple[str, ...], NamedRules] = {}
 
     @cached_property
     def depth(self) -> int:
@@ -109,8 +138,12 @@ class Prober:
             return None
         route = self.routes.get(decision.route)
         services = route.used_services if route else frozenset([decision.service])
-        names = decision.route, *decision.inherited
-        rules = tuple((name, allow) for name in names if (allow := self.table.allow_of(name)))
+        own = (decision.route,) if self.table.allow_of(decision.route) else ()
+        names = own + decision.inherited
+        if (rules := self._rules.get(names)) is None:
+            rules = self._rules[names] = NamedRules(
+                (name, allow) for name in names if (allow := self.table.allow_of(name))
+            )
         asked = tuple(each.name for each in self.table.to_ask(decision))
         return Access(decision.route, services, decision.target, rules, is_public, asked)
 

@@ -229,6 +229,7 @@ class Routes:
         "closed",
         "for_calls",
         "has_hostless",
+        "service_hosts",
     )
 
     def __init__(self, routes: Iterable[GatewayRoute] = (), *, is_folded: bool = False) -> None:
@@ -277,6 +278,8 @@ class Routes:
             if route.conditions.headers and route.policy.cors:
                 self._cors_by_header.append(route)
         self.has_hostless = bool(self._any_by_service)
+        self.service_hosts = frozenset(name.lower().encode() for name in self.by_service)
+        """The hosts of all services that routes lead to, without the suffix."""
         self.call_hosts = {name.lower().encode(): name for name in sorted(self.for_calls)}
         """The services of ``for_calls``, by their host without the suffix."""
         self.call_parts = {escaped(name): name for name in self.for_calls}

@@ -176,8 +176,16 @@ class RoutingTable:
         return self._by_name(host, parts, path, query, head, draw, address, health_of)
 
     def called_host(self, host: bytes) -> str:
-        """Return the service that a host names, or an empty string."""
-        return self.called(host, ())[0]
+        """Return the service that a host names, or an empty string.
+
+        The service must exist or have existed, since ``gateway.internal`` may name the gateway.
+        """
+        name = self.called(host, ())[0]
+        if not name or host in self.services.by_host:
+            return name
+        label = host.removesuffix(b"." + self.services.suffix.encode())
+        is_known = label in self.services.short_hosts or label in self.routes.service_hosts
+        return name if is_known or any(name in it.words for it in self.invalid.values()) else ""
 
     def called(self, host: bytes, parts: Sequence[bytes]) -> tuple[str, bool]:
         """Return the service that a request names, and whether the host (not the path) names it.

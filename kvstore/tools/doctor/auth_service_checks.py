@@ -1,17 +1,17 @@
-"""The check that the gateway's auth services have instances."""
+"""The checks of the gateway's issuer documents, which include its auth services."""
 
 from collections.abc import Iterator
 
 from kvstore.client import Store
 from kvstore.health.models import Problem
-from kvstore.tools.doctor.service_checks import AUTH_SERVICE_DOWN_ID
+from kvstore.tools.doctor.service_checks import AUTH_SERVICE_DOWN_ID, VOID_ISSUER_ID
 from kvstore.types import ServiceHealthResponse
 from kvstore.types.service_health import DOWN
 from kvstore.util.quoting import escape_text, noun_with_names
 
 
 def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator[Problem]:
-    """Name the auth services that routes ask, but that have no serving instance.
+    """Name the issuers that grant nothing, and the asked auth services that have no instance.
 
     Raises:
         KvError: The gateway's documents cannot be read.
@@ -20,8 +20,18 @@ def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator
     if not stored:
         return
     # The gateway's parsers are slow to import.
+    from kvstore.gateway.config.stored_issuers import void_grants
     from kvstore.gateway.dry_run import build_table
 
+    for name, reason in void_grants(stored).items():
+        yield Problem(
+            id=VOID_ISSUER_ID,
+            severity="info",
+            title=f"A field of the gateway's public issuer {escape_text(name)} grants nothing",
+            advice=f"Gateways reject the callers that rely on it. Correct {escape_text(reason)}.",
+            command="kvstore gateway status",
+            runbook="docs/reference/gateway.md#public-issuers",
+        )
     stored |= {item.key_bytes: item.value for item in store.items("gateway/routes/")}
     table = build_table(stored)
     rules = [route.policy.rules for route in table.routes.by_name.values() if route.policy.rules]

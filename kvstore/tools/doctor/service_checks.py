@@ -13,7 +13,10 @@ NAMED_MAX: Final = 5
 _IDS: Final = {verdict: f"services-{verdict}" for verdict in (DOWN, DEGRADED, UNCHECKED)}
 _NO_GATEWAY_ID: Final = "routes-without-gateway"
 AUTH_SERVICE_DOWN_ID: Final = "auth-services-down"
-VERDICT_IDS: Final = frozenset({*_IDS.values(), _NO_GATEWAY_ID, AUTH_SERVICE_DOWN_ID})
+VOID_ISSUER_ID: Final = "gateway-issuer-grants-nothing"
+VERDICT_IDS: Final = frozenset(
+    {*_IDS.values(), _NO_GATEWAY_ID, AUTH_SERVICE_DOWN_ID, VOID_ISSUER_ID}
+)
 """The findings that concern the services' teams, and leave the cluster healthy."""
 
 

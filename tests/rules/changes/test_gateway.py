@@ -10,6 +10,7 @@ from kvstore import types as t
 from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
+from kvstore.gateway.config import route_parser
 from tests.rules.callers import CHANGE_ROUTES
 from tests.rules.changes.site import RejectedError, Site
 from tests.rules.changes.table import Done, Rejected, Rule, rows
@@ -211,6 +212,36 @@ def test_force_stores_an_invalid_document_only_to_restore_the_past(site):
         site.cli("revert 3")
     site.cli("revert 3 --force")
     assert site.db.get(NEW_KEY).text == "service: web"
+
+
+def test_rollback_can_remove_allow_anyone_under_an_auth_service(site):
+    for key, text in {**GIVEN, SSO_KEY: SSO + "path: /verify"}.items():
+        site.db.put(key, text)
+    site.db.put(NEW_KEY, EXPORT + "allow: anyone")
+    site.cli(f"gateway apply -f {saved('new.yaml', EXPORT)}")
+    assert site.db.get(NEW_KEY).text == EXPORT
+
+
+def test_gateway_of_the_previous_release_needs_a_version_without_allow_anyone(site):
+    anyone = OPEN + "allow: anyone"
+    site.db.put("gateway/members/short-hosts", "cart\n")
+    site.db.put("gateway/members/new/1", '{"version": "0.14.0"}')
+    site.db.put("gateway/routes/first", anyone.replace("a.test", "b.test"))
+    site.db.put("gateway/members/old/1", '{"knows_auth_services": true}')
+    with pytest.raises(RejectedError, match=r"0\.13\.0 \(old\) cannot read .*503.*--force"):
+        site.cli(f"gateway apply -f {saved('new.yaml', anyone)}")
+    site.db.put(NEW_KEY, OPEN)
+    site.cli("gateway apply -f new.yaml")
+    site.cli(f"gateway apply -f {saved('forced.yaml', anyone)} --force")
+    assert site.db.get(NEW_KEY).text == site.db.get("gateway/routes/forced").text == anyone
+
+
+def test_check_parses_only_the_routes_that_changed(protected, monkeypatch):
+    protected.db.put(NEW_KEY, "{service: cart, host: b.test}")
+    parse = mock.Mock(wraps=route_parser.reading)
+    monkeypatch.setattr(route_parser, "reading", parse)
+    protected.db.put(NEW_KEY, "{service: cart, host: parsed-once.test}")
+    assert {call.args[0] for call in parse.call_args_list} == {"new"}
 
 
 def test_renaming_an_issuer_does_not_release_its_consumers_tokens(site):

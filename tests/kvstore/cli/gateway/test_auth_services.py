@@ -193,3 +193,12 @@ def test_doctor_reports_an_auth_service_that_is_asked_and_down(db, health, is_re
     db.put("gateway/issuers/unused", "{service: other, path: /, groups: [nobody]}")
     titles = [problem.title for problem in check_auth_services(db, health)]
     assert titles == ["No instance is serving for auth service sso (service auth)"] * is_reported
+
+
+@pytest.mark.parametrize("groups", ["", "groups: [staff]"])
+def test_doctor_reports_a_public_issuer_whose_groups_grant_nothing(db, groups):
+    issuer = "issuer: https://token.actions.githubusercontent.com\naudience: shop\nkeys: []\n"
+    db.put("gateway/issuers/ci", issuer + groups, force=True)
+    problems = check_auth_services(db, ServiceHealthResponse(more=True))
+    expected = "A field of the gateway's public issuer ci grants nothing"
+    assert [each.title for each in problems] == [expected] * bool(groups)

@@ -44,6 +44,26 @@ async def test_restarted_gateway_does_not_send_a_call_to_the_service_in_its_path
     assert await second.status("http://gateway/web/7") == 200
 
 
+@pytest.mark.parametrize("first_key", ["services/cart/1", "gateway/routes/api"])
+async def test_restarted_gateway_keeps_the_hosts_of_a_service_from_a_route_without_a_host(
+    gateways: Gateways, first_key: str
+) -> None:
+    web = await gateways.db.get("services/web/1")
+    assert web is not None
+    values = {"services/cart/1": web.text, "gateway/routes/api": "{service: web, path: /api/*}"}
+    first = await gateways.start()
+    await gateways.put(first_key, values.pop(first_key))
+    await gateways.put(*values.popitem())
+    await until(lambda: b"cart" in first.worker.proxy.table.services.short_hosts)
+    await gateways.db.delete("services/cart/1")
+    await until(lambda: not first.worker.proxy.table.services.instances("cart"))
+    await first.stop()
+    second = await gateways.start()
+    assert await second.status("http://cart.internal/api/7") == 503
+    assert await second.status("http://cart/api/7") == 503
+    assert await second.status("http://gateway.internal/api/7") == 200
+
+
 async def test_workers_add_to_each_others_hosts_and_the_oldest_is_forgotten(
     gateways: Gateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:

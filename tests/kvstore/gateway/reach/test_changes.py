@@ -1,6 +1,7 @@
 """Accidents that open or close routes are found, and the changes that resemble them are not."""
 
 import random
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
@@ -8,7 +9,7 @@ from hypothesis import strategies as st
 
 from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.reach import openings
+from kvstore.gateway.reach import openings, prober
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.closings import closed_routes, routes_without_login
 from kvstore.gateway.reach.openings import find_openings
@@ -155,7 +156,7 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
     [
         ("admin", "export", True),
         ("", "admin export", True),
-        ("admin status", "status=export", True),
+        ("admin status", "status=export", False),
         ("admin", "prefix", False),
         ("admin", "status", False),
         ("staff", "export", False),
@@ -181,12 +182,50 @@ def test_new_route_under_an_auth_service_gets_the_allow_to_copy(
         ("", "deletes", "through DELETE b.test/*"),
         ("calls", "staff", "makes service web public"),
         ("", "calls", "(before: any internal client)"),
-        ("prefix", "admin", "route prefix inherits the allow of route admin"),
+        (
+            "public",
+            "admin",
+            "route public inherits the allow of route admin: any client loses access to "
+            "b.test/admin/*, which then admits only group admins; to exempt those requests",
+        ),
+        ("prefix", "admin", "any client loses access to b.test/web/admin/*"),
+        ("partners", "admin", "group partners loses access to b.test/admin/*"),
+        ("prefix status", "status=admin", "any client loses access to b.test/web/admin/*"),
+        ("other staff", "staff=wildcard", "group staff loses access to b.test/*"),
+        ("admin", "prefix", "route admin: b.test/web/admin/* admits only group admins"),
         ("site", "site=other", "; it no longer lets any client reach service web at /*"),
     ],
 )
 def test_plan_states_the_effect(stored: str, edits: str, expected: str) -> None:
     assert expected in "\n".join(plan_lines(change_of(stored, edits)))
+
+
+def test_plan_omits_a_rule_that_a_route_already_had_to_pass() -> None:
+    assert "inherits" not in "\n".join(plan_lines(change_of("admin prefix", "a=tenant")))
+
+
+def test_advice_for_an_inherited_rule_can_be_followed() -> None:
+    assert "route public only inherits that rule, so force" in opened(
+        change_of("admin public calls", "-admin")
+    )
+    table = named_table("admin public calls")
+    for allow, edits in (("anyone", ""), ("{groups: [admins]}", "-admin")):
+        text = f"{{service: web, host: b.test, path: /admin/*, allow: {allow}}}"
+        added = RouteChange(table, {"own": read_route("own", text.encode())})
+        assert opened(added) == ""
+        assert opened(change_of(added.after.table, edits)) == ""
+
+
+def test_work_for_one_route_is_linear_in_the_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+    count = 40
+    rule = "{service: web, host: a%d.test, path: /admin/*, allow: {groups: [g%d]}}"
+    routes = {f"a{it}": rule % (it, it) for it in range(count)}
+    routes |= {f"b{it}": f"{{service: web, host: b{it}.test}}" for it in range(count)}
+    compare = mock.Mock(wraps=prober.is_within)
+    monkeypatch.setattr(prober, "is_within", compare)
+    message = opened(change_of(table_of(**routes), "-a0"))
+    assert "as well as 29 other rules can then reach it" in message
+    assert compare.call_count <= count
 
 
 def test_new_setting_has_no_effect_on_access() -> None:

@@ -171,6 +171,9 @@ def test_source_of_an_inherited_rule_is_named_except_to_the_public() -> None:
         ("web.internal/api/x", False, "api"),
         ("web.internal/x", False, 403),
         ("gone.internal/api/x", False, 503),
+        ("gone/api/x", False, 503),
+        ("unborn.internal/api/x", False, 503),
+        ("gateway.internal/api/x", False, "api"),
         ("host.docker.internal/api/x", False, "api"),
         ("shop.internal/api/x", True, "api"),
     ],
@@ -179,8 +182,10 @@ def test_route_without_a_host_takes_no_call_to_another_service(
     url: str, is_public: bool, expected: str | int
 ) -> None:
     table = table_of(
-        api="{service: web, path: /api/*, allow: {groups: [a]}}", rest="{service: shop, path: /*}"
-    )
+        api="{service: web, path: /api/*, allow: {groups: [a]}}",
+        rest="{service: shop, path: /*}",
+        unborn="{service: Unborn, host: a.test}",
+    ).with_short_hosts(frozenset([b"gone"]))
     head = build_request_head("GET", f"http://{url}", ())
     decision = table.decide(head, 0, is_public=is_public)
     is_routed = isinstance(decision, Decision)
