@@ -6,7 +6,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bench.figures import BenchError
 from bench.go import PROGRAMS
@@ -22,8 +22,6 @@ key_prefix "config/" { policy = "write" }
 service_prefix "" { policy = "read" }
 node_prefix "" { policy = "read" }
 """
-
-T = TypeVar("T")
 
 
 def program() -> str:
@@ -133,7 +131,7 @@ class Consul:
             "acl": {"enabled": True, "default_policy": "deny"},
         }
 
-    def _retry(self, attempt: Callable[[], T]) -> T:
+    def _retry[T](self, attempt: Callable[[], T]) -> T:
         deadline = time.monotonic() + READY_SECONDS
         while True:
             for child in self._children:

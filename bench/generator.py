@@ -12,7 +12,7 @@ import subprocess
 import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -182,9 +182,6 @@ class Confirm(msgspec.Struct, frozen=True, kw_only=True):
     cpu_us: list[int] = []
 
 
-_Result = TypeVar("_Result", bound=msgspec.Struct)
-
-
 def puts(url: str, rate: int, seconds: int, connections: int, pids: Sequence[int] = ()) -> Puts:
     """Put 256-byte values at a fixed rate.
 
@@ -280,7 +277,7 @@ def build() -> Path:
     return PROGRAM
 
 
-def parse[Result: msgspec.Struct](text: str, kind: type[_Result]) -> _Result:
+def parse[Result: msgspec.Struct](text: str, kind: type[Result]) -> Result:
     """Parse the generator's RESULT line.
 
     Raises:
@@ -296,8 +293,8 @@ def parse[Result: msgspec.Struct](text: str, kind: type[_Result]) -> _Result:
 
 
 def _run[Result: msgspec.Struct](
-    kind: type[_Result], mode: Sequence[str], url: str, seconds: int, pids: Sequence[int]
-) -> _Result:
+    kind: type[Result], mode: Sequence[str], url: str, seconds: int, pids: Sequence[int]
+) -> Result:
     command = [str(build()), *mode, f"-address={urlsplit(url).netloc}", f"-seconds={seconds}"]
     meter = CpuMeter(pids)
     text = ""

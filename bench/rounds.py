@@ -3,7 +3,7 @@
 import statistics
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import msgspec
 
@@ -56,9 +56,7 @@ class Titled(Protocol):
     def goal(self) -> float | None: ...
 
 
-T = TypeVar("T", bound=Titled)
-
-Results = Mapping[T, Mapping[str, Sequence[Run]]]
+type Results[T: Titled] = Mapping[T, Mapping[str, Sequence[Run]]]
 """Runs in round order, keyed by workload and system."""
 
 

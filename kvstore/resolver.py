@@ -47,6 +47,9 @@ _SOURCE_AFTER_DNS: Final = re.compile(rb"(?m)^[ \t]*hosts\b[^#\n]*\bdns\b[ \t]*[
 _CLASS_IN, _TYPE_A, _TYPE_AAAA = 1, 1, 28
 _HOST_NOT_FOUND, _NO_DATA = 1, 4
 
+type _Lookup = futures.Future[None]
+"""An alias, so that ``dataclass`` reads the annotation without loading the module."""
+
 
 class DnsUnavailableError(socket.gaierror):
     """A lookup failed, although the name may exist."""
@@ -70,7 +73,7 @@ class Name:
     """Whether ``Resolver.expire`` was called since the last lookup began."""
     checked_at: float = -math.inf
     refresh_seconds: float = REFRESH_SECONDS
-    lookup: futures.Future[None] | None = None
+    lookup: _Lookup | None = None
     """The lookup in flight."""
     failures: tuple[tuple[str, int], ...] = ()
     """The addresses and ports that have failed, oldest first."""
@@ -177,7 +180,7 @@ class Resolver:
         self._threads = 0
         self._pid = os.getpid()
 
-    def peek(self, host: str) -> tuple[Name, futures.Future[None] | None]:
+    def peek(self, host: str) -> tuple[Name, _Lookup | None]:
         """Start a lookup if one is due. Return the name, and the lookup if the name is stale."""
         if self._pid != os.getpid():
             # Threads do not survive a fork, and uWSGI bypasses Python's fork handlers.
@@ -248,9 +251,7 @@ class Resolver:
             with self._lock:
                 name.moved_ports = dict(name.moved_ports.items() - moves.items())
 
-    def _begin(
-        self, host: str, port: int, seconds: float
-    ) -> tuple[Name, futures.Future[None] | None, float]:
+    def _begin(self, host: str, port: int, seconds: float) -> tuple[Name, _Lookup | None, float]:
         """Return the name, the lookup to wait for, and how long to wait."""
         name, lookup = self.peek(host)
         if name.addresses_for(port):

@@ -327,7 +327,7 @@ def test_jobs_are_scheduled_like_members(tmp_path: Path) -> None:
         "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "rack"}],
     }
     nodes: dict[str, Any] = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {}}}
-    affinity = nodes | {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": []}}
+    affinity = {**nodes, "podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": []}}
     jobs = "replicaCount=5,disasterRecovery.enabled=true,auth.rbac.create=true"
     resources = _render(
         tmp_path, scheduling | {"affinity": affinity}, f"--set={jobs},auth.rbac.rootPassword=a"

@@ -6,12 +6,10 @@
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from wal.aio import open_direct
 from wal.durability import sync_data
-
-T = TypeVar("T")
 
 SECTOR_BYTES = 512
 """The largest unit that every disk writes atomically."""
@@ -53,7 +51,7 @@ class DirectoryLock(Protocol):
 class Lane(Protocol):
     """An executor that runs jobs off the event loop, one at a time and in order."""
 
-    def submit(self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
+    def submit[T](self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
         """Queue ``job``. ``done`` is called on the loop with its result or exception."""
 
     def write_and_sync(

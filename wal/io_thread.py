@@ -11,12 +11,10 @@ from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from wal.aio import DirectWriter, KernelSync
 from wal.interfaces import File, Job, OsFile, write_and_sync
-
-T = TypeVar("T")
 
 INLINE_WRITE_BYTES_MAX: Final = 256 << 10
 """The largest write copied on the event loop, which takes tens of microseconds."""
@@ -78,7 +76,7 @@ class OsLane:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
-    def submit(self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
+    def submit[T](self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
         """Queue ``job``. ``done`` is called on the loop with its result or exception."""
         self._unreported += 1
         if self._kernel_sync is not None and self._kernel_sync.is_busy:

@@ -15,7 +15,7 @@ from kvstore.util.quoting import escape_bytes, escape_text
 if TYPE_CHECKING:
     from kvstore.changes.send import Send
     from kvstore.client.lowlevel import Transport
-    from kvstore.types.rows import RequestT, ResponseT, Rpc
+    from kvstore.types.rows import Rpc
 
 type Retry = Callable[[Callable[[], Any]], Any]
 type Progress = Callable[[int, int], None]
@@ -63,7 +63,7 @@ def run_change(
     converges = request.keys or (request.revert and not request.revert.undo)
     is_repeatable = request.dry_run or (converges and request.rollout is None)
 
-    async def send(
+    async def send[RequestT: t.Record, ResponseT: t.Record](
         row: Rpc[RequestT, ResponseT], request: RequestT, /, *, idempotent: bool = False
     ) -> ResponseT:
         def call() -> ResponseT:

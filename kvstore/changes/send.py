@@ -6,7 +6,7 @@ from kvstore import types as t
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
-from kvstore.types.rows import RequestT, ResponseT, Rpc
+from kvstore.types.rows import Rpc
 
 
 class Send(Protocol):
@@ -16,7 +16,7 @@ class Send(Protocol):
     (``member/rpc/documents/host.py``). Code that awaits nothing else runs in both.
     """
 
-    async def __call__(
+    async def __call__[RequestT: t.Record, ResponseT: t.Record](
         self, row: Rpc[RequestT, ResponseT], request: RequestT, /, *, idempotent: bool = False
     ) -> ResponseT:
         """Return the response, or raise a ``KvError``. An ``idempotent`` write may be repeated."""

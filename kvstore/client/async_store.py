@@ -3,7 +3,7 @@
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 from kvstore.client.browse import (
     AsyncChildren,
@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from kvstore.client.transport.aio import AsyncTransport
 
 
-T = TypeVar("T")
 type OnLost = Callable[[], object] | None
 
 
@@ -342,7 +341,7 @@ class AsyncStore(AsyncScope):
             self._transport, start, end, file=file, on_change=on_change, on_status=on_status
         )
 
-    def settings(
+    def settings[T](
         self,
         model: type[T],
         *prefixes: Data,

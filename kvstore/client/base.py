@@ -10,7 +10,8 @@ from kvstore.client.transport.sync import Endpoint, Transport
 from kvstore.client.transport.sync_bridge import run
 from kvstore.errors import Code, KvError
 from kvstore.types import OPEN_END
-from kvstore.types.rows import RequestT, ResponseT, Rpc
+from kvstore.types.base import Record
+from kvstore.types.rows import Rpc
 
 
 def prefix_end(prefix: Data) -> bytes:
@@ -30,7 +31,7 @@ class ClientMethods:
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
 
-    def call(
+    def call[RequestT: Record, ResponseT: Record](
         self, row: Rpc[RequestT, ResponseT], request: RequestT, endpoint: Endpoint | None = None
     ) -> ResponseT:
         """Make any unary call in ``kvstore.types.calls``, and retry it as its row allows.

@@ -1,6 +1,6 @@
 """The result types of the high-level client, and paginated range reads."""
 
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 import msgspec
 
@@ -11,8 +11,6 @@ from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import Event, KeyValue, RangeRequest, RangeResponse, calls
-
-T = TypeVar("T")
 
 PAGE_ITEMS: Final = 1_000
 
@@ -57,7 +55,7 @@ class Item(msgspec.Struct, frozen=True, gc=False):
     @overload
     def json(self) -> Any: ...
     @overload
-    def json(self, type: type[T]) -> T: ...
+    def json[T](self, type: type[T]) -> T: ...
     @overload
     def json(self, type: Any) -> Any: ...
     def json(self, type: Any = Any) -> Any:  # noqa: A002  # matches msgspec

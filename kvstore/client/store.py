@@ -4,7 +4,7 @@ import inspect
 import os
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 from kvstore.client.browse import (
     Children,
@@ -43,7 +43,6 @@ from kvstore.client.watch.changes import Changes
 from kvstore.client.watch.status import OnStatus
 from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
 
-T = TypeVar("T")
 type OnLost = Callable[[], object] | None
 
 
@@ -528,7 +527,7 @@ class Store(BlockingScope):
             self._transport, start, end, file=file, on_change=on_change, on_status=on_status
         ).opened()
 
-    def settings(
+    def settings[T](
         self,
         model: type[T],
         *prefixes: Data,

@@ -1,7 +1,7 @@
 """Checks of the members' clocks and of the client's, against the time that most members have."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,7 +18,6 @@ from kvstore.util.durations import format_duration
 
 CLOCK_SECONDS: Final = 1.0
 _RUNBOOK: Final = "docs/runbooks/members.md#kvstoreclockdiffers"
-_Expiring = TypeVar("_Expiring", Certificate, ClientCertificate)
 
 
 class _Clocks(NamedTuple):
@@ -72,7 +71,9 @@ def with_corrected_expiries(cluster: ClusterHealth, client: ClientView | None) -
 
 
 def _corrected(member: MemberHealth, ahead_seconds: float) -> MemberHealth:
-    def extended(items: Sequence[_Expiring]) -> tuple[_Expiring, ...]:
+    def extended[Expiring: (Certificate, ClientCertificate)](
+        items: Sequence[Expiring],
+    ) -> tuple[Expiring, ...]:
         return tuple([replace(it, seconds_left=it.seconds_left + ahead_seconds) for it in items])
 
     return replace(

@@ -9,7 +9,8 @@ from kvstore.client.lowlevel import Failover
 from kvstore.client.recipes.config_view import is_unsupported
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
-from kvstore.types.rows import RequestT, ResponseT, Rpc
+from kvstore.types.base import Record
+from kvstore.types.rows import Rpc
 
 POLL_SECONDS: Final = 0.2
 OUTAGE_SECONDS_MAX: Final = 300.0
@@ -107,7 +108,9 @@ class RolloutApi:
         assert response.rollout is not None, "response has no rollout"
         return response.rollout
 
-    async def _call(self, row: Rpc[RequestT, ResponseT], request: RequestT) -> ResponseT:
+    async def _call[RequestT: Record, ResponseT: Record](
+        self, row: Rpc[RequestT, ResponseT], request: RequestT
+    ) -> ResponseT:
         try:
             return await self.transport.invoke(row, request)
         except KvError as error:

@@ -5,7 +5,7 @@ import contextlib
 import math
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import kvstore.types as t
 from kvstore.errors import KvError
@@ -15,8 +15,6 @@ from kvstore.rollouts.machine.effects import Observation, RollBack, StartCheck
 from kvstore.rollouts.machine.findings import verdict_of
 from kvstore.types.unreadable_files import unreadable_warnings
 from kvstore.util.quoting import escape_text
-
-T = TypeVar("T")
 
 EXPLAIN_SECONDS: Final = 5.0
 """The least time between two lines about canaries that are not ready yet."""
@@ -152,7 +150,7 @@ class Session(abc.ABC):
         if action is t.RolloutAction.DRIVE:
             self._renew_at = sent + t.DRIVER_TTL_SECONDS / 4
 
-    async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _retry[T](self, call: Callable[[], Awaitable[T]]) -> T:
         result, was_unavailable = await through_outage(self._api, call, self._say)
         self._cluster_was_unavailable |= was_unavailable
         return result

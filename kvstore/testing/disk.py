@@ -5,11 +5,9 @@ import sys
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from wal.interfaces import DirectoryLock, File, Job, Lane, write_and_sync
-
-T = TypeVar("T")
 
 
 class _File:
@@ -50,7 +48,7 @@ class _Lane:
         self._call_soon = call_soon
         self._jobs: deque[Job] = deque()
 
-    def submit(self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
+    def submit[T](self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
         self._jobs.append((job, done))
         self._call_soon(self._run_next)
 

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from kvstore.member.api.json.streams import StreamLimits, Streams
 from kvstore.member.api.json.unary import unary_calls
@@ -19,8 +19,6 @@ from kvstore.member.node.transport.interfaces import NetworkError, NetworkReceiv
 from kvstore.member.rollout_leader import LeaderRollouts
 from kvstore.member.rpc import service as services
 from kvstore.testing.disk import VolatileDisk
-
-T = TypeVar("T")
 
 STEP_SECONDS: Final = 0.1
 SETTLE_SECONDS: Final = 1.0
@@ -134,11 +132,11 @@ class MemoryMember:
         """
         self.run(self._advance_clients(seconds))
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the server's event loop and return its result."""
         return self.submit(work).result()
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def submit[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Schedule a coroutine on the server's event loop and return its future.
 
         Raises:

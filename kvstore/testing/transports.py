@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError, Future
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.transport.aio import AsyncEndpoint, AsyncTransport
 from kvstore.client.transport.base import Connection, Rest
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from kvstore.testing.node import MemoryMember
 
 URL: Final = "http://memory"
-T = TypeVar("T")
 Wait = Callable[[Future[Any]], Awaitable[Any]]
 """Waits for a future from the server's thread."""
 
@@ -116,7 +115,7 @@ class MemoryConnection:
         """Set the timeout for each subsequent operation; None disables it."""
         self._seconds = seconds
 
-    async def _result(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _result[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         # Only streams time out, on the clock that tests advance. Unary requests always finish.
         seconds = self._seconds if self._is_stream else None
 

@@ -6,7 +6,7 @@ reader which ignores the options does not run a different check.
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -29,7 +29,6 @@ SUCCESSES_MIN: Final = 2
 
 _PORT_MAX: Final = 65535
 _HOST: Final = re.compile(r"(?:[A-Za-z0-9_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?")
-_Record = TypeVar("_Record", bound=msgspec.Struct)
 
 
 class CheckOptions(msgspec.Struct, frozen=True, gc=False):
@@ -98,7 +97,7 @@ def stored_health(metadata: Mapping[str, Any]) -> str:
     return value if is_moved and isinstance(value, str) else ""
 
 
-def as_stored[Record: msgspec.Struct](record: _Record) -> _Record:
+def as_stored[Record: msgspec.Struct](record: Record) -> Record:
     """Move a registration's health check options into its metadata.
 
     Raises:
@@ -123,7 +122,7 @@ def as_stored[Record: msgspec.Struct](record: _Record) -> _Record:
     return type(record)(**fields | ({"metadata": metadata} if metadata else {}))
 
 
-def from_stored[Record: msgspec.Struct](record: _Record) -> _Record:
+def from_stored[Record: msgspec.Struct](record: Record) -> Record:
     """Reverse ``as_stored``. Invalid options stay in the metadata."""
     fields = msgspec.structs.asdict(record)
     metadata = dict(fields.pop("metadata") or {})

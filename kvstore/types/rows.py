@@ -4,14 +4,11 @@ This package ships with the client, so a row names its rules as data. Higher lay
 """
 
 import enum
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
 from kvstore.types.base import Record
-
-RequestT = TypeVar("RequestT", bound=Record)
-ResponseT = TypeVar("ResponseT", bound=Record)
 
 
 class Shape(enum.Enum):
@@ -133,7 +130,9 @@ class GrpcMethod[RequestT: Record, ResponseT: Record](msgspec.Struct, frozen=Tru
         return self.rpc[1:].partition("/")[0]
 
 
-class Rpc(GrpcMethod[RequestT, ResponseT], frozen=True, kw_only=True):
+class Rpc[RequestT: Record, ResponseT: Record](
+    GrpcMethod[RequestT, ResponseT], frozen=True, kw_only=True
+):
     """Everything about one RPC of the store. No field has a default.
 
     Attributes:

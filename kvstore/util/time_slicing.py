@@ -7,11 +7,9 @@ production and a seeded step count in simulation, so pure packages depend on nei
 
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
-T = TypeVar("T")
-
-Sliced = Generator[None, None, T]
+type Sliced[T] = Generator[None, None, T]
 """Work that yields between slices and returns its result."""
 
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Coroutine, Sequence
 from concurrent.futures import Future
 from contextlib import aclosing
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -30,8 +30,6 @@ from tests.e2e.processes import wait_for
 from tests.sim.client import Client, Site
 from tests.sim.feed import seen_revision
 from tests.sim.workloads import SHARED
-
-T = TypeVar("T")
 
 PACE: Final = 0.3
 """Scales the pauses that clients make in the simulator."""
@@ -155,11 +153,11 @@ class RemoteClients(Site):
         """Start another client that runs until the round ends."""
         self._at_work.append(self.begin(SHARED[kind](self, RemoteClient(self, kind))))
 
-    def begin(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def begin[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Schedule a coroutine in the clients' thread."""
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
-    def do(self, work: Coroutine[Any, Any, T]) -> T:
+    def do[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the clients' thread and return its result."""
         return self.begin(work).result()
 

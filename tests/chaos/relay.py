@@ -27,7 +27,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar, get_type_hints
+from typing import Any, Concatenate, Final, get_type_hints
 
 import msgspec
 
@@ -38,8 +38,6 @@ IN_FLIGHT_SECONDS_MAX: Final = 1.0
 
 _FROM = re.compile(rb"\r\nkvstore-from: *([0-9a-f]+)", re.IGNORECASE)
 
-P = ParamSpec("P")
-T = TypeVar("T")
 type Address = tuple[str, int]
 type Direction = tuple[str, str]
 """Source and target member. "" is an unknown member, such as one that has not joined yet."""
@@ -205,7 +203,7 @@ class RelayProcess:
                 start_new_session=True,
             )
 
-    def order(
+    def order[**P, T](
         self,
         what: Callable[Concatenate[Relay, P], Coroutine[Any, Any, T]],
         *values: P.args,

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from raft.codec import encode_configuration, encode_entry
 from raft.config import RaftConfig
@@ -42,8 +42,6 @@ from raft.types import (
     SnapshotMeta,
     Term,
 )
-
-M = TypeVar("M", bound=Envelope)
 
 ELECTION_TICKS = 10
 
@@ -102,11 +100,11 @@ class CollectedEffects:
     def __init__(self) -> None:
         self.all: list[Effects] = []
 
-    def sent(self, kind: type[M]) -> list[M]:
+    def sent[M: Envelope](self, kind: type[M]) -> list[M]:
         """Return all messages of a type, from both message lists."""
         return [message for message in self.now + self.later if isinstance(message, kind)]
 
-    def to(self, receiver: int, kind: type[M]) -> list[M]:
+    def to[M: Envelope](self, receiver: int, kind: type[M]) -> list[M]:
         return [each for each in self.sent(kind) if each.receiver == receiver]
 
 

@@ -137,7 +137,8 @@ LOSSES = {
 def test_each_rule_is_lost_only_if_the_target_lacks_it(rule):
     value, name = LOSSES[rule]
     shared: dict[str, Any] = {"schema": "{}"} if rule == "check_formats" else {}
-    equal = [Policy(prefix, **(shared | {rule: value})) for prefix in (b"gateway/", b"equal/")]
+    fields: dict[str, Any] = {**shared, rule: value}
+    equal = [Policy(prefix, **fields) for prefix in (b"gateway/", b"equal/")]
     policies = Policies([*equal, Policy(b"new/", **shared)])
     targets = (b"gateway/b", b"equal/a", b"new/a")
     (warning,) = policies.rename_warnings((b"gateway/a", target) for target in targets)

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -51,8 +51,7 @@ EPOCH_SECONDS = 1_700_000_000.0
 """The wall-clock time at which every virtual run starts."""
 
 
-T = TypeVar("T")
-Pending = Coroutine[Any, Any, T]
+type Pending[T] = Coroutine[Any, Any, T]
 
 
 class ProcessLostError(Exception):

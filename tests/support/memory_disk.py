@@ -16,13 +16,10 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
-from typing import TypeVar
 
 from wal.aio import BLOCK_BYTES
 from wal.errors import LockedError
 from wal.interfaces import SECTOR_BYTES, DirectoryLock, File, Job, Lane, write_and_sync
-
-T = TypeVar("T")
 
 TORN_SHARE = 0.5
 """The fraction of files with unsynced growth that a power cut tears."""
@@ -180,7 +177,7 @@ class _MemoryLane:
         self.hangs = False
         self.jobs: deque[Job] = deque()
 
-    def submit(self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
+    def submit[T](self, job: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
         self.jobs.append((job, done))
         if self._disk.schedule is not None:
             self._disk.schedule(self.run_next)

@@ -16,12 +16,10 @@ import math
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.memory_disk import PowerCutError
 from tests.support.memory_tcp import MemoryTransport, Wire
-
-T = TypeVar("T")
 
 _process: contextvars.ContextVar[Process | None] = contextvars.ContextVar("process", default=None)
 
@@ -84,7 +82,7 @@ class Process:
         self._backlog: deque[tuple[Callable[..., object], Any, contextvars.Context]] = deque()
         """The callbacks that wait for its CPU. Unless it is empty, ``_catch_up`` is scheduled."""
 
-    def run(self, function: Callable[..., T], *args: Any) -> T:
+    def run[T](self, function: Callable[..., T], *args: Any) -> T:
         """Call a function in this process's context."""
         return self.context.copy().run(function, *args)
 
@@ -92,11 +90,11 @@ class Process:
         """Schedule a call in this process's next iteration."""
         self._loop.call_soon(function, *args, context=self.context.copy())
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task in this process."""
         return self._loop.create_task(work, context=self.context.copy())
 
-    async def finish(self, work: Coroutine[Any, Any, T]) -> T:
+    async def finish[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine to completion in this process.
 
         Raises:
@@ -297,7 +295,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         # Keep the deadline on the process's clock for ``move_timers``.
         return super().call_at(due, process.execute, callback, args, when, context=context)
 
-    def create_task(  # type: ignore[override]
+    def create_task[T](
         self,
         coro: Coroutine[Any, Any, T],
         *,

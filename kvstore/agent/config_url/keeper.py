@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Hashable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kvstore.agent.cluster import ANONYMOUS
 from kvstore.agent.config_url.copies import COPIES_MAX, Copies, Copy, Source, Subject
@@ -40,7 +40,6 @@ REJECTION_SECONDS: Final = 2.5
 DISK_WARNING_SECONDS: Final = 60.0
 
 ROLLOUT: Final = "X-Kvstore-Rollout"
-_T = TypeVar("_T")
 
 
 class Status(NamedTuple):
@@ -386,15 +385,15 @@ class CopyKeeper:
     async def _wait_for(task: asyncio.Task[None]) -> None:
         await asyncio.wait([task], timeout=REJECTION_SECONDS)
 
-    async def _with_copies(self, work: Callable[[Copies], _T]) -> _T | None:
+    async def _with_copies[T](self, work: Callable[[Copies], T]) -> T | None:
         """Run work on the disk thread, even if the caller leaves. A failure is only logged."""
         future = self._submit(work)
         return None if future is None else await asyncio.shield(asyncio.wrap_future(future))
 
-    def _submit(self, work: Callable[[Copies], _T]) -> Future[_T | None] | None:
+    def _submit[T](self, work: Callable[[Copies], T]) -> Future[T | None] | None:
         return None if self._copies is None else self._disk.submit(self._run, work, self._copies)
 
-    def _run(self, work: Callable[[Copies], _T], copies: Copies) -> _T | None:
+    def _run[T](self, work: Callable[[Copies], T], copies: Copies) -> T | None:
         try:
             return work(copies)
         except OSError as error:

@@ -1,7 +1,7 @@
 """Read access to a cluster with the caller's permissions, for the checks of one action."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import types as t
 from kvstore.client import UnreachableError, prefix_end
@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from kvstore.changes.send import Send
     from kvstore.client.lowlevel import Failover
 
-R = TypeVar("R", bound=t.Record)
-T = TypeVar("T")
 
 KEYS_MAX: Final = 20_000
 """The maximum number of keys that a check reads from one range."""
@@ -40,7 +38,7 @@ class Reader:
         """Return a reader that uses a client's connection and credentials."""
         return cls(transport.invoke)
 
-    async def read(self, request: t.Record, response: type[R]) -> R:
+    async def read[R: t.Record](self, request: t.Record, response: type[R]) -> R:
         """Return the response to a read.
 
         Raises:
@@ -56,7 +54,7 @@ class Reader:
         assert isinstance(result, response)
         return result
 
-    async def read_extension(self, request: t.Record, response: type[R]) -> R:
+    async def read_extension[R: t.Record](self, request: t.Record, response: type[R]) -> R:
         """Like ``read``, but return an empty response if the server lacks the RPC."""
         try:
             return await self.read(request, response)
@@ -88,7 +86,7 @@ class Reader:
         """Return the values under a prefix."""
         return await self.values(prefix, prefix_end(prefix))
 
-    async def once(self, compute: Callable[[Reader], Awaitable[T]]) -> T:
+    async def once[T](self, compute: Callable[[Reader], Awaitable[T]]) -> T:
         """Return ``compute(self)``, which runs only the first time."""
         if compute not in self._results:
             self._results[compute] = await compute(self)

@@ -9,7 +9,7 @@ import shlex
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig
     from kvstore.member.node.backup.restore import Restored, StateFileReader
 
-T = TypeVar("T", bound=Callable[..., Any])
 
 cluster_options: Final = option_group(
     click.option("--config-file", metavar="FILE", help="The new member's configuration file."),
@@ -41,7 +40,7 @@ cluster_options: Final = option_group(
 """The options that identify the new member and its cluster."""
 
 
-def member_options(bump_revision: int) -> Callable[[T], T]:
+def member_options[T: Callable[..., Any]](bump_revision: int) -> Callable[[T], T]:
     """Return the options that ``restore_member`` takes, with a default for ``--bump-revision``."""
     return option_group(
         cluster_options,

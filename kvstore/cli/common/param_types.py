@@ -2,15 +2,13 @@
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 from kvstore.client import Client, prefix_end
 from kvstore.errors import KvstoreError
 from kvstore.types import OPEN_END
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def with_options[F: Callable[..., Any]](command: F, options: Sequence[Callable[[F], F]]) -> F:
@@ -20,7 +18,7 @@ def with_options[F: Callable[..., Any]](command: F, options: Sequence[Callable[[
     return command
 
 
-def option_group(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+def option_group[F: Callable[..., Any]](*options: Callable[[Any], Any]) -> Callable[[F], F]:
     """Combine options into one decorator."""
     return lambda command: with_options(command, options)
 

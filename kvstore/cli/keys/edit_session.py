@@ -3,7 +3,7 @@
 import shlex
 import sys
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -13,8 +13,6 @@ from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.merge import YOURS, is_marked, merge
 from kvstore.client import attributed
 from kvstore.errors import ErrorKind, KvError
-
-T = TypeVar("T")
 
 QUICK_SECONDS: Final = 1.0
 """An editor that exits this quickly may have left a window open."""
@@ -29,7 +27,7 @@ class EditSession:
         self._has_marks = False
         self._prompted_message = ""
 
-    def with_message(self, save: Callable[[], T]) -> T:
+    def with_message[T](self, save: Callable[[], T]) -> T:
         """Save, and prompt for a message if a policy requires one."""
         while True:
             try:

@@ -7,12 +7,12 @@ import click
 
 from kvstore.cli.common import passwords
 from kvstore.cli.common.global_options import current_options, open_client
-from kvstore.cli.common.param_types import F, option_group
+from kvstore.cli.common.param_types import option_group
 from kvstore.client import Client, Tls
 from kvstore.errors import KvError
 
 
-def remote_options(side: str) -> Callable[[F], F]:
+def remote_options[F: Callable[..., Any]](side: str) -> Callable[[F], F]:
     """Add the ``--SIDE-*`` options that ``connect_remote`` reads."""
     return option_group(
         click.option(f"--{side}-cacert", default="", metavar="FILE", help="Trusted CA bundle."),

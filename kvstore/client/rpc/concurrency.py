@@ -4,7 +4,7 @@ import contextlib
 import functools
 import math
 from collections.abc import Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
@@ -24,8 +24,6 @@ from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.types import calls
 from kvstore.types.rows import Rpc
-
-R = TypeVar("R", bound=t.Record)
 
 OBSERVE_IDLE_SECONDS: Final = 30.0
 RECHECK_SECONDS: Final = 1.0
@@ -184,7 +182,7 @@ class ConcurrencyMethods(ClientMethods):
             return False
         return True
 
-    def _wait(
+    def _wait[R: t.Record](
         self,
         row: Rpc[Any, R],
         request: t.LockRequest | t.CampaignRequest,

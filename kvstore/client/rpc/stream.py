@@ -14,7 +14,8 @@ from kvstore.client.transport.retry import error_from_response, is_stale_token
 from kvstore.client.transport.sync import Transport, UnreachableError, headers
 from kvstore.client.transport.sync_bridge import run
 from kvstore.errors import Code, KvError
-from kvstore.types.rows import RequestT, Rpc
+from kvstore.types.base import Record
+from kvstore.types.rows import Rpc
 
 LINE_BYTES_MAX: Final = 16 * 1024 * 1024
 KEEPALIVE_IDLE_SECONDS: Final = 20
@@ -43,7 +44,7 @@ class ResponseStream:
         KvError: The server returned an error.
     """
 
-    def __init__(
+    def __init__[RequestT: Record](
         self,
         transport: Transport,
         row: Rpc[RequestT, Any],

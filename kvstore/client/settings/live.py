@@ -8,7 +8,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.recipes.workers import failure_of
@@ -22,8 +22,6 @@ from kvstore.client.transport.sync import detect_fork
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, forbids_threads, run
 from kvstore.client.watch.status import OnStatus
 from kvstore.errors import Code, KvError
-
-T = TypeVar("T")
 
 log: Final = logging.getLogger("kvstore.client")
 
@@ -231,7 +229,7 @@ class BaseLiveSettings[T]:
             await result
 
 
-class LiveSettings(BaseLiveSettings[T], BlockingScope):
+class LiveSettings[T](BaseLiveSettings[T], BlockingScope):
     """Typed settings that a background thread keeps up to date.
 
     Create them with ``Store.settings``, and use them in a ``with`` block or call ``close``.
@@ -254,5 +252,5 @@ class LiveSettings(BaseLiveSettings[T], BlockingScope):
             raise TypeError("it returned a coroutine; use aconnect() for async callbacks")
 
 
-class AsyncLiveSettings(BaseLiveSettings[T], AsyncScope):
+class AsyncLiveSettings[T](BaseLiveSettings[T], AsyncScope):
     """The asyncio ``LiveSettings``. They are loaded on entering the ``async with`` block."""

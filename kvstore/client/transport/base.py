@@ -64,7 +64,8 @@ from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError, is_unconfirmed_rejection
 from kvstore.resolver import REFRESH_SECONDS, RESOLVER, SlowLookupError
 from kvstore.types import MemberListResponse, calls
-from kvstore.types.rows import RequestT, ResponseT, Rpc
+from kvstore.types.base import Record
+from kvstore.types.rows import Rpc
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:2379"
 TIMEOUT_SECONDS: Final = 10.0
@@ -419,7 +420,7 @@ class Failover[A: Address](ABC):
         """The index of the endpoint that worked last."""
         return self.endpoints.index(self.order.current[0])
 
-    async def invoke(
+    async def invoke[RequestT: Record, ResponseT: Record](
         self,
         row: Rpc[RequestT, ResponseT],
         request: RequestT,

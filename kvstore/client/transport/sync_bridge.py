@@ -8,12 +8,10 @@ import os
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from kvstore._lazy import logging
 from kvstore.client.transport.background import as_caller
-
-T = TypeVar("T")
 
 
 def run[T](work: Coroutine[Any, Any, T]) -> T:
@@ -78,7 +76,7 @@ class Producer[T](ABC):
         """Return the next value, or None at the end."""
 
 
-class BlockingIterator(Producer[T]):
+class BlockingIterator[T](Producer[T]):
     """A producer that is an iterator."""
 
     def __iter__(self) -> Self:
@@ -91,7 +89,7 @@ class BlockingIterator(Producer[T]):
         return value
 
 
-class AsyncIteratorBase(Producer[T]):
+class AsyncIteratorBase[T](Producer[T]):
     """A producer that is an async iterator."""
 
     def __aiter__(self) -> Self:

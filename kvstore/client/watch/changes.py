@@ -1,7 +1,7 @@
 """The high-level watch: individual changes, with optional resynchronization."""
 
 from collections import deque
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from kvstore.client.models import Change, Resynced, quote_key
 from kvstore.client.transport.base import Failover
@@ -15,8 +15,6 @@ from kvstore.client.transport.sync_bridge import (
 from kvstore.client.watch.follower import RangeFollower
 from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import KvError
-
-C = TypeVar("C", bound=Change | Resynced)
 
 
 class BaseChanges[C: Change | Resynced]:
@@ -98,7 +96,7 @@ class BaseChanges[C: Change | Resynced]:
             self._pending.extend(update)
 
 
-class Changes(BaseChanges[C], BlockingIterator[C], BlockingScope):
+class Changes[C: Change | Resynced](BaseChanges[C], BlockingIterator[C], BlockingScope):
     """An iterator that yields each change once, in revision order.
 
     Create one with ``Store.watch``, and use it in a ``with`` block or call ``close``.
@@ -110,5 +108,5 @@ class Changes(BaseChanges[C], BlockingIterator[C], BlockingScope):
         return self
 
 
-class AsyncChanges(BaseChanges[C], AsyncIteratorBase[C], AsyncScope):
+class AsyncChanges[C: Change | Resynced](BaseChanges[C], AsyncIteratorBase[C], AsyncScope):
     """The asyncio ``Changes``, established by ``async with`` or by the first iteration."""

@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -33,7 +33,6 @@ CHECKS_PER_NAME_MAX: Final = 8
 _ROUNDS_MAX: Final = 3
 """The maximum number of waits and checks. A check is repeated if a document changes during it."""
 
-_T = TypeVar("_T")
 
 _BUSY: Final = GatewayError(
     503,
@@ -110,10 +109,10 @@ class ConsumerRegistry:
         self.keys.replace([each for each in self._issuers.values() if isinstance(each, Issuer)])
         self._rebuild()
 
-    def _apply_one(
+    def _apply_one[T](
         self,
-        known: dict[bytes, _T],
-        read: Callable[[str, bytes], _T],
+        known: dict[bytes, T],
+        read: Callable[[str, bytes], T],
         prefix: str,
         key: bytes,
         value: bytes | None,

@@ -4,16 +4,13 @@ import asyncio
 import types
 from collections.abc import Callable, Generator
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.errors import KvError
 from kvstore.member.api.eager import REPLY_PENDING, RUNNING, EagerRun
 from kvstore.member.api.response import HttpResponse, Leave, Outcome, PendingCall, Reply
 from kvstore.member.rpc.context import CallContext
 from kvstore.util.cycles import copy_of, drop_frames
-
-_Request = TypeVar("_Request")
-_Response = TypeVar("_Response")
 
 _NOTHING: Final = object()
 _EXPECTED_ERRORS: Final = (KvError, asyncio.CancelledError)
@@ -91,17 +88,17 @@ async def await_response(pending: PendingCall) -> HttpResponse:
 
 
 async def response_to[Request, Response](
-    method: Callable[[_Request, CallContext, Callable[[_Response | KvError], None]], Leave | None],
-    request: _Request,
+    method: Callable[[Request, CallContext, Callable[[Response | KvError], None]], Leave | None],
+    request: Request,
     caller: CallContext,
-) -> _Response:
+) -> Response:
     """Call a service method and wait for its response.
 
     Raises:
         KvError: The call failed.
     """
     waiter = Waiter()
-    outcome: _Response | KvError = await waiter.wait(method(request, caller, waiter))
+    outcome: Response | KvError = await waiter.wait(method(request, caller, waiter))
     if isinstance(outcome, KvError):
         raise copy_of(outcome)
     return outcome

@@ -6,7 +6,6 @@ components that it reads, and ``of_node`` supplies them.
 """
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from kvstore.member.metrics import (
     alarms,
@@ -28,8 +27,6 @@ from kvstore.util.prometheus import Family, render
 
 __all__ = ["Metrics", "of_node"]
 
-S = TypeVar("S")
-
 
 class Metrics:
     """The registry behind /metrics."""
@@ -37,7 +34,7 @@ class Metrics:
     def __init__(self) -> None:
         self._sources: list[Callable[[], Iterable[Family]]] = []
 
-    def add(self, metrics: Iterable[Metric[S]], source: Callable[[], S]) -> None:
+    def add[S](self, metrics: Iterable[Metric[S]], source: Callable[[], S]) -> None:
         """Register metrics. ``source`` is called at each scrape and returns the object they
         read.
         """

@@ -24,7 +24,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -37,7 +37,6 @@ from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
 
 log = logging.getLogger("kvstore.peers")
 
-N = TypeVar("N")
 
 PULL_SECONDS: Final = 10.0
 CALL_SECONDS_MAX: Final = 5.0
@@ -106,7 +105,7 @@ class PeerNotes:
         peers.serve(_STOPPING, self._on_stopping)
         view.on_tick(self._tick)
 
-    def share(self, name: str, topic: Topic[N]) -> None:
+    def share[N](self, name: str, topic: Topic[N]) -> None:
         """Exchange a topic's notes from now on."""
         self._topics[name] = topic
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kvstore.util.time_slicing import Budget, RoundRobin, Sliced, T
+from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
 
 if TYPE_CHECKING:
     from wal.interfaces import Lane
@@ -42,7 +42,7 @@ class SlicedTask:
 
     __slots__ = ("_budget", "_cancelled", "_done", "_soon", "_work", "running")
 
-    def __init__(
+    def __init__[T](
         self,
         loop: asyncio.AbstractEventLoop | RoundRobin,
         work: Sliced[T],
@@ -171,14 +171,14 @@ class DeliveryQueue:
         self.deliver(())
 
 
-async def in_lane(lane: Lane, job: Callable[[], T]) -> T:
+async def in_lane[T](lane: Lane, job: Callable[[], T]) -> T:
     """Run a job on an I/O thread, and return its result."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
     lane.submit(job, partial(_settle, future))
     return await future
 
 
-async def run_sliced(
+async def run_sliced[T](
     loop: asyncio.AbstractEventLoop | RoundRobin, work: Sliced[T], budget: Budget
 ) -> T:
     """Run work as a ``SlicedTask``, and return its result. Cancellation stops the work."""
@@ -198,7 +198,7 @@ async def cancel_task(task: asyncio.Task[None] | None) -> None:
             await task
 
 
-def _settle(future: asyncio.Future[T], result: T | BaseException) -> None:
+def _settle[T](future: asyncio.Future[T], result: T | BaseException) -> None:
     """Complete a future unless it was canceled."""
     if future.done():
         return

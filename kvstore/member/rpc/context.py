@@ -58,7 +58,9 @@ class CommitContext(CallContext, frozen=True, gc=False):
     @classmethod
     def of(cls, caller: CallContext, *, is_approved: bool) -> CommitContext:
         """Mark a call as a rollout's commit."""
-        return cls(**msgspec.structs.asdict(caller) | {"is_approved": is_approved})
+        fields = msgspec.structs.asdict(caller)
+        fields["is_approved"] = is_approved
+        return cls(**fields)
 
 
 class RefreshContext(CallContext, frozen=True, gc=False):

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -29,8 +29,6 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, Sliced
-
-T = TypeVar("T")
 
 _EXEMPT: Final = WriteMetadata(EXEMPT)
 
@@ -87,7 +85,7 @@ class SystemAccess:
         """Wait until this member has applied all acknowledged writes."""
         await self.outcome(lambda reply: self.backend.read(caller, reply, partial(reply, None)))
 
-    async def sliced(self, work: Callable[[Budget], Sliced[T]]) -> T:
+    async def sliced[T](self, work: Callable[[Budget], Sliced[T]]) -> T:
         """Run long work without stalling the member."""
         budget = self.backend.round_robin.new_budget()
         return await run_sliced(self.backend.round_robin, work(budget), budget)

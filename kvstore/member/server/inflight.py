@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
@@ -17,7 +17,6 @@ from kvstore.util.cycles import copy_of
 
 log = logging.getLogger("kvstore.api")
 
-T = TypeVar("T")
 
 IDLE_SECONDS: Final = 15.0
 """An idle event stream sends a comment after this long, because proxies close idle connections."""
@@ -104,7 +103,7 @@ class InflightRequests:
         if error is not None:
             raise copy_of(error) if isinstance(error, KvError) else error
 
-    async def run(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
         """Run a coroutine until it finishes, it times out or the server shuts down.
 
         Args:
@@ -139,7 +138,7 @@ class InflightRequests:
                 # log a client disconnect as an error.
                 task.exception()
 
-    async def guarded(self, work: Coroutine[Any, Any, T]) -> T:
+    async def guarded[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Await a coroutine, logging any unexpected exception and raising it as INTERNAL."""
         try:
             return await work

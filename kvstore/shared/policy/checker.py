@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.shared.policy.missing import already_missing
@@ -15,7 +15,6 @@ from kvstore.types import Policy, Violation
 if TYPE_CHECKING:
     from kvstore.shared.policy.validator import FormatCheck, PolicyValidator
 
-T = TypeVar("T")
 type Formats = Mapping[str, "FormatCheck"]
 
 VIOLATIONS_MAX: Final = 100
@@ -186,7 +185,7 @@ class Checker:
         except TimeLimitExceeded:
             return [_too_slow(policy.prefix, PREFIX_SECONDS)]
 
-    async def run(self, client: Hashable, step: Step[T], seconds: float) -> T:
+    async def run[T](self, client: Hashable, step: Step[T], seconds: float) -> T:
         """Run work that needs validators.
 
         Raises:

@@ -3,7 +3,7 @@
 import random
 import threading
 from collections.abc import Callable, Container, Hashable
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from kvstore.documents.layers import Layer, LayerStack, TypedLayer
 from kvstore.shared.runtime.result_cache import ResultCache
@@ -17,8 +17,6 @@ _VALUE_BYTES: Final = 1024
 _LEVEL_BYTES: Final = 256
 _TEXT_COPIES: Final = 4
 """Estimates for the memory of a parsed and merged value, of each level above it, and of text."""
-
-T = TypeVar("T")
 
 
 class ResultKind[T]:
@@ -53,7 +51,7 @@ class LayerCache:
         self._random = random.Random(0)
         self.size_bytes = 0
 
-    def get(
+    def get[T](
         self, prefix: bytes, kind: ResultKind[T], source: object, name: Hashable = None
     ) -> T | None:
         """Return a layer's result that was computed from an equal source, or None."""
@@ -62,7 +60,7 @@ class LayerCache:
         self._used.add(prefix)
         return cast("T | None", results.get((kind, name), source))
 
-    def put(
+    def put[T](
         self,
         prefix: bytes,
         kind: ResultKind[T],

@@ -130,7 +130,7 @@ class _Compiler:
         for draft in drafts:
             try:
                 # The regex format is checked when patterns are compiled, with another library.
-                draft.check_schema(source, format_checker=None)
+                draft.check_schema(source, format_checker=jsonschema.FormatChecker(()))
             except jsonschema.SchemaError as error:
                 errors.append(error)
             else:

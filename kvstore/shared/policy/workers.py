@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.errors import ErrorKind
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
@@ -17,7 +17,6 @@ from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 if TYPE_CHECKING:
     from wal.interfaces import Lane
 
-T = TypeVar("T")
 type Step[T] = Callable[[TimeLimit], T]
 """Work without side effects, which can therefore start over."""
 
@@ -40,7 +39,7 @@ class _FairQueue:
         self._waiting_max = waiting_max
         self._waiting: dict[Hashable, deque[tuple[Callable[[], Any], asyncio.Future[Any]]]] = {}
 
-    async def run(self, client: Hashable, job: Callable[[], T]) -> T:
+    async def run[T](self, client: Hashable, job: Callable[[], T]) -> T:
         """Run a job. Cancellation drops it if it has not started."""
         queue = self._waiting.setdefault(client, deque())
         if len(queue) >= self._waiting_max:
@@ -87,7 +86,7 @@ class Workers:
         self._quick = _FairQueue(partial(new_lane, "validation"), 4, QUICK_WAITING_MAX)
         self._slow = _FairQueue(partial(new_lane, "slow-validation"), 1, SLOW_WAITING_MAX)
 
-    async def advance(
+    async def advance[T](
         self, client: Hashable, steps: Sequence[Step[T]], seconds: float = SLOW_SECONDS
     ) -> list[T]:
         """Run at least the first of some steps, and return the results of those that ran.
@@ -106,7 +105,7 @@ class Workers:
             await self._slow.run(client, lambda: steps[0](TimeLimit(seconds, self._clock)))
         ]
 
-    def _run_quickly(self, steps: Sequence[Step[T]]) -> list[T]:
+    def _run_quickly[T](self, steps: Sequence[Step[T]]) -> list[T]:
         limit = TimeLimit(QUICK_SECONDS, self._clock)
         results: list[T] = []
         with suppress(TimeLimitExceeded):

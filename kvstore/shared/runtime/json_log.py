@@ -10,15 +10,13 @@ from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
 from time import gmtime, strftime
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from kvstore.errors import ConfigError
 from kvstore.shared.runtime.batch_worker import BatchWorker
 from kvstore.shared.runtime.throttled_log import ThrottledLog
-
-Item = TypeVar("Item")
 
 STANDARD_OUTPUT: Final = "-"
 
@@ -56,7 +54,7 @@ def encode(lines: Sequence[msgspec.Struct]) -> bytes:
     return _CONTROLS.sub(lambda match: f"\\u{ord(match[0]):04x}", data.decode()).encode()
 
 
-class JsonLog(BatchWorker[Item]):
+class JsonLog[Item](BatchWorker[Item]):
     """Writes one JSON line per item.
 
     Args:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -18,8 +18,6 @@ from kvstore.shared.runtime.batch_worker import BatchWorker
 from kvstore.shared.tracing import otlp, protobuf
 from kvstore.shared.tracing.settings import TracingSettings
 from kvstore.version import KVSTORE_VERSION
-
-Item = TypeVar("Item")
 
 _ATTEMPTS_MAX: Final = 4
 _PAUSE_SECONDS: Final = 0.5
@@ -52,7 +50,7 @@ class _ExportResponse(msgspec.Struct, rename="camel"):
     partial_success: _PartialSuccess | None = None
 
 
-class Exporter(BatchWorker[Item]):
+class Exporter[Item](BatchWorker[Item]):
     """A background worker that exports one span for each submitted item.
 
     Args:

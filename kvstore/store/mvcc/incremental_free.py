@@ -5,18 +5,15 @@ hundred objects at a time, leaving only the empty containers.
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.util.time_slicing import Budget, Sliced
-
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 FREE_STEP: Final = 256
 """Items freed between budget checks (about 0.1 ms)."""
 
 
-def empty_list[V](items: list[_V], budget: Budget) -> Sliced[None]:
+def empty_list[V](items: list[V], budget: Budget) -> Sliced[None]:
     """Empty a list in slices."""
     while items:
         del items[-FREE_STEP:]
@@ -24,12 +21,12 @@ def empty_list[V](items: list[_V], budget: Budget) -> Sliced[None]:
             yield
 
 
-def empty_dict[K, V](items: dict[_K, _V], budget: Budget) -> Sliced[None]:
+def empty_dict[K, V](items: dict[K, V], budget: Budget) -> Sliced[None]:
     """Empty a dict in slices."""
     yield from empty_dicts((items,), budget)
 
 
-def empty_dicts[K, V](dicts: Iterable[dict[_K, _V]], budget: Budget) -> Sliced[None]:
+def empty_dicts[K, V](dicts: Iterable[dict[K, V]], budget: Budget) -> Sliced[None]:
     """Empty several dicts in slices.
 
     Budget checks depend only on the total item count, because the distribution across hash shards

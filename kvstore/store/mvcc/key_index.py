@@ -144,10 +144,10 @@ class KeyIndex:
     def all_at(self, keys: list[bytes], revision: int) -> list[KeyValue]:
         """Return the records of indexed keys at a revision, omitting those that did not exist."""
         shards = self.shards
-        records: list[KeyValue] = []
         if _compiled:
-            records = _compiled.all_at(shards, keys, revision, self.last_at)
-            return records
+            present: list[KeyValue] = _compiled.all_at(shards, keys, revision, self.last_at)
+            return present
+        records: list[KeyValue] = []
         # ``at``, inlined to avoid a call per key.
         for key in keys:
             versions = shards[hash(key) & SHARD_MASK][key]

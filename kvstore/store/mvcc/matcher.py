@@ -3,11 +3,9 @@
 from collections.abc import Callable, Iterable, Sequence
 from itertools import compress, repeat
 from operator import contains
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.util.time_slicing import Budget, Sliced
-
-T = TypeVar("T")
 
 CHUNK_BYTES: Final = 1 << 18
 """Bytes scanned between budget checks."""
@@ -37,7 +35,7 @@ class Matcher:
         joined = b"\0".join(strings)
         return self._text not in (joined if self._fold is None else self._fold(joined))
 
-    def among(
+    def among[T](
         self, items: Sequence[T], strings: Sequence[bytes], budget: Budget
     ) -> Sliced[list[T]]:
         """Return the items whose corresponding string matches."""

@@ -9,7 +9,7 @@ Watchers of the same range share a group, which takes a single entry.
 """
 
 from bisect import bisect_right, insort
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.interval_tree import IntervalTree
@@ -19,7 +19,6 @@ from kvstore.types import OPEN_END
 type Group = dict[Watcher, None]
 """An ordered set, with constant-time removal and a deterministic order."""
 
-_K = TypeVar("_K", bytes, tuple[bytes, bytes])
 
 PREFIX_LENGTHS_MAX: Final = 32
 """Each distinct length adds a lookup to every write. Further lengths go to the tree, so that a
@@ -124,7 +123,7 @@ class RangeIndex:
 
 
 def _leave[K: (bytes, tuple[bytes, bytes])](
-    groups: dict[_K, Group], name: _K, watcher: Watcher
+    groups: dict[K, Group], name: K, watcher: Watcher
 ) -> bool:
     """Remove a watcher from its group, and return whether the group was deleted."""
     group = groups[name]

@@ -5,15 +5,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from kvstore.client import Client, ClusterChangedError, UnreachableError
 from kvstore.client.lowlevel import jittered
 from kvstore.errors import KvError
 from kvstore.tools.common import retry
 from kvstore.tools.common.retry import may_repeat, print_status
-
-T = TypeVar("T")
 
 
 class StatusReporter:
@@ -38,7 +35,7 @@ class StatusReporter:
         self._is_waiting = error is not None
         self._has_connected = self._has_connected or error is None
 
-    def retry(self, call: Callable[[], T]) -> T:
+    def retry[T](self, call: Callable[[], T]) -> T:
         """Repeat a call until the cluster is available, and return its result.
 
         Raises:

@@ -4,7 +4,7 @@ import logging
 import math
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.changes.client import run_change
 from kvstore.client import Client, Store, attributed
@@ -16,8 +16,6 @@ from kvstore.tools.gitops.source_plan import SourcePlan, default_message, plan_s
 from kvstore.tools.gitops.sources import SourcePoller, State
 from kvstore.tools.gitops.undo import undo_advice
 from kvstore.types import ChangeRequest
-
-T = TypeVar("T")
 
 log = logging.getLogger("kvstore.apply")
 
@@ -147,7 +145,7 @@ class ApplyLoop:
             self._last_error = ""
         self._cluster_id, self._revision = header.cluster_id, header.revision
 
-    def _retry(self, call: Callable[[], T]) -> T:
+    def _retry[T](self, call: Callable[[], T]) -> T:
         """Retry a call until the store responds, and log when the outage begins and ends."""
         result = with_retries(call, on_wait=self._stall, pause=self._pause, seconds=math.inf)
         if self._is_stalled:

@@ -7,7 +7,7 @@ describes one copy of the files and one cluster.
 import secrets
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -17,8 +17,6 @@ from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.directory import KeyFolder
 from kvstore.types import ResponseHeader
-
-T = TypeVar("T")
 
 FOLDER: Final = ".kvstore"
 
@@ -46,7 +44,7 @@ def baseline_of(
         previous = Baseline(cluster_id, prefix, {})
     behind = {prefix + name for name in left}
 
-    def merged(new: Mapping[bytes, T], old: Mapping[bytes, T]) -> dict[bytes, T]:
+    def merged[T](new: Mapping[bytes, T], old: Mapping[bytes, T]) -> dict[bytes, T]:
         kept = {key: each for key, each in old.items() if key in behind}
         return {key: each for key, each in new.items() if key not in behind} | kept
 

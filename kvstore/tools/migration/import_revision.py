@@ -8,14 +8,12 @@ writes to a scratch key. Larger gaps need ``--bump-revision``, which works offli
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError, KvstoreError
 from kvstore.tools.common.retry import with_retries
 from kvstore.tools.migration.replicator import BUMP_MARGIN
-
-T = TypeVar("T")
 
 SCRATCH_KEY: Final = b"kvstore/import-revision"
 GAP_MAX: Final = 1_000_000
@@ -112,5 +110,5 @@ class DestinationRevision:
     def _put(self, _: int) -> None:
         self._retry(lambda: self._destination.put(SCRATCH_KEY, b""))
 
-    def _retry(self, call: Callable[[], T]) -> T:
+    def _retry[T](self, call: Callable[[], T]) -> T:
         return with_retries(call, self._report, self._pause)

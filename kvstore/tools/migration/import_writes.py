@@ -10,7 +10,7 @@ the source are ignored.
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError, KvstoreError
@@ -30,8 +30,6 @@ from kvstore.types import (
     RequestOp,
     TxnResponse,
 )
-
-T = TypeVar("T")
 
 
 class ImportConflictError(KvstoreError):
@@ -285,7 +283,7 @@ class ImportWriter:
             return change
         return change._replace(value=None, lease=0)
 
-    def _retry(self, call: Callable[[], T]) -> T:
+    def _retry[T](self, call: Callable[[], T]) -> T:
         return with_retries(call, self._report, self._pause)
 
 

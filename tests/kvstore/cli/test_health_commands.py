@@ -32,7 +32,8 @@ def member(number, **more):
 
 
 def health(*members, **more):
-    return ClusterHealth(**({"reporter_id": "1", "leader": "1", "members": members} | more))
+    fields: dict[str, Any] = {"reporter_id": "1", "leader": "1", "members": members, **more}
+    return ClusterHealth(**fields)
 
 
 HEALTHY = health(member(1, role="leader"), member(2), member(3))

@@ -252,6 +252,8 @@ def test_sync_client_imports_only_two_libraries_and_the_bare_package_nothing():
     )
     # msgspec imports typing_extensions if it is installed.
     found = done.stdout.strip().replace(", 'typing_extensions'", "")
+    # Part of Python, although sys.stdlib_module_names omits it.
+    found = found.replace(", '_missing_stdlib_info'", "")
     assert found == "['__main__', 'kvstore', 'msgspec', 'webencodings']"
     with pytest.raises(AttributeError, match="no attribute 'other'"):
         _ = kvstore.other  # type: ignore[attr-defined]

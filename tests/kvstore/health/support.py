@@ -60,9 +60,8 @@ def a_cluster(
 
 
 def down(number: int, **fields: Any) -> MemberHealth:
-    return MemberHealth(
-        id=f"{number:x}", name=f"n{number}", **({"unreachable_seconds": 30.0} | fields)
-    )
+    fields.setdefault("unreachable_seconds", 30.0)
+    return MemberHealth(id=f"{number:x}", name=f"n{number}", **fields)
 
 
 def reported(

@@ -127,6 +127,7 @@ def test_new_secret_names_its_unmasked_spelling(layers, stored):
 
 def test_rejected_plan_masks_the_value(layers, run):
     Path("prod.yaml").write_text("db: {pin: hunter3, host: db2}\n")
+    output = b""
     for command in (("diff",), ("diff", "-w", "json"), ("apply", "-y")):
         code, output, errors = run(
             f"--endpoints={layers.url}", *command, "--prefix=config/prod/", "prod.yaml"

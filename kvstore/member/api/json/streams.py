@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -38,8 +38,6 @@ from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget
-
-R = TypeVar("R", bound=Record)
 
 Stream = Callable[[JsonConversation, CallContext], Coroutine[Any, Any, None]]
 """Serves one stream until it ends, and raises KvError to end it with an error."""
@@ -157,7 +155,7 @@ class Streams:
                 # A long stream to a fast client must not monopolize the event loop.
                 await asyncio.sleep(0)
 
-    async def _only_request(self, message: type[R], conversation: JsonConversation) -> R:
+    async def _only_request[R: Record](self, message: type[R], conversation: JsonConversation) -> R:
         """Read the first request without waiting for the body to end. An empty body is valid.
 
         Raises:
@@ -196,7 +194,7 @@ class Streams:
             pass
         return None
 
-    async def _requests(
+    async def _requests[R: Record](
         self, message: type[R], conversation: JsonConversation
     ) -> AsyncGenerator[R]:
         """Yield the requests in a body, stopping at the first malformed one.

@@ -197,7 +197,8 @@ class RestCredentials(Handlers):
             )
             for each in body.mappings
         ]
-        fields = msgspec.structs.asdict(body) | {"name": _name(request), "mappings": mappings}
+        fields = msgspec.structs.asdict(body)
+        fields.update(name=_name(request), mappings=mappings)
         client = body.sign_in
         fields["sign_in"] = None if client is UNSET else t.SignIn(*msgspec.structs.astuple(client))
         change = t.IssuerSetRequest(t.TrustedIssuer(**fields))
@@ -241,4 +242,6 @@ def _issuer(issuer: t.TrustedIssuer) -> Issuer:
         for each in issuer.mappings
     ]
     client = _SignIn(*msgspec.structs.astuple(issuer.sign_in)) if issuer.sign_in else UNSET
-    return Issuer(**msgspec.structs.asdict(issuer) | {"mappings": mappings, "sign_in": client})
+    fields = msgspec.structs.asdict(issuer)
+    fields.update(mappings=mappings, sign_in=client)
+    return Issuer(**fields)

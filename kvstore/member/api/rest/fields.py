@@ -1,6 +1,6 @@
 """Field types for the structs that declare REST bodies."""
 
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
@@ -9,9 +9,10 @@ from kvstore.member.api.json import base64
 
 INT64_MAX: Final = (1 << 63) - 1
 
-_T = TypeVar("_T")
 
-Maybe = _T | UnsetType
+# The aliases are plain values, because OpenAPI and validation inspect the fields' types.
+_T = TypeVar("_T")
+Maybe: TypeAlias = _T | UnsetType  # noqa: UP040
 """A field that is omitted while it has its default, ``UNSET``."""
 Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 Base64 = Annotated[str, Meta(extra_json_schema={"contentEncoding": "base64"})]

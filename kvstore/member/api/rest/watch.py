@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iter
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from itertools import groupby
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -45,7 +45,6 @@ EVENTS_HEAD: Final = (
 
 _TRANSIENT_STATUSES: Final = frozenset({429, 500, 503, 504})
 
-T = TypeVar("T")
 
 type Run = Callable[[Coroutine[Any, Any, None], float | None], Awaitable[None]]
 """Runs a coroutine, raising KvError on timeout or shutdown."""
@@ -183,7 +182,7 @@ class RestWatches:
             return False
         return True
 
-    async def run_poll(self, poll: Callable[[], Awaitable[T]]) -> T:
+    async def run_poll[T](self, poll: Callable[[], Awaitable[T]]) -> T:
         """Run a long poll that has its own timeout, so that a stopping member can end it."""
         results: list[T] = []
 

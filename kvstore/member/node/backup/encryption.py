@@ -3,13 +3,11 @@
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.errors import ConfigError, StateError
 from kvstore.member.node.backup.streams import Fetch, Read, pipe
 from kvstore.util.text_encoding import decode_text
-
-T = TypeVar("T")
 
 MAGIC: Final = b"age-encryption.org/"
 ARMOR: Final = b"-----BEGIN AGE ENCRYPTED FILE-----"[: len(MAGIC)]
@@ -186,7 +184,7 @@ class _Callbacks:
     def flush(self) -> None:
         pass
 
-    def _call(self, function: Callable[[Any], T], argument: object) -> T:
+    def _call[T](self, function: Callable[[Any], T], argument: object) -> T:
         try:
             return function(argument)
         except BaseException as error:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,8 +28,6 @@ INSTANCES_MAX: Final = 1000
 POLL_SECONDS: Final = 0.2
 CACHED_PAGES_MAX: Final = 128
 CACHED_PAGE_BYTES_MAX: Final = 128 * 1024
-
-T = TypeVar("T")
 
 
 class LookupHandlers:
@@ -148,7 +146,7 @@ class LookupHandlers:
         """Judge the health of each service under a prefix."""
         self._tasks.start(self._summarizer.health(request, caller), reply)
 
-    def start_read(
+    def start_read[T](
         self, request: t.RangeRequest, convert: Callable[[list[t.KeyValue]], T]
     ) -> SharedResult[T]:
         """Read instances at a revision, or else at the oldest one. It does not authorize."""

@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -30,8 +30,6 @@ from kvstore.shared.policy.layer_cache import ResultKind
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, Sliced
-
-T = TypeVar("T")
 
 SMALL_KEYS_MAX: Final = 512
 SMALL_BYTES_MAX: Final = 16 * 1024
@@ -132,7 +130,7 @@ class Documents:
 
         return await self.compute(work, format_name, client)
 
-    async def compute(self, work: Callable[[TimeLimit], T], format_name: str, client: str) -> T:
+    async def compute[T](self, work: Callable[[TimeLimit], T], format_name: str, client: str) -> T:
         """Run work on a document. Its ``ValueError`` becomes a ``DocumentConflictError``."""
 
         def guarded(limit: TimeLimit) -> T | KvError:

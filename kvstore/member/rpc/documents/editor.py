@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from kvstore import types as t
@@ -27,8 +27,6 @@ from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.policy.workers import Workers
-
-T = TypeVar("T")
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8
@@ -100,7 +98,7 @@ class DocumentEditor:
         response.header = self._access.backend.header(response.revision)
         return response
 
-    async def _run(
+    async def _run[T](
         self,
         rpc: object,
         request: t.ChangeRequest,

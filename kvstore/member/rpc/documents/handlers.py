@@ -1,7 +1,7 @@
 """The handlers of the Documents service, which load the parsers and the planner on first use."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
@@ -13,8 +13,6 @@ from kvstore.shared.policy.workers import Workers
 
 if TYPE_CHECKING:
     from kvstore.member.rpc.documents.editor import DocumentEditor, StoredText
-
-T = TypeVar("T")
 
 
 class DocumentHandlers:
@@ -67,7 +65,7 @@ class DocumentHandlers:
         work = self._run(lambda editor: editor.read(rpc, request.prefix, text_format, caller))
         self._tasks.start(work, reply)
 
-    async def _run(self, work: Callable[[DocumentEditor], Awaitable[T]]) -> T:
+    async def _run[T](self, work: Callable[[DocumentEditor], Awaitable[T]]) -> T:
         editor = self._editor
         if editor is None:
             # On the thread, because the import would stall the event loop.

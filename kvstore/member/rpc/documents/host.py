@@ -28,7 +28,7 @@ from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import calls
-from kvstore.types.rows import RequestT, ResponseT, Rpc
+from kvstore.types.rows import Rpc
 from kvstore.util.cycles import copy_of
 
 READERS_SECONDS_MAX: Final = 4.0
@@ -92,7 +92,7 @@ class MemberHost:
             listed = await self._call("policy_list", replace(policies, serializable=True))
             self._prefetched.append((policies, listed))
 
-    async def send(
+    async def send[RequestT: t.Record, ResponseT: t.Record](
         self,
         row: Rpc[RequestT, ResponseT],
         request: RequestT,

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
@@ -18,8 +18,6 @@ from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.shared.policy.checker import key_text
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.util.quoting import some_of
-
-T = TypeVar("T")
 
 
 class Overridden(NamedTuple):
@@ -81,7 +79,7 @@ class OverrideCheck:
     def _visible(self, layers: Sequence[t.ConfigLayer]) -> list[t.ConfigLayer]:
         return [layer for layer in layers if self._visibility.may_read([layer.prefix])]
 
-    async def _search(
+    async def _search[T](
         self,
         layers: Sequence[t.ConfigLayer],
         format_name: str,

@@ -31,7 +31,8 @@ async def test_address_that_is_unverified_anywhere_gets_no_role(cluster: Cluster
     for flag in ("email_verified", "emailVerified", "verified_email", "xms_edov"):
         no: dict[str, Any] = {flag: False}
         yes = {flag: True}
-        assert await error_of(host, "put", t.PutRequest(b"app/k"), jwt(host, **ADA | no)) == DENIED
+        claims: dict[str, Any] = {**ADA, **no}
+        assert await error_of(host, "put", t.PutRequest(b"app/k"), jwt(host, **claims)) == DENIED
         for provider.claims, user_info in (
             ({}, ADA | no),
             (ADA, no),

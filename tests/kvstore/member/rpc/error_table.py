@@ -6,7 +6,7 @@ This is deliberately independent of ``kvstore/errors.py``, so that a mistake the
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from tests.kvstore.member.rpc.json_client import JsonClient, JsonObject, JsonResponse
 from tests.support.cluster import Cluster
@@ -127,10 +127,8 @@ UNTRIGGERED = {
 Way = list[tuple[str, JsonObject]]
 """A sequence of calls, the last of which fails."""
 
-Test = TypeVar("Test", bound=Callable[..., None])
 
-
-def triggers(*names: str) -> Callable[[Test], Test]:
+def triggers[Test: Callable[..., None]](*names: str) -> Callable[[Test], Test]:
     """Declare the errors that a test triggers."""
     return lambda test: test
 

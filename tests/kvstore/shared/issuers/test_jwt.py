@@ -222,10 +222,11 @@ def test_address_is_the_subject_if_verified_or_without_the_flag(flag: object) ->
 @pytest.mark.parametrize("claim", ["email", "mail", "preferred_username"])
 def test_every_spelling_of_the_flag_counts(claim: str, flag: str) -> None:
     claims: dict[str, Any] = {"email": "ada@example.org", claim: "ada@example.org"}
-    assert "has not verified" in reason(token(**claims | {flag: False}), claims={"name": claim})
+    claims[flag] = False
+    assert "has not verified" in reason(token(**claims), claims={"name": claim})
     for value in (True, "1"):
-        text = token(**claims | {flag: value})
-        assert verified(text, claims={"name": claim}).subject == "ada@example.org"
+        claims[flag] = value
+        assert verified(token(**claims), claims={"name": claim}).subject == "ada@example.org"
 
 
 def test_user_name_that_is_not_the_address_needs_no_verification() -> None:

@@ -189,6 +189,7 @@ def prune(mirrors: Mirrors, *options: str) -> None:
         mock.patch.object(command, "describe_not_copied"),
         mock.patch.object(ClusterMirror, "follow"),
     ):
+        assert command.make_mirror.callback
         inspect.unwrap(command.make_mirror.callback)(mirrors.source, **context.params)
 
 

@@ -188,7 +188,8 @@ def test_foreign_messages_with_the_same_names_can_coexist():
     pool.AddSerializedFile(theirs.SerializeToString())
     descriptor = pool.FindMessageTypeByName("etcdserverpb.PutRequest")
     assert len(descriptor.fields) == 1
-    raw = message_factory.GetMessageClass(descriptor)(key=b"k").SerializeToString()
+    their_request: Any = message_factory.GetMessageClass(descriptor)
+    raw = their_request(key=b"k").SerializeToString()
     assert isinstance(ask(FakeService(), "/etcdserverpb.KV/Put", raw), bytes)
 
 

@@ -74,7 +74,7 @@ async def start(
 async def update(
     host: Host, action: t.RolloutAction, caller: CallContext = ANONYMOUS_CALLER, **fields: Any
 ) -> t.Rollout:
-    settings = {"prefix": b"shop/", "id": ID, "driver": DRIVER} | fields
+    settings: dict[str, Any] = {"prefix": b"shop/", "id": ID, "driver": DRIVER, **fields}
     request = t.RolloutUpdateRequest(action=action, **settings)
     return (await host.call("rollout_update", request, caller)).rollout
 

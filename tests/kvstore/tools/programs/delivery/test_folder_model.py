@@ -210,7 +210,7 @@ class History:
         user: dict[str, Any] = {"user": ME} if has_roots_files else {}
         check = self.rng.choice([{}, {}, {"fails_in_place": True}, {"fails_in_place": False}])
         secrets = [name for name in keys if name in before and before[name].uid == SERVICE]
-        options = user | check | self.perhaps_kill()
+        options: dict[str, Any] = {**user, **check, **self.perhaps_kill()}
         result = self.run(
             keys, rollout="1", secrets=self.secrets + self.rng.choice([[], secrets]), **options
         )
