@@ -139,7 +139,7 @@ async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterat
         yield (
             f"gateways of 0.13.0 ({some_of(outdated)}) cannot read 'allow: {ANYONE}', and would "
             f"respond with 503 to all that the new {noun_with_names('route', names)} may match; "
-            "upgrade them first, or store the route without that line and then add it"
+            "upgrade them, or first store the route with another allow or none, and then change it"
         )
 
 

@@ -236,6 +236,17 @@ def test_gateway_of_the_previous_release_needs_a_version_without_allow_anyone(si
     assert site.db.get(NEW_KEY).text == site.db.get("gateway/routes/forced").text == anyone
 
 
+def test_advice_for_a_previous_gateway_works_under_an_auth_service(site):
+    for key, text in {**GIVEN, SSO_KEY: SSO + "path: /verify"}.items():
+        site.db.put(key, text)
+    site.db.put("gateway/members/old/1", "{}")
+    with pytest.raises(RejectedError, match="first store the route with another allow"):
+        site.rest("PUT", f"/v1/kv/{NEW_KEY}", EXPORT + "allow: anyone")
+    for allow in ("{groups: [admins]}", "anyone"):
+        site.rest("PUT", f"/v1/kv/{NEW_KEY}", f"{EXPORT}allow: {allow}")
+    assert site.db.get(NEW_KEY).text.endswith("anyone")
+
+
 def test_check_parses_only_the_routes_that_changed(protected, monkeypatch):
     protected.db.put(NEW_KEY, "{service: cart, host: b.test}")
     parse = mock.Mock(wraps=route_parser.reading)
