@@ -11,6 +11,7 @@ from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
 from kvstore.gateway.config import route_parser
+from kvstore.gateway.sections import reading
 from tests.rules.callers import CHANGE_ROUTES
 from tests.rules.changes.site import RejectedError, Site
 from tests.rules.changes.table import Done, Rejected, Rule, rows
@@ -249,7 +250,7 @@ def test_advice_for_a_previous_gateway_works_under_an_auth_service(site):
 
 def test_check_parses_only_the_routes_that_changed(protected, monkeypatch):
     protected.db.put(NEW_KEY, "{service: cart, host: b.test}")
-    parse = mock.Mock(wraps=route_parser.reading)
+    parse = mock.Mock(wraps=reading)
     monkeypatch.setattr(route_parser, "reading", parse)
     protected.db.put(NEW_KEY, "{service: cart, host: parsed-once.test}")
     assert {call.args[0] for call in parse.call_args_list} == {"new"}

@@ -86,6 +86,7 @@ def test_variable_that_overrides_a_secret_under_run_needs_consent(site, tmp_path
     command += [sys.executable, "-uc", "print('started'); input()"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         try:
+            assert process.stdout is not None
             assert process.stdout.readline().strip() == b"started"
             with pytest.raises(RejectedError, match=r"the secret config/shop/db/pin.*--unmask"):
                 site.cli("put config/prod/DB_PIN x")
