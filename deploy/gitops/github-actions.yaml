@@ -1,6 +1,6 @@
 # Save as .github/workflows/config.yaml in a repository that keeps its keys in the config folder.
 # Pull requests show a diff; pushes to main are rolled out, and fail if instances reject them.
-# With 'kvstore policy set config/ --require-rollout', a rollout outlives a canceled job.
+# With 'kvstore policy set config/shop/ --require-rollout', a rollout outlives a canceled job.
 # The runner must be able to reach the nodes. Use a read-only user for pull requests.
 # For submodules or Git LFS, add git (and git-lfs) to the image, and set 'submodules: recursive' or
 # 'lfs: true' for actions/checkout. Without them, diff and rollout reject the incomplete checkout.

@@ -476,7 +476,7 @@ class Store(BlockingScope):
             ClusterChangedError: The cluster was replaced or restored, and ``resync`` is not set.
 
         Examples:
-            >>> with db.watch("config/") as changes:
+            >>> with db.watch("config/shop/") as changes:
             ...     for change in changes:
             ...         print(change.key, change.item)
         """
@@ -565,7 +565,7 @@ class Store(BlockingScope):
                 has no values that do.
 
         Examples:
-            >>> with db.settings(Shop, "config/base/", "config/prod/") as settings:
+            >>> with db.settings(Shop, "config/base/", "config/shop/") as settings:
             ...     print(settings.value.limits.rps)
         """
         return LiveSettings(

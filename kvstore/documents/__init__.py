@@ -3,9 +3,9 @@
 A *document* is the keys under a prefix, seen as one object. Each *leaf* is a key, whose slashes
 nest. Values are bytes, so a *hint* on the key's version records its type and its position::
 
-    db:                      shop/db/host    db1         string:G
-      host: db1              shop/db/port    5432        number:W
-      port: 5432             shop/regions    ["eu"]      json:k
+    db:                      config/shop/db/host    db1         string:G
+      host: db1              config/shop/db/port    5432        number:W
+      port: 5432             config/shop/regions    ["eu"]      json:k
     regions: [eu]
 
 A write goes through three packages. ``parsing`` turns a file into a tree. ``editing`` applies it,

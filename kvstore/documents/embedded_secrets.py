@@ -1,7 +1,8 @@
 """Finds the values that a secret policy names, but cannot mask: those inside another key's value.
 
 A policy masks whole keys. A list is one key, and so is a file that is stored whole. So a policy on
-``shop/users/0/password`` or ``shop/users/password`` matches no key if ``shop/users`` is a list.
+``config/shop/users/0/password`` or ``config/shop/users/password`` matches no key if
+``config/shop/users`` is a list.
 """
 
 import re

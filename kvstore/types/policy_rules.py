@@ -1,7 +1,8 @@
 """The rules that apply to a key, and whether a value is secret.
 
-A nested policy adds rules, and cannot lift them. With a secret ``shop/`` that has a schema, and a
-``shop/db/`` that only keeps history, ``shop/db/port`` is masked, validated and retained.
+A nested policy adds rules, and cannot lift them. With a secret ``config/shop/`` that has a schema,
+and a ``config/shop/db/`` that only keeps history, ``config/shop/db/port`` is masked, validated and
+retained.
 
 Members, commands and clients all decide with these functions. The console has the same rules in
 ``static/lib/policies.js``. The state machine uses none of them.

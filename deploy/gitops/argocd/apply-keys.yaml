@@ -1,5 +1,5 @@
 # Rolls the keys out after each sync. If instances reject them, the job and the sync fail.
-# With 'kvstore policy set config/ --require-rollout', a rollout outlives an evicted pod.
+# With 'kvstore policy set config/shop/ --require-rollout', a rollout outlives an evicted pod.
 
 apiVersion: batch/v1
 kind: Job

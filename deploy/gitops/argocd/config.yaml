@@ -1,7 +1,7 @@
-prefix: config/
+prefix: config/shop/
 keys:
   db/host: db1
   db/port: "5432"
-  web/greeting: |
+  greeting: |
     Hello.
     How are you?

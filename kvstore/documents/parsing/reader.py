@@ -147,7 +147,7 @@ def read_file(
         warnings.append("the file has no keys")
     if prefix is None:
         raise MissingPrefixError(
-            f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
+            f"{source} does not name a prefix for its keys: pass one, such as --prefix config/shop/"
         )
     document = Document(completed_prefix(prefix), values, hints=hints)
     return ConvertedFile(document, warnings, has_types=True)

@@ -152,8 +152,8 @@ def _group_ids(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> dic
     """Map each instance's ID to its group's ID.
 
     Instances of one program that differ only in a last, per-host prefix form one group. For
-    example, ``shop/`` + ``hosts/a/`` and ``shop/`` + ``hosts/b/``. The last prefix counts as
-    per-host if no other instance of the service has the same prefixes.
+    example, ``config/shop/`` + ``hosts/a/`` and ``config/shop/`` + ``hosts/b/``. The last prefix
+    counts as per-host if no other instance of the service has the same prefixes.
     """
     sizes = Counter((instance.service, *instance.prefixes) for instance in instances)
     recorded_ids = {canary.group for canary in rollout.canaries}

@@ -1,11 +1,11 @@
 """The keys that a policy's schema describes: all but locks, folders and nested schemas.
 
-A key belongs to the nearest policy that has a schema. With schemas on ``shop/`` and
-``shop/db/``, the scope of ``shop/`` has::
+A key belongs to the nearest policy that has a schema. With schemas on ``config/shop/`` and
+``config/shop/db/``, the scope of ``config/shop/`` has::
 
-    shop/port       in ``own``, with its value
-    shop/db/host    in ``nested`` as ``shop/db/``, so ``db`` is present but is not checked
-    shop/cache/     nothing, if it is a folder: it has neither a value nor a hint
+    config/shop/port       in ``own``, with its value
+    config/shop/db/host    in ``nested`` as ``config/shop/db/``, so ``db`` is present but unchecked
+    config/shop/cache/     nothing, if it is a folder: it has neither a value nor a hint
 
 Callers omit locks, because only they know the keys' leases.
 """

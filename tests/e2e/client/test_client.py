@@ -151,8 +151,8 @@ def run_page(cluster: Cluster, directory: Path) -> None:
     )
     assert done.returncode == 0, done.stderr
     first, second, *_ = done.stdout.splitlines()
-    assert first.startswith("config/db/host db1 ")
-    assert second == "config/db/host db2"
+    assert first.startswith("config/shop/db/host db1 ")
+    assert second == "config/shop/db/host db2"
 
 
 def run_examples(cluster: Cluster) -> None:

@@ -28,7 +28,7 @@ from tests.e2e.processes import environment, wait_for
 ROOT: Final = Path(__file__).resolve().parents[3]
 EXAMPLES: Final = ROOT / "deploy" / "gitops"
 PAGE: Final = ROOT / "docs" / "guides" / "gitops.md"
-PREFIX: Final = "config/"
+PREFIX: Final = "config/shop/"
 SECONDS: Final = 60.0
 CHANGES: Final = 1
 
@@ -85,9 +85,9 @@ def stored(client: Client) -> dict[str, str]:
 
 START: Final = """
 git init --quiet --initial-branch=main
-kvstore put config/port 8080
-kvstore put config/db/host db1
-kvstore export config/ config
+kvstore put config/shop/port 8080
+kvstore put config/shop/db/host db1
+kvstore export config/shop/ config
 git add .
 git commit --quiet --message='As it is'
 """
@@ -102,7 +102,7 @@ def test_change_reaches_all_nodes_and_can_be_reverted(
     shell("kvstore diff config")
     shell("echo 8081 >config/port; git rm --quiet config/db/host; git commit --quiet -am 'Change'")
     difference = shell("kvstore diff config", CHANGES).stdout
-    assert difference == "deleted config/db/host\n-db1\nchanged config/port\n-8080\n+8081\n"
+    assert difference == f"deleted {PREFIX}db/host\n-db1\nchanged {PREFIX}port\n-8080\n+8081\n"
     assert stored(cluster) == before
     assert "cannot prompt without a terminal" in shell("kvstore apply config </dev/null", 2).stderr
     applied = shell("kvstore apply --yes --prune config").stdout
@@ -209,7 +209,7 @@ def check_pipeline(cluster: Client, shell: Shell, show: str, apply: str) -> None
     shell(START)
     assert shell(show).stdout == ""
     shell("echo secret >config/password; rm config/port")
-    names = "added config/password\ndeleted config/port\n"
+    names = "added config/shop/password\ndeleted config/shop/port\n"
     assert shell(show).stdout == names
     assert stored(cluster) == {"port": "8080", "db/host": "db1"}
     shell("printf 'x' >config/100%")
@@ -240,9 +240,9 @@ def test_argo_cd_hook_applies_its_config_map(cluster: Client, shell: Shell, tmp_
     command = [part.replace(mount["mountPath"], str(mounted)) for part in container["command"]]
     with reporting_instance(cluster):
         output = shell(" ".join([*command, "--bake=0"])).stdout
-    assert output.startswith("added config/db/host\nadded config/db/port\n")
+    assert output.startswith("added config/shop/db/host\nadded config/shop/db/port\n")
     assert stored(cluster) == {
-        "db/host": "db1", "db/port": "5432", "web/greeting": "Hello.\nHow are you?\n",
+        "db/host": "db1", "db/port": "5432", "greeting": "Hello.\nHow are you?\n",
     }  # fmt: skip
     assert shell(" ".join(command)).stdout == "nothing to change\n"
 

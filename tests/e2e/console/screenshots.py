@@ -26,7 +26,7 @@ GUIDES: Final = Path(__file__).parents[3] / "docs" / "guides"
 FLAGS: Final = ("--bcrypt-cost=4", "--ui-label=staging")
 SHOP: Final = "config/shop/"
 PAY: Final = "config/pay/"
-SHARED: Final = "config/shared/"
+SHARED: Final = "config/base/"
 SERVICES: Final = (
     *("accounts", "billing", "cart", "catalog", "images", "inventory"),
     *("mail", "orders", "pay", "reviews", "search", "shop"),

@@ -44,8 +44,8 @@ SHOWN: Final = {
     "docs/operations/users.md": (
         "Authentication Enabled",
         "as it should be",
-        "Role web\nKV Read:\n\t[web/, web0) (prefix web/)\nKV Write:\n",
-        "Token web-prod revoked",
+        "Role web\nKV Read:\n\t[config/web/, config/web0) (prefix config/web/)\nKV Write:\n",
+        "Token web-ci revoked",
         "Authentication Status: true",
         "Authentication Disabled",
     ),
@@ -239,7 +239,7 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
     try:
         run_in_one_terminal(network, *pages, setup=f"export TMPDIR={tmp_path}")
     finally:
-        for prefix in ("config/shop/", "config/shop-prod/", "secrets/shop-prod/"):
+        for prefix in ("config/shop/", "config/shop-local/", "secrets/shop/"):
             network.run(f"curl -X DELETE 'http://127.0.0.1:2379/v1/policies/{prefix}?force'")
 
 
@@ -252,7 +252,7 @@ def test_how_do_i_commands_run_in_order(network: Network, tmp_path: Path) -> Non
     for section in sections:
         ((block, _),) = BLOCK.findall(section)
         printed[section.partition("\n")[0]] = network.run(f"cd {tmp_path}{how_do_i.SETUP}{block}")
-    network.run("kvstore policy delete shop/base/; kvstore policy delete secrets/ --force")
+    network.run("kvstore policy delete config/shop/; kvstore policy delete secrets/ --force")
     network.run("kvstore token revoke shop; kvstore role list | xargs -rn1 kvstore role delete")
     assert printed.keys() == how_do_i.PRINTED.keys()
     for task, pattern in how_do_i.PRINTED.items():

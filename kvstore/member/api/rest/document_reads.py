@@ -62,7 +62,7 @@ _READER: Final = "prefix instance session"
 _DOCUMENT: Final = f"{_READER} required optional env_separator"
 _OTHER_PREFIXES: Final = Syntax(
     lambda values, _: values,
-    {"type": "array", "items": {"type": "string"}, "examples": [["prod/shop/"]]},
+    {"type": "array", "items": {"type": "string"}, "examples": [["config/shop/"]]},
     repeats=t.INSTANCE_PREFIXES_MAX,
 )
 

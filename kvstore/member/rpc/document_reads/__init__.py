@@ -7,14 +7,14 @@ and must not cost a read, a validation and an encoding for each of them.
 *layers*, with a rollout's candidates if it is a canary. Polls with the same prefixes share one
 snapshot and one watch. Every poll is still authorized separately.
 
-**The path of a woken poll**, for ``GET /v1/config?prefix=shop/&format=json&wait=60s``:
+**The path of a woken poll**, for ``GET /v1/config?prefix=config/shop/&format=json&wait=60s``:
 
 1. ``api/rest/document_reads.py`` parses the request, and ``api/rest/documents.py`` calls
    ``config_view`` (``handlers.py``).
 2. A ``ViewPoll`` (``poll.py``) catches up with all acknowledged writes, authorizes the caller, and
    gets the ``SharedView`` of its prefixes (``views.py``). The caller is current, so the poll waits.
-3. The member applies a write to ``shop/pool``. The view's ``Tripwire`` (``snapshot.py``) is a watch
-   on the prefixes and their rollouts, so it trips, and the view is dropped.
+3. The member applies a write to ``config/shop/pool``. The view's ``Tripwire`` (``snapshot.py``) is
+   a watch on the prefixes and their rollouts, so it trips, and the view is dropped.
 4. ``ConfigViews.replace`` loads one new ``Snapshot``, and then wakes the polls. The first one
    continues immediately, and a ``DeliveryQueue`` paces the others.
 5. The first poll starts ``Snapshot.values``, which applies candidates, checks the rules that span

@@ -4,9 +4,9 @@ Nothing goes through Raft. A member responds to the peer call with this MessageP
 later versions may add fields::
 
     {"complete_seconds": 86400.0,
-     "readers": [{"user": "shop", "address": "10.0.0.7", "prefixes": [b"shop/"], "format": "json",
-                  "is_required": false, "age_seconds": 1.5, "revision": 42, "has_failed": false,
-                  "served_age_seconds": 3600.0}]}
+     "readers": [{"user": "shop", "address": "10.0.0.7", "prefixes": [b"config/shop/"],
+                  "format": "json", "is_required": false, "age_seconds": 1.5, "revision": 42,
+                  "has_failed": false, "served_age_seconds": 3600.0}]}
 
 Times are sent as ages, so the members' clocks need not agree. ``served_age_seconds`` is the age of
 the read that got ``revision``. It is nil if no read has succeeded.

@@ -10,11 +10,11 @@ its *view*, the values that it should run with (``rpc/document_reads/``), and re
 applied them (``reports.py``). A *driver*, in a command or in the leader, reads the reports and
 advances the rollout (``control.py``).
 
-**An example.** A rollout changes ``shop/pool`` from 10 to 20:
+**An example.** A rollout changes ``config/shop/pool`` from 10 to 20:
 
-1. The start stores the rollout's record, with 20 as a *candidate* value. ``shop/pool`` is still 10.
+1. The start stores the rollout's record, with 20 as a *candidate* value. The key is still 10.
 2. The driver adds shop-1 to the record's canaries. Its view has 20, and the others' views have 10.
 3. shop-1 reports that it runs the rollout's values, and the driver continues with the next step.
-4. One transaction writes ``shop/pool``, ends the rollout, adds its history entry, and deletes the
+4. One transaction writes the key, ends the rollout, adds its history entry, and deletes the
    oldest entry. After a rollback instead, shop-1's view returns to 10.
 """

@@ -11,7 +11,7 @@ export const styles = ["parts/rows.css", "parts/table.css", "screens/service.css
 
 export async function open({ view, route, signal }) {
   const layers = route.query.getAll("prefix");
-  const input = h("input.mono", { name: "layers", required: true, value: layers.join(" "), placeholder: "config/shared/ config/shop/" });
+  const input = h("input.mono", { name: "layers", required: true, value: layers.join(" "), placeholder: "config/base/ config/shop/" });
   const submit = (event) => {
     event.preventDefault();
     navigate(explainLink(input.value.trim().split(/\s+/)));
