@@ -1,4 +1,6 @@
-"""The check that a permission covers the keys that it appears to."""
+"""The permissions for prefixes, and the check that one covers the keys that it appears to."""
+
+from collections.abc import Iterable
 
 from kvstore import types as t
 from kvstore.changes.send import Send
@@ -6,7 +8,23 @@ from kvstore.client.neighbors import check_neighbors
 from kvstore.documents.keys import completed_prefix
 from kvstore.errors import Code, KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import prefix_end
 from kvstore.util.quoting import escape_bytes
+
+
+def prefix_permissions(read: Iterable[bytes], write: Iterable[bytes]) -> list[t.Permission]:
+    """Return the permissions to read some prefixes, and to read and write others, sorted by key.
+
+    ``shop`` is the folder ``shop/`` and the key ``shop``. ``shop,`` is a literal prefix.
+    """
+    kinds: dict[tuple[bytes, bytes], t.PermissionType] = {}
+    for kind, names in (t.PermissionType.READ, read), (t.PermissionType.READWRITE, write):
+        for name in names:
+            prefix = completed_prefix(name)
+            kinds[prefix, prefix_end(prefix)] = kind
+            if prefix != name:
+                kinds[name, b""] = kind
+    return [t.Permission(kind, *keys) for keys, kind in sorted(kinds.items())]
 
 
 async def check_grant(send: Send, permission: t.Permission, *, force: str) -> None:

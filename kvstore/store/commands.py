@@ -233,7 +233,11 @@ class ServiceToken(t.Record):
 
     ``digest`` is the SHA-256 hash of the secret. Times are Unix seconds, and ``expires_at`` is 0 if
     the token never expires. ``creator`` is the user or subject who created it, directly or through
-    other tokens, and is empty if unknown. A rotation replaces all but the name and the roles.
+    other tokens, and is empty if unknown. A rotation replaces only these and ``retired``.
+
+    Instead of ``roles``, a token may have a private role with ``permissions``. If an admin created
+    it, ``team`` is the name prefix whose admins manage it, and ``grantors`` are the admin's roles
+    that provided the permissions. The token never has more than those roles have now.
     """
 
     name: str
@@ -243,6 +247,9 @@ class ServiceToken(t.Record):
     expires_at: t.Int64
     creator: Annotated[str, t.since(5)] = ""
     retired: Annotated[list[RetiredSecret], t.since(5)] = msgspec.field(default_factory=list)
+    permissions: Annotated[list[t.Permission], t.since(9)] = msgspec.field(default_factory=list)
+    team: Annotated[str, t.since(9)] = ""
+    grantors: Annotated[list[str], t.since(9)] = msgspec.field(default_factory=list)
 
 
 class TokenRotation(t.Record):

@@ -6,10 +6,9 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from kvstore.changes.consequences import Reader, holders
-from kvstore.changes.grants import check_grant, suggested_prefix
+from kvstore.changes.grants import check_grant, prefix_permissions, suggested_prefix
 from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import run
-from kvstore.documents.keys import completed_prefix
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType
@@ -24,18 +23,8 @@ class Grants(NamedTuple):
     write: Sequence[bytes] = ()
 
     def permissions(self) -> list[Permission]:
-        """Return the permissions for the prefixes, sorted by key.
-
-        ``shop`` is the folder ``shop/`` and the key ``shop``. ``shop,`` is a literal prefix.
-        """
-        kinds: dict[tuple[bytes, bytes], PermissionType] = {}
-        for kind, names in (PermissionType.READ, self.read), (PermissionType.READWRITE, self.write):
-            for name in names:
-                prefix = completed_prefix(name)
-                kinds[prefix, prefix_end(prefix)] = kind
-                if prefix != name:
-                    kinds[name, b""] = kind
-        return [Permission(kind, *keys) for keys, kind in sorted(kinds.items())]
+        """Return the permissions for the prefixes, sorted by key."""
+        return prefix_permissions(self.read, self.write)
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from kvstore.types.base import (
     Uint64,
     masked,
     numbered,
+    since,
 )
 
 
@@ -32,6 +33,8 @@ class Permission(FrozenRecord, frozen=True):
     permType: AnyPermissionType = PermissionType.READ
     key: bytes = b""
     range_end: bytes = b""
+    admin: Annotated[bool, numbered(100), since(9)] = False
+    """An extension for READWRITE on a prefix: also manage its policies and tokens."""
 
 
 class UserAddOptions(Record):
@@ -60,6 +63,8 @@ class AuthCaller(Record):
 
     name: str = ""
     roles: list[str] = []
+    permissions: list[Permission] = []
+    """Those of its roles, or of a token's private role. Empty for the root role."""
 
 
 class AuthStatusResponse(Record):
@@ -284,6 +289,8 @@ class AuthRoleGrantPermissionResponse(Record):
     """Confirms that the permission was granted."""
 
     header: ResponseHeader | None = None
+    admin: Annotated[bool, numbered(100)] = False
+    """An extension: confirms ``Permission.admin``, which other servers ignore."""
 
 
 class AuthRoleRevokePermissionResponse(Record):

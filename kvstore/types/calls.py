@@ -115,20 +115,20 @@ RECENT_CHANGES: Final = Rpc(
 POLICY_SET: Final = Rpc(
     "policy_set", t.PolicySetRequest, t.PolicySetResponse, Shape.UNARY,
     rpc="/kvstorepb.Policies/Set", path="/policy/set", rest=(),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    access=Access.POLICY_ADMIN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 POLICY_DELETE: Final = Rpc(
     "policy_delete", t.PolicyDeleteRequest, t.PolicyDeleteResponse, Shape.UNARY,
     rpc="/kvstorepb.Policies/Delete", path="/policy/delete", rest=(),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    access=Access.POLICY_ADMIN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 POLICY_CHANGE: Final = Rpc(
     "policy_change", t.PolicyChangeRequest, t.PolicySetResponse, Shape.UNARY,
     rpc="/kvstorepb.Policies/Change", path="/policy/change",
     rest=tuple(Rest(method, "/v1/policies/{prefix}") for method in ("PUT", "PATCH", "DELETE")),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    access=Access.POLICY_ADMIN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 POLICY_LIST: Final = Rpc(
@@ -548,28 +548,28 @@ TOKEN_CREATE: Final = Rpc(
     "token_create", t.TokenCreateRequest, t.TokenCreateResponse, Shape.UNARY,
     rpc="/kvstorepb.Tokens/Create", path="/auth/token/create",
     rest=(Rest("POST", "/v1/tokens"),),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    access=Access.NEW_TOKEN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TOKEN_LIST: Final = Rpc(
     "token_list", t.TokenListRequest, t.TokenListResponse, Shape.UNARY,
     rpc="/kvstorepb.Tokens/List", path="/auth/token/list",
     rest=(Rest("GET", "/v1/tokens"),),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    access=Access.FILTERED, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 TOKEN_ROTATE: Final = Rpc(
     "token_rotate", t.TokenRotateRequest, t.TokenRotateResponse, Shape.UNARY,
     rpc="/kvstorepb.Tokens/Rotate", path="/auth/token/rotate",
     rest=(Rest("PATCH", "/v1/tokens/{name}"),),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    access=Access.OWN_TOKEN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TOKEN_REVOKE: Final = Rpc(
     "token_revoke", t.TokenRevokeRequest, t.TokenRevokeResponse, Shape.UNARY,
     rpc="/kvstorepb.Tokens/Revoke", path="/auth/token/revoke",
     rest=(Rest("DELETE", "/v1/tokens/{name}"),),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    access=Access.OWN_TOKEN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 

@@ -4,6 +4,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from kvstore.types.auth import Permission
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, Uint64, masked, since
 
 TOKEN_OVERLAP_SECONDS = 86_400
@@ -18,6 +19,8 @@ class TokenInfo(Record):
         last_used_at: The latest use that a reachable member remembers, or 0.
         overlap_ends_at: When the last secret that a rotation replaced stops working, or 0.
         old_last_used_at: The latest use of such a secret, or 0.
+        permissions: What its private role allows now, if it has one instead of ``roles``.
+        team: The name prefix of the team that created it, or empty if root did.
     """
 
     name: str = ""
@@ -27,14 +30,20 @@ class TokenInfo(Record):
     last_used_at: Int64 = 0
     overlap_ends_at: Int64 = 0
     old_last_used_at: Int64 = 0
+    permissions: list[Permission] = msgspec.field(default_factory=list)
+    team: str = ""
 
 
 class TokenCreateRequest(Record):
-    """Create a service token. With a ``ttl`` in seconds, it expires."""
+    """Create a service token. With a ``ttl`` in seconds, it expires.
+
+    It has either ``roles``, which only root can give, or a private role with ``permissions``.
+    """
 
     name: str = ""
     roles: list[str] = msgspec.field(default_factory=list)
     ttl: Int64 = 0
+    permissions: list[Permission] = msgspec.field(default_factory=list)
 
 
 class TokenCreateResponse(Record):
@@ -74,14 +83,15 @@ class TokenRotateResponse(Record):
 
 
 class TokenListRequest(Record):
-    """List the service tokens."""
+    """List the service tokens: all for root, and otherwise those of the caller's teams."""
 
 
 class TokenListResponse(Record):
-    """The service tokens, sorted by name."""
+    """The service tokens, sorted by name. For ``skipped``, see ``SKIPPED_FORBIDDEN``."""
 
     header: ResponseHeader | None = None
     tokens: list[TokenInfo] = msgspec.field(default_factory=list)
+    skipped: list[str] = msgspec.field(default_factory=list)
 
 
 class TokenRevokeRequest(Record):

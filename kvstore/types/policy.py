@@ -41,6 +41,8 @@ class Policy(FrozenRecord, frozen=True):
         check_formats: Whether to check the schema's ``format`` keywords.
         min_bake_seconds: The shortest bake time of a rollout, which must then also begin with a
             canary step; 0 for none. This implies ``require_rollout``.
+        delegated: Whether an admin set the policy last, so that admins may change it. It is not a
+            rule, and is ignored in a request.
     """
 
     prefix: bytes = b""
@@ -55,6 +57,7 @@ class Policy(FrozenRecord, frozen=True):
     require_approval: Annotated[bool, since(5)] = False
     check_formats: Annotated[bool, since(5)] = False
     min_bake_seconds: Annotated[Int64, since(6)] = 0
+    delegated: Annotated[bool, since(9)] = False
 
 
 class Violation(Record):

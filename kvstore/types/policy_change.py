@@ -22,7 +22,9 @@ __all__ = [
     "strictest_rollout_policy",
 ]
 
-POLICY_RULES: Final = tuple(name for name in Policy.__struct_fields__ if name != "prefix")
+POLICY_RULES: Final = tuple(
+    name for name in Policy.__struct_fields__ if name not in ("prefix", "delegated")
+)
 """The names that ``PolicyChangeRequest.rules`` accepts."""
 HISTORY_RULES: Final = ("keep_versions", "keep_seconds")
 

@@ -10,6 +10,12 @@ _GATEWAY: Final = b"gateway/"
 _GATEWAY_END: Final = b"gateway0"
 
 
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the range end for a prefix: drop trailing 0xff bytes and increment the last byte."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else OPEN_END
+
+
 def gateway_part(delete: DeleteRangeRequest) -> DeleteRangeRequest | None:
     """Return the part of a deletion that is under ``gateway/``, which the engine must check."""
     if not delete.range_end:

@@ -70,7 +70,9 @@ def role_list(client: Client) -> None:
 
 @role.command("grant-permission")
 @click.argument("name")
-@click.argument("kind", type=click.Choice(["read", "write", "readwrite"], case_sensitive=False))
+@click.argument(
+    "kind", type=click.Choice(["read", "write", "readwrite", "admin"], case_sensitive=False)
+)
 @click.argument("key")
 @click.argument("range_end", required=False)
 @range_options
@@ -87,16 +89,25 @@ def grant_permission(
     from_key: bool,
     force: bool,
 ) -> None:
-    """Grant a role access to a key or a range of keys."""
+    """Grant a role access to a key or a range of keys.
+
+    On a prefix, admin is readwrite plus the management of policies and tokens.
+    """
     start, end = key_range(key, range_end, prefix=prefix, from_key=from_key)
-    access = PermissionType[kind.upper()]
-    permission = Permission(access, start, end)
+    is_admin = kind == "admin"
+    if is_admin and end != prefix_end(start):
+        raise click.UsageError("admin applies to a prefix that is not empty: add --prefix")
+    access = PermissionType.READWRITE if is_admin else PermissionType[kind.upper()]
+    permission = Permission(access, start, end, is_admin)
     if not force:
         run(check_grant(client.transport.invoke, permission, force="--force"))
     # This replaces any permission for the same keys.
     warn_about(client.transport, AuthRoleGrantPermissionRequest(name, permission))
     try:
-        response = client.role_grant_permission(name, access, start, end)
+        if is_admin:
+            response = client.role_grant_admin(name, start)
+        else:
+            response = client.role_grant_permission(name, access, start, end)
     except KvError as error:
         if ErrorKind.INVALID_AUTH_MANAGEMENT.matches(error):
             error.hint = "the range is empty: give a key, and a range end that sorts after it"
@@ -138,13 +149,17 @@ def revoke_permission(
 
 
 def show_role(name: str, response: AuthRoleGetResponse) -> None:
-    """Print a role's read and write permissions."""
+    """Print a role's read, write and admin permissions."""
     write_line(b"Role ", encoded(name))
     for title, kind in ((b"KV Read:", PermissionType.READ), (b"KV Write:", PermissionType.WRITE)):
         write_line(title)
         for permission in response.perm:
             if permission.permType in (kind, PermissionType.READWRITE):
                 write_line(b"\t", _permission_text(permission))
+    if administered := [permission for permission in response.perm if permission.admin]:
+        write_line(b"Admin:")
+        for permission in administered:
+            write_line(b"\t", _permission_text(permission))
 
 
 def _permission_text(permission: Permission) -> bytes:

@@ -118,6 +118,8 @@ def _lines(response: t.Record, *, as_hex: bool) -> Lines:
                 yield f'"PermType" :  {t.PermissionType(permission.permType).name}'
                 yield f'"Key" : {quoted(permission.key)}'
                 yield f'"RangeEnd" : {quoted(permission.range_end)}'
+                if permission.admin:
+                    yield '"Admin" : true'
         case t.AuthRoleListResponse():
             yield " ".join(['"Roles" :', *(quoted(role.encode()) for role in response.roles)])
 

@@ -4,8 +4,10 @@ from collections.abc import Sequence
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
-from kvstore.client.transport.json_codec import Data
+from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.errors import Code, KvError
 from kvstore.types import calls
+from kvstore.types.teams import admin_permission
 
 
 class AuthMethods(ClientMethods):
@@ -101,6 +103,22 @@ class AuthMethods(ClientMethods):
         request = t.AuthRoleGrantPermissionRequest(role, permission)
         return self.call(calls.ROLE_GRANT_PERMISSION, request)
 
+    def role_grant_admin(self, role: str, prefix: Data) -> t.AuthRoleGrantPermissionResponse:
+        """Let a role read and write a prefix, and manage its policies and tokens (kvstore only).
+
+        This replaces any permission on the same prefix.
+        """
+        permission = admin_permission(as_bytes("prefix", prefix))
+        request = t.AuthRoleGrantPermissionRequest(role, permission)
+        response = self.call(calls.ROLE_GRANT_PERMISSION, request)
+        if not response.admin:
+            raise KvError(
+                Code.UNIMPLEMENTED,
+                "this server lacks the admin permission, and granted only readwrite; upgrade every "
+                "member, run 'kvstore upgrade finalize', and grant it again",
+            )
+        return response
+
     def role_revoke_permission(
         self, role: str, key: Data, range_end: Data = b""
     ) -> t.AuthRoleRevokePermissionResponse:
@@ -110,16 +128,25 @@ class AuthMethods(ClientMethods):
 
     # --- Service tokens and trusted issuers (kvstore only) ---
 
-    def token_create(self, name: str, roles: Sequence[str], ttl: int = 0) -> t.TokenCreateResponse:
+    def token_create(
+        self,
+        name: str,
+        roles: Sequence[str] = (),
+        ttl: int = 0,
+        *,
+        permissions: Sequence[t.Permission] = (),
+    ) -> t.TokenCreateResponse:
         """Create a service token that expires after ``ttl`` seconds, or never.
 
+        It has either ``roles``, which only root can give, or a private role with ``permissions``.
         The response has the only copy of the secret.
         """
-        request = t.TokenCreateRequest(name, [roles] if isinstance(roles, str) else [*roles], ttl)
+        names = [roles] if isinstance(roles, str) else [*roles]
+        request = t.TokenCreateRequest(name, names, ttl, [*permissions])
         return self.call(calls.TOKEN_CREATE, request)
 
     def token_list(self) -> t.TokenListResponse:
-        """List the service tokens, with their approximate last use."""
+        """List the service tokens that you manage, with their approximate last use."""
         return self.call(calls.TOKEN_LIST, t.TokenListRequest())
 
     def token_rotate(

@@ -211,12 +211,7 @@ class ConsoleSession:
         user = auth.account(name)
         roles = () if user is None else user.roles
         is_root = auth.is_root(name)
-        permissions = [
-            permission
-            for role in roles
-            if not is_root and auth.role(role) is not None
-            for permission in auth.permissions(role)
-        ]
+        permissions = [] if is_root else auth.permissions_of(name)
         issuers = auth.services.issuers
         fields: dict[str, Any] = {
             "authentication": auth.enabled,
@@ -264,6 +259,6 @@ def _parse_login(body: bytes) -> AuthenticateRequest:
 
 
 def _permission(permission: Permission) -> bytes:
-    kind = PermissionType(permission.permType).name.lower()
+    kind = "admin" if permission.admin else PermissionType(permission.permType).name.lower()
     key, end = named_bytes("key", permission.key), named_bytes("range_end", permission.range_end)
     return b'{"type":"%b",%b,%b}' % (kind.encode(), key, end)

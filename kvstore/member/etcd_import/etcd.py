@@ -287,7 +287,9 @@ def _user_row(user: _User) -> UserRow:
 
 def _role_row(role: _Role) -> RoleRow:
     permissions = sorted(role.permissions, key=lambda permission: permission.key)
-    return role.name.decode(), tuple((int(p.permType), p.key, p.range_end) for p in permissions)
+    return role.name.decode(), tuple(
+        Permission(int(p.permType), p.key, p.range_end) for p in permissions
+    )
 
 
 def _backup(machine: StateMachine, size_bytes: int) -> Backup:

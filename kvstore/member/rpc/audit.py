@@ -30,7 +30,16 @@ ANONYMOUS_LINES_MAX: Final = 60
 Otherwise anyone could fill the disk, or make journald's rate limit drop other lines.
 """
 
-_ADMINISTRATIVE: Final = (Access.ROOT, Access.ROOT_TO_CHANGE, Access.BACKUP, Access.ROLLOUT)
+_ADMINISTRATIVE: Final = (
+    Access.ROOT,
+    Access.ROOT_TO_CHANGE,
+    Access.BACKUP,
+    Access.ROLLOUT,
+    Access.POLICY_ADMIN,
+    Access.NEW_TOKEN,
+    Access.OWN_TOKEN,
+)
+_CREDENTIAL_CALLS: Final = (calls.AUTHENTICATE, calls.CHANGE_OWN_PASSWORD, calls.TOKEN_LIST)
 _KEY_WRITES: Final = (calls.PUT, calls.DELETE_RANGE, calls.TXN, calls.BATCH)
 _ENDING_ACTIONS: Final = {state: action.name for action, state in ENDINGS.items()}
 
@@ -277,7 +286,7 @@ class _AuditedWatch:
 
 
 def _is_administrative(row: Row) -> bool:
-    return row.access in _ADMINISTRATIVE or row in (calls.AUTHENTICATE, calls.CHANGE_OWN_PASSWORD)
+    return row.access in _ADMINISTRATIVE or row in _CREDENTIAL_CALLS
 
 
 def only_reads(request: t.Record) -> bool:

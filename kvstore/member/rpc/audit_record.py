@@ -11,6 +11,7 @@ from kvstore import types as t
 from kvstore.errors import KvError, UnknownOutcomeError
 from kvstore.member.rpc.credentials.tokens import is_token
 from kvstore.shared.policy.checker import ViolationError
+from kvstore.store.auth.service_accounts import PERMISSIONS_MAX
 
 KEY_BYTES_MAX: Final = 1024
 """Longer keys are truncated and logged with their length."""
@@ -22,6 +23,7 @@ _LOGGED_FIELDS: Final = frozenset(
         "ID",
         "TTL",
         "action",
+        "admin",
         "alarm",
         "check_formats",
         "force",
@@ -187,6 +189,11 @@ def _arguments(request: t.Record, response: Any) -> dict[str, Any]:
             arguments["rules"] = rules
     if isinstance(response, t.PolicySetResponse | t.PolicyDeleteResponse) and response.losses:
         arguments["lost_rules"] = [loss.rule for loss in response.losses]
+    if isinstance(request, t.TokenCreateRequest) and request.permissions:
+        arguments["permissions"] = [
+            _logged_fields(each) | {"key": text_of(each.key), "range_end": text_of(each.range_end)}
+            for each in request.permissions[:PERMISSIONS_MAX]
+        ]
     if isinstance(request, t.IssuerSetRequest) and request.issuer is not None:
         arguments |= _issuer_fields(request.issuer)
     if isinstance(request, t.ConfigExplainRequest):

@@ -101,6 +101,8 @@ class AuthHandlers:
                 identity = self._backend.authorizer.identify(caller, auth.revision)
                 account = auth.account(identity.user)
                 status.caller = t.AuthCaller(identity.name, list(account.roles) if account else [])
+                if not auth.is_root(identity.user):
+                    status.caller.permissions = auth.permissions_of(identity.user)
             return status
 
         self.read(request, caller, reply, response)

@@ -1,4 +1,4 @@
-"""The Tokens and Issuers services, which require the root role."""
+"""The Tokens and Issuers services. Admins manage their teams' tokens, and root the rest."""
 
 import math
 from functools import partial
@@ -11,12 +11,17 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.issuer_changes import issuer_to_store, without_secret
 from kvstore.member.rpc.credentials.tokens import is_token
+from kvstore.store.auth.authorize import is_unrestricted
+from kvstore.store.auth.delegation import grantors_of, manages
 from kvstore.store.auth.identity import Identity
-from kvstore.store.auth.service_accounts import check_token
+from kvstore.store.auth.service_accounts import check_token, token_principal
 from kvstore.store.auth.store import AuthStore
 from kvstore.store.commands import Kind, ServiceToken, TokenRotation
+from kvstore.types.teams import team_of
 
 TTL_SECONDS_MAX: Final = 100 * 365 * 86_400
+TEAM_TOKENS_MAX: Final = 1000
+"""Keeps one team from using up the cluster's tokens."""
 
 
 class CredentialHandlers:
@@ -41,18 +46,29 @@ class CredentialHandlers:
             expires_at = request.ttl and math.ceil(now) + request.ttl
             roles = sorted(set(request.roles))
             token = ServiceToken(request.name, digest, roles, int(now), expires_at)
-            token.creator = self._backend.machine.auth.services.person_of(identity.user)
+            auth = self._backend.machine.auth
+            token.creator = auth.services.person_of(identity.user)
+            token.permissions = request.permissions
             try:
                 _check_ttl(request.ttl)
                 if is_token(request.name):
                     raise _secret_as_name()
                 check_token(token)
+                if not is_unrestricted(auth, identity):
+                    token.team = team_of(token.name, auth.access(identity.user).teams)
+                    token.grantors = grantors_of(auth, identity.user, token.permissions)
+                    _check_room(auth, token.team)
             except KvError as error:
                 reply(error)
                 return
             self._auth.change_users(Kind.TOKEN_ADD, token, caller, _with_secret(secret, reply))
 
-        self._backend.admit(request, caller, reply, admitted)
+        admit = partial(self._backend.admit, request, caller, reply, admitted)
+        if request.permissions:
+            # The team and the grantors must follow from the caller's current roles.
+            self._backend.read(caller, reply, admit)
+        else:
+            admit()
 
     def token_rotate(
         self,
@@ -91,11 +107,13 @@ class CredentialHandlers:
     def token_list(
         self, request: t.TokenListRequest, caller: CallContext, reply: Reply[t.TokenListResponse]
     ) -> None:
-        """List the service tokens, with their approximate last use."""
+        """List the service tokens that the caller manages, with their approximate last use."""
         secrets = self._authorizer.service_tokens
         last_use = secrets.last_use
 
         def response(auth: AuthStore) -> t.TokenListResponse:
+            identity = self._authorizer.authorize(request, caller)
+            sees_all, access = is_unrestricted(auth, identity), auth.access(identity.user)
             tokens = [
                 t.TokenInfo(
                     name,
@@ -105,18 +123,22 @@ class CredentialHandlers:
                     int(max(last_use.times.get(token.digest, 0), secrets.old_last_use(token))),
                     max((each.expires_at for each in token.retired), default=0),
                     int(secrets.old_last_use(token)),
+                    auth.permissions_of(token_principal(name)) if token.permissions else [],
+                    token.team,
                 )
                 for name, token in sorted(auth.services.tokens.items())
+                if sees_all or manages(access, token)
             ]
-            return t.TokenListResponse(None, tokens)
+            return t.TokenListResponse(None, tokens, [] if sees_all else [t.SKIPPED_FORBIDDEN])
 
-        def caught_up(_: object) -> None:
-            last_use.merge(partial(self._auth.read, request, caller, reply, response))
+        def caught_up(listing: t.TokenListResponse) -> None:
+            if listing.tokens:
+                last_use.merge(partial(self._auth.read, request, caller, reply, response))
+            else:
+                reply(listing)
 
-        # Only an authorized caller may cause calls to the peers.
-        self._auth.read(
-            request, caller, forward_errors(caught_up, reply), lambda _: t.TokenListResponse()
-        )
+        # Only a caller who manages a token may cause calls to the peers.
+        self._auth.read(request, caller, forward_errors(caught_up, reply), response)
 
     def token_revoke(
         self,
@@ -193,6 +215,13 @@ def _with_secret(secret: str, reply: Reply[Any]) -> Reply[Any]:
         reply(result)
 
     return applied
+
+
+def _check_room(auth: AuthStore, team: str) -> None:
+    if sum(token.team == team for token in auth.services.tokens.values()) >= TEAM_TOKENS_MAX:
+        raise ErrorKind.INVALID_CREDENTIAL.detailed(
+            f"your team has {TEAM_TOKENS_MAX} tokens; revoke one first"
+        )
 
 
 def _check_rotation(request: t.TokenRotateRequest) -> None:

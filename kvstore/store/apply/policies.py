@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind
+from kvstore.store.auth.delegation import check_policy_change
 from kvstore.store.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Body, Command
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.policies import POLICIES_MAX, PolicyTable, check_policy
@@ -36,6 +37,24 @@ FORMAT_WITH_POLICY_CHANGES: Final = 5
 
 _STEP: Final = 128
 """Leases checked between budget checks."""
+
+
+def check_author(
+    state: ReplicatedState, command: Command, request: PolicySetRequest | PolicyDeleteRequest
+) -> None:
+    """Check an authorized change against root's policies, if its author is an admin.
+
+    Raises:
+        KvError: PERMISSION_DENIED or INVALID_POLICY.
+    """
+    auth = state.auth
+    if not auth.enabled or auth.is_root(command.user) or not auth.access(command.user).admin:
+        return
+    if isinstance(request, PolicyDeleteRequest):
+        check_policy_change(state.policies, request.prefix, None)
+    else:
+        policy = check_policy(request.policy)
+        check_policy_change(state.policies, policy.prefix, policy)
 
 
 def change_policy(
@@ -106,7 +125,9 @@ def _record_change(state: ReplicatedState, prefix: bytes, policy: Policy | None)
 
 def _write_rules(policy: Policy | None) -> Policy | None:
     """Return a policy without the rules that never reject a write."""
-    return policy and replace(policy, keep_versions=0, keep_seconds=0, secret=False)
+    return policy and replace(
+        policy, keep_versions=0, keep_seconds=0, secret=False, delegated=False
+    )
 
 
 def changed_since(policies: PolicyTable, revision: int) -> ChangedKeys:

@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 8.
+"""The snapshot stream format, version 9.
 
 A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
 order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 8, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 9, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -11,18 +11,20 @@ order. The stream may be split into chunks anywhere; files and transfers add che
     ALARM, in order       [3, [memberID, alarm]]
     ORIGIN, by member     [4, [member, incarnation, low_watermark, [sequence, ...]]]
     USERS, as added       [5, [[name, hashed_password, no_password, [role, ...]], ...]]
-    ROLES, as added       [6, [[name, [[permType, key, range_end], ...]], ...]]
+    ROLES, as added       [6, [[name, [permission, ...]], ...]]
     LEASES, as granted    [7, [[id, ttl, remaining, granted_index], ...]]
     SECTION               [10, name, [row, ...]]
       "policy_revision"   [revision]
       "policy_changes"    [prefix, policy revision], oldest first; from format 5
       "policies"          [prefix, schema, keep_versions, keep_seconds, require_message, secret,
                            quota_bytes, format (, require_rollout, require_approval,
-                           check_formats: from format 5; min_bake_seconds: from format 6)],
-                          by prefix
+                           check_formats: from format 5; min_bake_seconds: from format 6;
+                           delegated: from format 9)], by prefix
       "retained"          [version, time, attribution or nil, time replaced], by key and revision
       "replicas"          [ID], by ID
-      "tokens"            [name, digest, [role, ...], created_at, expires_at], as added
+      "tokens"            [name, digest, [role, ...], created_at, expires_at (, creator,
+                           [[digest, expires_at, creator], ...]: from format 5;
+                           [permission, ...], team, [grantor, ...]: from format 9)], as added
       "issuers"           [name, issuer, [audience, ...], keys_url, keys, ca, subject_claim,
                            [[subject, [[claim, pattern], ...], [role, ...]], ...], revision]
       "hints"             [key, revision, hint], keys as added, by revision; from format 7
@@ -31,7 +33,8 @@ order. The stream may be split into chunks anywhere; files and transfers add che
     END, once             [9, users, roles, leases, versions (, {name: rows})]: row counts
 
 A log ID of 0 means unpublished. ``replaced`` is present only for a learner that replaces a lost
-voter. A role spans consecutive rows of at most 16 permissions each.
+voter. A role spans consecutive rows of at most 16 permissions each. A permission is
+``[permType, key, range_end (, admin: from format 9)]``.
 
 The stream holds exactly the versions that survive compaction at ``compacted_revision``, whether or
 not the sweep has finished, so equal states produce equal streams. Lease attachments are derived
@@ -52,7 +55,7 @@ selects the rules of the state machine. Every state starts in format 2, and a co
 import enum
 from typing import Final
 
-FORMAT: Final = 8
+FORMAT: Final = 9
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The format of the early builds of 0.1.0, in which every state starts."""

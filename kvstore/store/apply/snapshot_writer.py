@@ -10,6 +10,7 @@ from msgpack import Packer
 
 from kvstore.store.apply.snapshot_format import FORMAT_WITHOUT_TIMES, Tag
 from kvstore.store.apply.snapshot_sections import SECTIONS, Row
+from kvstore.store.command_formats import oldest_form
 from kvstore.store.mvcc.revision_log import Attribution
 from kvstore.types import KeyValue
 
@@ -66,7 +67,7 @@ class Capture:
         self._compacted = store.compacted_revision
         self._leases = state.lessor.export()
         self._users = state.auth.export_users()
-        self._roles = state.auth.export_roles()
+        self._roles = (oldest_form(row)[0] for row in state.auth.export_roles())
         self._sections = {name: section.export(state) for name, section in SECTIONS.items()}
         roster = state.roster
         self._rows: list[tuple[object, ...]] = [

@@ -18,7 +18,13 @@ from kvstore.store.apply.expiries import ExpiryLog
 from kvstore.store.apply.failures import FailureLog
 from kvstore.store.apply.hints import prune_hints
 from kvstore.store.apply.leases import matching_leases, take_checkpoint
-from kvstore.store.apply.policies import change_policy, changed_since, is_affected, is_outdated
+from kvstore.store.apply.policies import (
+    change_policy,
+    changed_since,
+    check_author,
+    is_affected,
+    is_outdated,
+)
 from kvstore.store.apply.policy_conflicts import check_basis
 from kvstore.store.apply.put_batch import are_plain, put_each
 from kvstore.store.apply.result import Applied, CommandOutcome, RunOutcome
@@ -381,6 +387,7 @@ class StateMachine(ReplicatedState):
             case PolicySetRequest() | PolicyDeleteRequest():
                 self._check_not_corrupt()
                 previous = check_basis(self, command, body)
+                check_author(self, command, body)
                 changed = yield from change_policy(self, body, command.time, self._budget)
                 response = msgspec.structs.replace(changed, previous=previous)
             case LeaseGrantRequest():

@@ -8,9 +8,11 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final, Protocol
 
 from kvstore.errors import ErrorKind, KvError
+from kvstore.store.auth import delegation
+from kvstore.store.auth.access import Access
 from kvstore.store.auth.identity import ANONYMOUS, SYSTEM, Identity, delegated
 from kvstore.store.auth.ranges import Coverage
-from kvstore.store.auth.store import ROOT, Access, AuthStore
+from kvstore.store.auth.store import ROOT, AuthStore
 from kvstore.store.commands import (
     SYSTEM_AUTH_REVISION,
     AuthToken,
@@ -50,7 +52,9 @@ from kvstore.types import (
     LeaseTimeToLiveRequest,
     LockRequest,
     PermissionType,
-    PolicyListRequest,
+    PolicyChangeRequest,
+    PolicyDeleteRequest,
+    PolicySetRequest,
     PolicyValidateRequest,
     PrefixHistoryRequest,
     PrefixStateRequest,
@@ -66,6 +70,9 @@ from kvstore.types import (
     RolloutUpdateRequest,
     SearchRequest,
     ServiceHealthRequest,
+    TokenCreateRequest,
+    TokenRevokeRequest,
+    TokenRotateRequest,
     TxnRequest,
     UnlockRequest,
     UpgradeRequest,
@@ -85,6 +92,7 @@ __all__ = [
     "authorize",
     "authorize_get",
     "authorize_lease_list",
+    "is_unrestricted",
     "permits_plain_puts",
     "read_coverage",
     "readable_below",
@@ -161,14 +169,14 @@ def permits_plain_puts(auth: AuthStore, identity: Identity, puts: Sequence[PutRe
 
 def read_coverage(auth: AuthStore, identity: Identity) -> Coverage:
     """Return the keys that an already authorized user may read."""
-    if _is_unrestricted(auth, identity):
+    if is_unrestricted(auth, identity):
         return Coverage([(b"", OPEN_END)])
     return auth.access(identity.user).read
 
 
 def write_coverage(auth: AuthStore, identity: Identity) -> Coverage:
     """Return the keys that an already authorized user may write."""
-    if _is_unrestricted(auth, identity):
+    if is_unrestricted(auth, identity):
         return Coverage([(b"", OPEN_END)])
     return auth.access(identity.user).write
 
@@ -209,7 +217,8 @@ def authorize_lease_list(
 # --- callers -------------------------------------------------------------------------------------
 
 
-def _is_unrestricted(auth: AuthStore, identity: Identity) -> bool:
+def is_unrestricted(auth: AuthStore, identity: Identity) -> bool:
+    """Return whether an already authorized caller may do everything that root may."""
     return not auth.enabled or identity is SYSTEM or auth.is_root(identity.user)
 
 
@@ -291,7 +300,7 @@ def _below(
     _require(bool(_readable(_access(auth, identity), request.prefix)))
 
 
-def _policy_list(auth: AuthStore, identity: Identity, _: PolicyListRequest, __: LeaseKeys) -> None:
+def _filtered(auth: AuthStore, identity: Identity, _: Record, __: LeaseKeys) -> None:
     # Any user may ask, because the response is filtered.
     _access(auth, identity)
 
@@ -569,6 +578,57 @@ def _role_get(
         _root(auth, identity)
 
 
+# --- policies and tokens -------------------------------------------------------------------------
+
+
+def _admin(auth: AuthStore, identity: Identity) -> Access | None:
+    """Require root or an admin, and return an admin's permissions.
+
+    Any other user gets exactly the error of the formats before 9, which have no admins.
+    """
+    if not auth.access(identity.user).admin or auth.is_root(identity.user):
+        _root(auth, identity)
+        return None
+    return _access(auth, identity)
+
+
+def _policy_admin(
+    auth: AuthStore,
+    identity: Identity,
+    request: PolicySetRequest | PolicyDeleteRequest | PolicyChangeRequest,
+    _: LeaseKeys,
+) -> None:
+    # The stored policies also decide, in ``delegation.check_policy_change``.
+    if (access := _admin(auth, identity)) is not None:
+        subject = request if isinstance(request, PolicyDeleteRequest) else request.policy
+        delegation.check_policy_prefix(access, b"" if subject is None else subject.prefix)
+
+
+def _new_token(
+    auth: AuthStore, identity: Identity, request: TokenCreateRequest | ServiceToken, _: LeaseKeys
+) -> None:
+    if (access := _admin(auth, identity)) is None:
+        return
+    if isinstance(request, ServiceToken):
+        delegation.check_new_token(auth, identity.user, request)
+    else:
+        delegation.check_token_request(access, request.name, request.roles, request.permissions)
+
+
+def _own_token(
+    auth: AuthStore,
+    identity: Identity,
+    request: TokenRevokeRequest | TokenRotateRequest | TokenRotation,
+    _: LeaseKeys,
+) -> None:
+    if _admin(auth, identity) is None:
+        return
+    if isinstance(request, TokenRevokeRequest):
+        delegation.check_own_token(auth, identity.user, request.name)
+    else:
+        delegation.check_rotation(auth, identity.user, request.name)
+
+
 type _Rule = Callable[[AuthStore, Identity, Any, LeaseKeys], None]
 
 _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
@@ -579,7 +639,10 @@ _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
     rows.Access.BACKUP: _backup,
     rows.Access.OWN_USER: _user_get,
     rows.Access.OWN_ROLE: _role_get,
-    rows.Access.FILTERED: _policy_list,
+    rows.Access.FILTERED: _filtered,
+    rows.Access.POLICY_ADMIN: _policy_admin,
+    rows.Access.NEW_TOKEN: _new_token,
+    rows.Access.OWN_TOKEN: _own_token,
     rows.Access.READ_RANGE: _range,
     rows.Access.READ_KEY: _history,
     rows.Access.READ_PREFIX: _whole_prefix,
@@ -605,7 +668,9 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     **{row.request: _IMPLEMENTATIONS[row.access] for row in CALLS},
     WatchCreateRequest: _watch,
     AuthToken: _anyone,
-    **dict.fromkeys((MembershipChange, Downgrade, ServiceToken, TokenRotation), _only_root),
+    ServiceToken: _new_token,
+    TokenRotation: _own_token,
+    **dict.fromkeys((MembershipChange, Downgrade), _only_root),
     **dict.fromkeys((LeaseExpire, LeaseCheckpoint, PublishMember), _only_members),
     **dict.fromkeys((ClusterVersion, RewindTime), _only_members),
 }

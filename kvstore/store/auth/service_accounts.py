@@ -20,9 +20,10 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind
+from kvstore.store.auth.access import is_range
 from kvstore.store.auth.identity import SEPARATOR
 from kvstore.store.commands import RetiredSecret, ServiceToken, TokenRotation
-from kvstore.types import RoleMapping, TrustedIssuer
+from kvstore.types import Permission, PermissionType, RoleMapping, TrustedIssuer
 
 TOKENS_MAX: Final = 10_000
 RETIRED_MAX: Final = 8
@@ -32,6 +33,9 @@ MAPPINGS_MAX: Final = 1000
 ROLES_MAX: Final = 64
 """The limit per token or mapping."""
 ROLES_BYTES_MAX: Final = 4096
+PERMISSIONS_MAX: Final = 128
+"""The limit per private role."""
+PERMISSIONS_BYTES_MAX: Final = 16 * 1024
 ISSUER_BYTES_MAX: Final = 256 * 1024
 
 # Not ``\w``, whose meaning depends on Python's Unicode version and so may differ between members.
@@ -70,6 +74,11 @@ class ServiceAccounts:
         matches = int(details[1], 16)
         matched = (each for bit, each in enumerate(issuer.mappings) if matches >> bit & 1)
         return tuple(sorted({role for mapping in matched for role in mapping.roles}))
+
+    def token_of(self, principal: str) -> ServiceToken | None:
+        """Return the token that a principal stands for, if any."""
+        name, *details = principal.split(SEPARATOR)
+        return self.tokens.get(name) if len(details) == 1 else None
 
     def person_of(self, principal: str) -> str:
         """Return the user or subject behind a principal: for a token, its secret's creator."""
@@ -117,8 +126,13 @@ class ServiceAccounts:
         )
         with_same_lifetime = token.expires_at and now + max(token.expires_at - token.created_at, 1)
         expires_at = rotation.expires_at or with_same_lifetime
-        rotated = ServiceToken(
-            token.name, rotation.digest, token.roles, now, expires_at, rotation.creator, retired
+        rotated = replace(
+            token,
+            digest=rotation.digest,
+            created_at=now,
+            expires_at=expires_at,
+            creator=rotation.creator,
+            retired=retired,
         )
         self._forget_secrets(token)
         self._store(rotated)
@@ -174,8 +188,10 @@ class ServiceAccounts:
         def without(roles: list[str]) -> list[str]:
             return [other for other in roles if other != role]
 
-        for token in [token for token in self.tokens.values() if role in token.roles]:
-            self._store(replace(token, roles=without(token.roles)))
+        for token in list(self.tokens.values()):
+            if role in token.roles or role in token.grantors:
+                roles, grantors = without(token.roles), without(token.grantors)
+                self._store(replace(token, roles=roles, grantors=grantors))
         for issuer in self.issuers.values():
             if any(role in mapping.roles for mapping in issuer.mappings):
                 mappings = (replace(each, roles=without(each.roles)) for each in issuer.mappings)
@@ -197,7 +213,11 @@ def subject_principal(issuer: TrustedIssuer, subject: str, matches: Iterable[int
 def check_token(token: ServiceToken) -> None:
     """Raise INVALID_CREDENTIAL unless a new token is well-formed."""
     _check_name(token.name)
-    _check_roles(token.roles, "a token")
+    if token.permissions:
+        _require(not token.roles, "a token has either roles or its own permissions, but not both")
+        _check_permissions(token.permissions)
+    else:
+        _check_roles(token.roles, "a token")
 
 
 def check_issuer(issuer: TrustedIssuer | None) -> TrustedIssuer:
@@ -248,6 +268,20 @@ def _check_roles(roles: list[str], holder: str) -> None:
         0 < len(roles) <= ROLES_MAX and len("".join(roles).encode()) <= ROLES_BYTES_MAX,
         f"{holder} needs 1 to {ROLES_MAX} roles, with at most {ROLES_BYTES_MAX} bytes in all",
     )
+
+
+def _check_permissions(permissions: list[Permission]) -> None:
+    _require(
+        len(permissions) <= PERMISSIONS_MAX
+        and sum(len(each.key + each.range_end) for each in permissions) <= PERMISSIONS_BYTES_MAX,
+        f"a token is limited to {PERMISSIONS_MAX} permissions and {PERMISSIONS_BYTES_MAX} bytes",
+    )
+    for each in permissions:
+        _require(not each.admin, "a token gets the admin permission only through a role")
+        _require(
+            each.permType in list(PermissionType) and is_range(each.key, each.range_end),
+            "each permission needs the type READ, WRITE or READWRITE, and a valid range",
+        )
 
 
 def _require(condition: bool, problem: str) -> None:

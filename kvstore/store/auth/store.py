@@ -11,8 +11,8 @@ from typing import Final, assert_never
 import msgspec
 
 from kvstore.errors import ErrorKind, KvError, StateError
+from kvstore.store.auth.access import Access, is_range
 from kvstore.store.auth.identity import SEPARATOR, name_of
-from kvstore.store.auth.ranges import Coverage
 from kvstore.store.auth.service_accounts import ServiceAccounts, check_issuer, check_token
 from kvstore.store.commands import ServiceToken, TokenRotation
 from kvstore.types import (
@@ -51,6 +51,7 @@ from kvstore.types import (
     TokenRevokeResponse,
     TokenRotateResponse,
 )
+from kvstore.types.teams import admin_permission, team_of, team_prefixes
 
 ROOT: Final = "root"
 """The name of the user required to enable authentication, and of the unrestricted role."""
@@ -82,8 +83,8 @@ type AuthBody = (
 UserRow = tuple[str, str, bool, tuple[str, ...]]
 """Name, hashed password, no-password flag and roles."""
 
-RoleRow = tuple[str, tuple[tuple[int, bytes, bytes], ...]]
-"""Name and permissions as (type, key, range end). A large role spans several rows."""
+RoleRow = tuple[str, tuple[Permission, ...]]
+"""Name and permissions. A large role spans several rows."""
 
 
 class User(msgspec.Struct, frozen=True, gc=False):
@@ -113,18 +114,6 @@ class RoleRecord(msgspec.Struct, frozen=True, gc=False):
     permissions: tuple[Permission, ...] = ()
 
 
-class Access:
-    """The combined permissions of a user's roles."""
-
-    __slots__ = ("read", "write")
-
-    def __init__(self, permissions: list[Permission]) -> None:
-        reading = (PermissionType.READ, PermissionType.READWRITE)
-        writing = (PermissionType.WRITE, PermissionType.READWRITE)
-        self.read = Coverage((p.key, p.range_end) for p in permissions if p.permType in reading)
-        self.write = Coverage((p.key, p.range_end) for p in permissions if p.permType in writing)
-
-
 _NO_ACCESS: Final = Access([])
 
 
@@ -146,6 +135,7 @@ class AuthStore:
         "_password_set",
         "_principals",
         "_roles",
+        "_teams",
         "_users",
         "enabled",
         "revision",
@@ -162,6 +152,7 @@ class AuthStore:
         self._access: dict[str, Access] = {}
         self._access_by_roles: dict[tuple[str, ...], Access] = {}
         self._principals: dict[str, User] = {}
+        self._teams: tuple[str, ...] | None = None
         self._added: dict[str, int] = {}
         self._password_set: dict[str, int] = {}
 
@@ -234,13 +225,44 @@ class AuthStore:
                 return _NO_ACCESS
             if len(self._access) >= _CACHED_MAX:
                 self._clear_caches()
-            access = self._access_by_roles.get(user.roles)
-            if access is None:
-                roles = [self._roles[role] for role in user.roles if role in self._roles]
-                access = Access([permission for role in roles for permission in role.permissions])
-                self._access_by_roles[user.roles] = access
-            self._access[name] = access
+            # A token with a private role has no other.
+            access = self._access[name] = (
+                self.access_of_roles(user.roles)
+                if user.roles
+                else Access(self.permissions_of(name))
+            )
         return access
+
+    def access_of_roles(self, roles: tuple[str, ...]) -> Access:
+        """Return the combined permissions of some roles. This ignores root."""
+        access = self._access_by_roles.get(roles)
+        if access is None:
+            access = self._access_by_roles[roles] = Access(self._granted(roles))
+        return access
+
+    def permissions_of(self, principal: str) -> list[Permission]:
+        """Return what a principal's roles or private role allow now. This ignores root."""
+        token = self.services.token_of(principal)
+        if token is None or not token.permissions:
+            user = self.account(principal)
+            return [] if user is None else self._granted(user.roles)
+        if not token.team:
+            return list(token.permissions)
+        return list(self.access_of_roles(tuple(token.grantors)).limit(token.permissions))
+
+    def teams(self) -> tuple[str, ...]:
+        """Return the name prefixes that any role owns, sorted."""
+        if self._teams is None:
+            self._teams = team_prefixes(self._granted(self._roles))
+        return self._teams
+
+    def team_of(self, name: str) -> str:
+        """Return the team that owns a service's, group's or token's name, or "" if none does."""
+        return team_of(name, self.teams())
+
+    def _granted(self, roles: Iterable[str]) -> list[Permission]:
+        records = [self._roles[role] for role in roles if role in self._roles]
+        return [permission for record in records for permission in record.permissions]
 
     # --- changes ---------------------------------------------------------------------------------
 
@@ -408,8 +430,12 @@ class AuthStore:
         new = body.perm
         if new is None:
             raise ErrorKind.PERMISSION_NOT_GIVEN.error()
-        if not _is_range(new.key, new.range_end):
+        if not is_range(new.key, new.range_end):
             raise ErrorKind.INVALID_AUTH_MANAGEMENT.error()
+        if new.admin and new != admin_permission(new.key):
+            raise ErrorKind.INVALID_AUTH_MANAGEMENT.detailed(
+                "admin needs the type READWRITE and a prefix that is not empty"
+            )
         permissions = list(self._require_role(body.name).permissions)
         end = bisect_right(permissions, new.key, key=_key)
         position = end
@@ -422,7 +448,7 @@ class AuthStore:
             permissions.insert(end, new)
         self._roles[body.name] = RoleRecord(body.name, tuple(permissions))
         self._bump_revision()
-        return AuthRoleGrantPermissionResponse()
+        return AuthRoleGrantPermissionResponse(admin=new.admin)
 
     def _revoke_permission(
         self, body: AuthRoleRevokePermissionRequest
@@ -464,6 +490,7 @@ class AuthStore:
         self._access.clear()
         self._access_by_roles.clear()
         self._principals.clear()
+        self._teams = None
 
     # --- snapshots -------------------------------------------------------------------------------
 
@@ -476,13 +503,7 @@ class AuthStore:
         """Return the current roles like ``export_users``, splitting large roles across rows."""
         roles = list(self._roles.values())
         return (
-            (
-                role.name,
-                tuple(
-                    (p.permType, p.key, p.range_end)
-                    for p in role.permissions[start : start + _PERMISSIONS_PER_ROW]
-                ),
-            )
+            (role.name, role.permissions[start : start + _PERMISSIONS_PER_ROW])
             for role in roles
             for start in range(0, len(role.permissions) or 1, _PERMISSIONS_PER_ROW)
         )
@@ -504,8 +525,7 @@ class AuthStore:
         Raises:
             StateError: The name is empty or a duplicate.
         """
-        name, rows = row
-        permissions = tuple(Permission(*fields) for fields in rows)
+        name, permissions = row
         role = self._roles.get(name)
         if not name or (role is not None and not permissions):
             raise StateError(f"snapshot has an empty or duplicate role name {name!r}")
@@ -543,8 +563,3 @@ def token_error(auth: AuthStore, name: str, revision: int) -> KvError | None:
 
 def _key(permission: Permission) -> bytes:
     return permission.key
-
-
-def _is_range(key: bytes, range_end: bytes) -> bool:
-    """Return whether the key and range end form a valid, non-empty range."""
-    return bool(key) and (not range_end or range_end == OPEN_END or key < range_end)

@@ -7,6 +7,9 @@ and any other value selects ``[key, range_end)``.
 from bisect import bisect_left, bisect_right
 
 from kvstore.types import OPEN_END
+from kvstore.types.prefixes import prefix_end
+
+__all__ = ["Area", "KeyRanges", "prefix_area", "prefix_end", "upper_bound"]
 
 type Area = tuple[bytes, bytes | None]
 """A half-open key range. An end of None is unbounded."""
@@ -17,12 +20,6 @@ def upper_bound(key: bytes, range_end: bytes) -> bytes | None:
     if not range_end:
         return key + b"\0"
     return None if range_end == OPEN_END else range_end
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the range end for a prefix: drop trailing 0xff bytes and increment the last byte."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else OPEN_END
 
 
 def prefix_area(prefix: bytes) -> Area:

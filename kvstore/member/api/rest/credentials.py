@@ -1,17 +1,18 @@
 """The ``/v1/password``, ``/v1/tokens`` and ``/v1/issuers`` endpoints."""
 
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
+from kvstore.changes.grants import prefix_permissions
 from kvstore.errors import ErrorKind
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import NO_CACHE, HttpResponse
 from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.errors import CORS, JSON_HEAD
-from kvstore.member.api.rest.fields import Count, Maybe, Timestamp
+from kvstore.member.api.rest.fields import Base64, Count, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.query import Query
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
 from kvstore.member.api.rest.route import Handlers, Response, Returns, route
@@ -21,13 +22,21 @@ from kvstore.types import calls
 
 _LIST_ISSUERS, _GET_ISSUER = calls.ISSUER_LIST.rest
 
+_Prefix = Annotated[str, msgspec.Meta(min_length=1)]
+
 
 class NewToken(Body):
-    """A service token to create. `ttl` is in seconds, or 0 for no expiry."""
+    """A service token to create. `ttl` is in seconds, or 0 for no expiry.
+
+    It has either `roles`, which only root can give, or a private role for the prefixes that it may
+    `read`, and read and `write`.
+    """
 
     name: str
-    roles: list[str]
+    roles: tuple[str, ...] = ()
     ttl: Count = 0
+    read: tuple[_Prefix, ...] = ()
+    write: tuple[_Prefix, ...] = ()
 
     example: ClassVar = {"name": "shop", "roles": ["shop"], "ttl": 86400}
 
@@ -64,6 +73,14 @@ class PasswordChange(Body):
     example: ClassVar = {"current_password": "OLD", "new_password": "NEW"}
 
 
+class _TokenPermission(msgspec.Struct, kw_only=True):
+    type: Annotated[str, msgspec.Meta(extra_json_schema={"enum": ["read", "write", "readwrite"]})]
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    range_end: Maybe[str] = UNSET
+    range_end_base64: Maybe[Base64] = UNSET
+
+
 class _Token(msgspec.Struct):
     name: str
     roles: list[str]
@@ -72,12 +89,15 @@ class _Token(msgspec.Struct):
     last_used: Timestamp | None
     overlap_ends: Timestamp | None
     old_last_used: Timestamp | None
+    permissions: Maybe[list[_TokenPermission]]
+    team: Maybe[str]
 
 
 class Tokens(msgspec.Struct):
     """The tokens, without their secrets."""
 
     tokens: list[_Token]
+    skipped: Skipped = UNSET
 
 
 class _Mapping(msgspec.Struct, forbid_unknown_fields=True):
@@ -130,15 +150,16 @@ class RestCredentials(Handlers):
 
     @route(calls.TOKEN_LIST, Returns(Tokens))
     async def get_tokens(self, _: RestRequest, __: Query, caller: CallContext) -> Response:
-        """List the service tokens."""
+        """List the service tokens: all for root, and otherwise those of the caller's teams."""
         response = await response_to(self._service.token_list, t.TokenListRequest(), caller)
-        return json_response(Tokens(list(map(_token, response.tokens))))
+        return json_response(Tokens(list(map(_token, response.tokens)), response.skipped or UNSET))
 
     @route(calls.TOKEN_CREATE, Returns(CreatedToken, status=201), body=NewToken)
     async def create_token(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
         """Create a service token."""
         body = decode_body(request.body, NewToken)
-        create = t.TokenCreateRequest(body.name, body.roles, body.ttl)
+        permissions = prefix_permissions(map(str.encode, body.read), map(str.encode, body.write))
+        create = t.TokenCreateRequest(body.name, list(body.roles), body.ttl, permissions)
         response = await response_to(self._service.token_create, create, caller)
         created = CreatedToken(body.name, response.token, format_time(response.expires_at * 1000))
         return _uncached(created, 201)
@@ -233,7 +254,26 @@ def _token(token: t.TokenInfo) -> _Token:
         token.overlap_ends_at,
         token.old_last_used_at,
     )
-    return _Token(token.name, token.roles, *(format_time(seconds * 1000) for seconds in times))
+    created, expires, used, overlap_ends, old_used = (format_time(each * 1000) for each in times)
+    permissions = [
+        _TokenPermission(
+            type=t.PermissionType(each.permType).name.lower(),
+            **text_field("key", each.key),
+            **text_field("range_end", each.range_end),
+        )
+        for each in token.permissions
+    ]
+    return _Token(
+        token.name,
+        token.roles,
+        created,
+        expires,
+        used,
+        overlap_ends,
+        old_used,
+        permissions or UNSET,
+        token.team or UNSET,
+    )
 
 
 def _issuer(issuer: t.TrustedIssuer) -> Issuer:

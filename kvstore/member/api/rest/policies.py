@@ -70,6 +70,7 @@ class PolicyRules(Body):
     min_bake_seconds: Maybe[Count] = UNSET
     prefix: str = ""
     prefix_base64: str = ""
+    delegated: bool = False
     used_bytes: int = 0
     inherited: tuple[str, ...] = ()
 
@@ -80,7 +81,10 @@ class PolicyRules(Body):
 
 
 class RestPolicy(msgspec.Struct, kw_only=True):
-    """A policy, the bytes that its prefix uses, and the rules that enclosing policies add."""
+    """A policy, the bytes that its prefix uses, and the rules that enclosing policies add.
+
+    `delegated` means that an admin set it, and may change it.
+    """
 
     prefix: Maybe[str] = UNSET
     prefix_base64: Maybe[Base64] = UNSET
@@ -95,6 +99,7 @@ class RestPolicy(msgspec.Struct, kw_only=True):
     require_approval: bool
     check_formats: bool
     min_bake_seconds: int
+    delegated: Maybe[bool] = UNSET
     used_bytes: int
     inherited: Maybe[list[str]] = UNSET
 
@@ -271,5 +276,6 @@ def _policies(response: t.PolicyListResponse) -> Iterator[RestPolicy]:
         # The schema was checked to be JSON when it was set.
         fields["schema"] = msgspec.Raw(policy.schema or "null")
         fields["inherited"] = t.inherited_rules(policy, rules[policy.prefix]) or UNSET
+        fields["delegated"] = policy.delegated or UNSET
         prefix = text_field("prefix", fields.pop("prefix"))
         yield RestPolicy(**prefix, **fields, used_bytes=used_bytes)

@@ -48,8 +48,10 @@ from kvstore.shared.policy.checker import (
 )
 from kvstore.shared.policy.missing import describe_missing
 from kvstore.store.apply.policies import check_no_leases
-from kvstore.store.auth.authorize import Identity
-from kvstore.store.auth.store import Access, AuthStore
+from kvstore.store.auth.access import Access
+from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.auth.delegation import ACCEPT_EVERYTHING
+from kvstore.store.auth.store import AuthStore
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.util.quoting import NAMES_MAX
@@ -61,7 +63,6 @@ SCANS_MAX: Final = 64
 CHANGE_ATTEMPTS_MAX: Final = 64
 """How often a policy change starts over because another one was applied first."""
 
-_ACCEPT_EVERYTHING: Final = ("{}", "true")
 _GATEWAY: Final = b"gateway/"
 _LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
 
@@ -325,11 +326,11 @@ class PolicyHandlers:
     ) -> t.PolicySetResponse:
         client = (identity.user, caller.address)
         for _ in range(CHANGE_ATTEMPTS_MAX):
-            response = await self._proposer.preview(request)
+            response = await self._proposer.preview(request, identity)
             await self._check_rollout_rules(response.policy, response.previous)
             neighbors = []
             if request.policy and _turns_secret(response):
-                neighbors = await self._review_secret(request.policy.prefix, request, client)
+                neighbors = await self._review_secret(request, caller, identity)
             checked = response.policy if _sets_checks(request, response.previous) else None
             scanned = self._backend.machine.store.revision
             violations, warnings = (
@@ -345,7 +346,7 @@ class PolicyHandlers:
                 if violations and not request.force:
                     advice = "; fix them, or force the policy"
                     raise ViolationError(violations, "existing values violate the policy: ", advice)
-                committed = await self._proposer.commit(request, checked, caller)
+                committed = await self._proposer.commit(request, checked, caller, identity)
                 if committed is None:
                     continue
                 response = committed
@@ -371,7 +372,7 @@ class PolicyHandlers:
         table = self._backend.machine.policies
         around = [each for each in table.with_enclosing(*range_of(policy.prefix)) if each.schema]
         others = [each for each in around if each.prefix != policy.prefix]
-        if policy.schema in _ACCEPT_EVERYTHING and t.covering_policies(policy.prefix, others):
+        if policy.schema in ACCEPT_EVERYTHING and t.covering_policies(policy.prefix, others):
             warnings = []  # This is how keys are exempted from an enclosing schema.
         if policy.check_formats and not (policy.schema or others):
             warnings.append("The policy has no schema, so there are no formats to check.")
@@ -432,12 +433,16 @@ class PolicyHandlers:
         return [low_quota_warning(policy, used)] if used >= policy.quota_bytes else []
 
     async def _review_secret(
-        self, prefix: bytes, request: t.PolicyChangeRequest, client: Hashable
+        self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity
     ) -> list[str]:
         """Reject a new secret policy that misses its value, and name the other keys it covers."""
+        assert request.policy is not None, "the change was planned"
+        machine, prefix = self._backend.machine, request.policy.prefix
         if not request.force:
-            await check_secret_policy(self._backend.machine.store, self._checker, client, prefix)
-            await check_stored_spellings(self._backend, prefix, self._readers.under)
+            client = (identity.user, caller.address)
+            await check_secret_policy(machine.store, self._checker, client, prefix)
+            may_read = read_coverage(machine.auth, identity).covers_key
+            await check_stored_spellings(self._backend, prefix, self._readers.under, may_read)
         return await neighbor_warnings(self._backend, prefix)
 
     def _rollout_warnings(self, policy: t.Policy | None, old: t.Policy | None) -> Iterator[str]:

@@ -8,15 +8,19 @@ serializes its own changes, so that they do not reject each other.
 import asyncio
 from typing import Any
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.policy.delegated import check_admin_change, check_overriding_policies
 from kvstore.member.rpc.policy.spanning_rules import range_of
 from kvstore.member.rpc.policy.stored_losses import mark_stored_losses, require_force
 from kvstore.member.rpc.waiter import call_async
 from kvstore.store.apply.policy_conflicts import basis_digest
+from kvstore.store.auth.authorize import is_unrestricted
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import Kind, WriteMetadata
 from kvstore.store.mvcc.policies import check_policy
@@ -29,16 +33,25 @@ class PolicyProposer:
         self._backend = backend
         self._lock = asyncio.Lock()
 
-    async def preview(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
+    async def preview(
+        self, request: t.PolicyChangeRequest, identity: Identity
+    ) -> t.PolicySetResponse:
         """Return the outcome that a change would have now.
 
         Raises:
-            KvError: INVALID_POLICY, POLICY_NOT_FOUND or, except in a dry run, POLICY_NEEDS_FORCE.
+            KvError: INVALID_POLICY, POLICY_NOT_FOUND, PERMISSION_DENIED or POLICY_NEEDS_FORCE.
         """
         prefix, store = _prefix_of(request), self._backend.machine.store
         if request.action != t.PolicyAction.DELETE:
             check_policy(request.policy)
         plan = t.plan_policy(request, self._around(prefix))
+        auth = self._backend.machine.auth
+        is_admin = not is_unrestricted(auth, identity)
+        plan = plan._replace(policy=plan.policy and replace(plan.policy, delegated=is_admin))
+        if is_admin:
+            check_admin_change(store.policies, auth.access(identity.user), prefix, plan.policy)
+        elif not request.force:
+            check_overriding_policies(store.policies, prefix, plan.policy)
         response = t.PolicySetResponse(
             header=self._backend.header(),
             losses=plan.losses,
@@ -54,7 +67,11 @@ class PolicyProposer:
         return response
 
     async def commit(
-        self, request: t.PolicyChangeRequest, checked: t.Policy | None, caller: CallContext
+        self,
+        request: t.PolicyChangeRequest,
+        checked: t.Policy | None,
+        caller: CallContext,
+        identity: Identity,
     ) -> t.PolicySetResponse | None:
         """Apply a change, or return None if the caller must start over.
 
@@ -62,6 +79,7 @@ class PolicyProposer:
             request: The change.
             checked: The policy that existing values were validated against, if any.
             caller: The caller.
+            identity: Who the caller was authorized as.
 
         Raises:
             KvError: The change failed.
@@ -69,7 +87,7 @@ class PolicyProposer:
         prefix = _prefix_of(request)
         async with self._lock:
             planned_on = self._around(prefix)
-            response = await self.preview(request)
+            response = await self.preview(request, identity)
             policy = response.policy
             # Another member's change may have been applied while the stored data was scanned.
             if self._around(prefix) != planned_on:

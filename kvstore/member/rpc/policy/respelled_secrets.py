@@ -105,6 +105,7 @@ async def check_stored_spellings(
     backend: Backend,
     secret: bytes,
     readers_under: Callable[[bytes], Awaitable[list[t.ConfigReader]]],
+    may_read: Callable[[bytes], bool],
 ) -> None:
     """Check that the key of a new secret policy is not stored only in an unmasked spelling.
 
@@ -131,6 +132,7 @@ async def check_stored_spellings(
             if (
                 loose_name(each.key).endswith(ending)
                 and not each.key.startswith(secret)
+                and may_read(each.key)
                 and spellings.is_spelling(each.key, secret)
                 and not is_placeholder(each.value)
                 and not t.is_secret_value(store.policies, each.key, each.value)

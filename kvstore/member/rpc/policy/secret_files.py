@@ -19,7 +19,7 @@ async def secret_policy_warnings(
     """Return the warnings for the existing keys that a policy makes secret."""
     if policy is None or not policy.secret:
         return []
-    instances, _ = await _instances(backend, identity)  # Only root may set a policy.
+    instances, _ = await _instances(backend, identity)
     layers = {layer for each in instances for layer in each.prefixes}
     keys: dict[bytes, None] = {}
     for layer in sorted(layers):

@@ -14,6 +14,7 @@ from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
 from kvstore.shared.policy.checker import Checker
 from kvstore.shared.policy.missing import already_missing
 from kvstore.shared.policy.scope import PrefixValues
+from kvstore.store.auth.delegation import policy_admins
 from kvstore.store.mvcc.keyrange import KeyRanges, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys
 
@@ -235,6 +236,9 @@ class SpanningCheck:
             if values is None or (each != layer and self._has_document_above(each, path)):
                 # That layer may supply anything, so only the instance can tell.
                 return []
+            if policy.delegated and each != layer and self._is_hidden(policy, values):
+                # Otherwise an admin could test guesses of those values with a schema.
+                return []
             if values or each == layer:
                 sources.pop(each + path, None)
                 sources[each + path] = values
@@ -297,6 +301,12 @@ class SpanningCheck:
             values = {k: value for k, value in values.items() if not k.startswith(t.SYSTEM_PREFIX)}
         self._values[prefix] = values
         return values
+
+    def _is_hidden(self, policy: t.Policy, values: Mapping[bytes, bytes]) -> bool:
+        """Return whether a role that can change a policy may not read one of some values."""
+        keys = sorted(values)
+        admins = policy_admins(self._backend.machine.auth, policy.prefix)
+        return not all(access.read.covers_all(keys) for access in admins)
 
     def _has_document_above(self, layer: bytes, path: bytes) -> bool:
         """Return whether a layer stores a level above a path as one value."""

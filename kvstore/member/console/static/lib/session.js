@@ -42,7 +42,7 @@ export function permitted(what) {
   const { permissions, read_only: readOnly } = session.current;
   if (what === "write" && readOnly) return [];
   return permissions
-    .filter(({ type }) => type.includes(what))
+    .filter(({ type }) => type === "admin" || type.includes(what))
     .map((permission) => {
       const end = bytesField(permission, "range_end");
       return { first: bytesField(permission, "key"), end: end.length ? end : null };

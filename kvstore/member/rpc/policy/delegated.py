@@ -1,0 +1,64 @@
+"""A member's checks of the policies that admins set, beyond those that apply repeats."""
+
+from typing import Final
+
+from kvstore import types as t
+from kvstore.errors import ErrorKind
+from kvstore.member.rpc.policy.spanning_rules import range_of
+from kvstore.member.rpc.policy.stored_losses import policies_after
+from kvstore.shared.policy.checker import key_text
+from kvstore.store.auth.access import Access
+from kvstore.store.auth.delegation import check_policy_change, lifted_rules
+from kvstore.store.mvcc.policies import PolicyTable
+from kvstore.util.quoting import some_of
+
+ADMIN_POLICIES_MAX: Final = 256
+"""The limit per administered prefix, which keeps one team from using up the cluster's policies."""
+
+
+def check_admin_change(
+    policies: PolicyTable, access: Access, prefix: bytes, policy: t.Policy | None
+) -> None:
+    """Check an admin's change as apply will, and that there is room for a new policy.
+
+    Raises:
+        KvError: PERMISSION_DENIED or INVALID_POLICY.
+    """
+    check_policy_change(policies, prefix, policy)
+    if policies.get(prefix) is not None:
+        return
+    administered = max(filter(prefix.startswith, access.admin), key=len, default=prefix)
+    count = sum(each.delegated and each.prefix.startswith(administered) for each in policies)
+    if count >= ADMIN_POLICIES_MAX:
+        raise ErrorKind.INVALID_POLICY.detailed(
+            f"admins can set at most {ADMIN_POLICIES_MAX} policies under "
+            f"{key_text(administered)}; delete one first"
+        )
+
+
+def check_overriding_policies(
+    policies: PolicyTable, prefix: bytes, policy: t.Policy | None
+) -> None:
+    """Reject root's change if an admin's earlier policy would exempt keys from a new rule.
+
+    Raises:
+        KvError: POLICY_NEEDS_FORCE.
+    """
+    nested = [
+        each
+        for each in policies.overlapping(*range_of(prefix))
+        if each.delegated and len(each.prefix) > len(prefix)
+    ]
+    if not nested:
+        return
+    after = policies_after(policies, prefix, policy)
+    conflicts = [
+        f"the policy on {key_text(each.prefix)} would {effect}"
+        for each in nested
+        for names, effect in lifted_rules(after, each)
+        if names not in dict(lifted_rules(policies, each))
+    ]
+    if conflicts:
+        raise ErrorKind.POLICY_NEEDS_FORCE.detailed(
+            f"{some_of(conflicts)}; change or delete that first, or pass --force to exempt its keys"
+        )
