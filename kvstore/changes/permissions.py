@@ -6,7 +6,15 @@ from typing import Final
 from kvstore.changes.send import Send
 from kvstore.client import Client, prefix_end
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import OPEN_END, DeleteRangeRequest, RequestOp, TxnRequest, calls
+from kvstore.types import (
+    OPEN_END,
+    DeleteRangeRequest,
+    Permission,
+    PermissionType,
+    RequestOp,
+    TxnRequest,
+    calls,
+)
 from kvstore.util.quoting import escape_bytes
 
 BATCH_MAX: Final = 128
@@ -116,3 +124,10 @@ def describe_range(key: bytes, end: bytes) -> str:
     if end == prefix_end(key):
         return f"all keys that begin with {escape_bytes(key)}"
     return f"all keys from {escape_bytes(key)} up to {escape_bytes(end)}"
+
+
+def describe_permission(permission: Permission) -> str:
+    """Describe a permission briefly: ``read a/*``."""
+    key, end = permission.key, permission.range_end
+    keys = escape_bytes(key) + "*" if end == prefix_end(key) else describe_range(key, end)
+    return f"{PermissionType(permission.permType).name.lower()} {keys}"

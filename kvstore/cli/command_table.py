@@ -81,6 +81,9 @@ SECTIONS: Final = {
         ),
     },
     "Access control": {
+        "whoami": Entry("auth.access:whoami", "Show who you are, and what you may do."),
+        "access": Entry("auth.access:access", "List who may read KEY."),
+        "team": Entry("auth.teams:team", "Let a team run its own services without root."),
         "auth": Entry("auth.auth:auth", "Enable or disable authentication."),
         "user": Entry("auth.auth:user", "Manage users and their roles."),
         "role": Entry("auth.roles:role", "Manage roles and their permissions."),

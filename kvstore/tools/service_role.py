@@ -8,10 +8,10 @@ from typing import NamedTuple
 from kvstore.changes.consequences import Reader, holders
 from kvstore.changes.grants import check_grant, prefix_permissions, suggested_prefix
 from kvstore.client import Client, prefix_end
-from kvstore.client.lowlevel import run
+from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
-from kvstore.types import Permission, PermissionType
+from kvstore.types import Permission, PermissionType, TokenCreateResponse
 from kvstore.util.quoting import escape_text, some_of
 
 
@@ -25,6 +25,33 @@ class Grants(NamedTuple):
     def permissions(self) -> list[Permission]:
         """Return the permissions for the prefixes, sorted by key."""
         return prefix_permissions(self.read, self.write)
+
+
+def create_token(client: Client, name: str, grants: Grants, ttl: int) -> TokenCreateResponse:
+    """Create a token. For its prefixes, root creates a role, and a team's token has a private one.
+
+    Raises:
+        ToolError: See ``granted_roles``.
+    """
+    if _manages_roles(client):
+        with granted_roles(client, name, grants) as roles:
+            return client.token_create(name, roles, ttl)
+    permissions = grants.permissions()
+    for each in permissions:
+        if b"*" in each.key:
+            run(check_grant(client.transport.invoke, each, force="Python's 'token_create'"))
+    return client.token_create(name, grants.roles, ttl, permissions=permissions)
+
+
+def _manages_roles(client: Client) -> bool:
+    try:
+        caller = client.whoami()
+    except KvError as error:
+        # A member of the previous release has no teams.
+        if not is_unknown_call(error):
+            raise
+        return True
+    return caller.is_root or not caller.authentication
 
 
 @contextmanager

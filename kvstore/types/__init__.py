@@ -17,6 +17,14 @@ from its own module instead of adding it here.
 """
 
 from kvstore.errors import Code, KvError
+from kvstore.types.access import (
+    Grant,
+    KeyAccessRequest,
+    KeyAccessResponse,
+    KeyHolder,
+    WhoamiRequest,
+    WhoamiResponse,
+)
 from kvstore.types.auth import (
     AnyPermissionType,
     AuthCaller,
@@ -629,6 +637,7 @@ __all__ = [
     "ForgetReadersResponse",
     "FrozenRecord",
     "GatewayDrain",
+    "Grant",
     "HashKVRequest",
     "HashKVResponse",
     "HashRequest",
@@ -646,8 +655,11 @@ __all__ = [
     "IssuerListResponse",
     "IssuerSetRequest",
     "IssuerSetResponse",
+    "KeyAccessRequest",
+    "KeyAccessResponse",
     "KeyChange",
     "KeyHint",
+    "KeyHolder",
     "KeyRevision",
     "KeyValue",
     "KeyVersion",
@@ -810,6 +822,8 @@ __all__ = [
     "WatchProgressRequest",
     "WatchRequest",
     "WatchResponse",
+    "WhoamiRequest",
+    "WhoamiResponse",
     "accumulated_rules",
     "common_prefix",
     "covering_policies",

@@ -541,6 +541,19 @@ CHANGE_OWN_PASSWORD: Final = Rpc(
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
+WHOAMI: Final = Rpc(
+    "whoami", t.WhoamiRequest, t.WhoamiResponse, Shape.UNARY,
+    rpc="/kvstorepb.Account/Whoami", path="/auth/whoami", rest=(Rest("GET", "/v1/whoami"),),
+    access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+KEY_ACCESS: Final = Rpc(
+    "key_access", t.KeyAccessRequest, t.KeyAccessResponse, Shape.UNARY,
+    rpc="/kvstorepb.Account/KeyAccess", path="/auth/access",
+    rest=(Rest("GET", "/v1/access/{key}"),),
+    access=Access.ADMIN_KEY, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 
 # --- kvstorepb.Tokens -----------------------------------------------------------------------------
 

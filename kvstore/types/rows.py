@@ -40,6 +40,7 @@ class Access(enum.Enum):
     POLICY_ADMIN = "the root role, or admin permission on a shorter prefix"
     NEW_TOKEN = "the root role, or an admin of the token's team who has its permissions"  # noqa: S105 - not a password
     OWN_TOKEN = "the root role, or an admin of the team that created the token"  # noqa: S105 - not a password
+    ADMIN_KEY = "the root role, or admin permission on the key"
     OWN_USER = "the named user, or the root role"
     OWN_ROLE = "a holder of the named role, or the root role"
     FILTERED = "any user; the response holds only what they may see"

@@ -54,6 +54,7 @@ UNRELATED = _callers(
     lease list, lease timetolive, lock, elect, service drain, service leave,
     service register, service watch, gateway consumer add,
     gateway consumer add-key, gateway explain, gateway get,
+    whoami, access, team add,
     gateway run, agent, auth disable, auth enable, auth status, user add, user delete, user get,
     user grant-role, user list, user passwd, user revoke-role, role add, role delete, role get,
     role list, role revoke-permission, token list, token revoke, token rotate, issuer delete,
@@ -78,7 +79,7 @@ UNRELATED = _callers(
     GET /v1/top, GET /v1/gateway/routes, POST /v1/gateway/explain, GET /v1/leases,
     GET /v1/leases/{lease}, GET /v1/tokens, POST /v1/tokens, PATCH /v1/tokens/{name},
     POST /v1/password, DELETE /v1/tokens/{name}, GET /v1/issuers, GET /v1/issuers/{name},
-    PUT /v1/issuers/{name}, DELETE /v1/issuers/{name}
+    PUT /v1/issuers/{name}, DELETE /v1/issuers/{name}, GET /v1/whoami, GET /v1/access/{key}
     """,
     """
     keys, search, explain, policies, changes, rollouts, instances, gateway, tokens, cluster,

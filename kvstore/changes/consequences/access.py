@@ -12,6 +12,7 @@ from kvstore.changes.permissions import ROOT, describe_range
 from kvstore.client.neighbors import find_neighbors
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.auth.ranges import Coverage
+from kvstore.types.teams import admin_prefixes
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
@@ -52,6 +53,12 @@ async def _still_wider(reader: Reader, role: str, new: t.Permission) -> AsyncIte
 async def _warnings(reader: Reader, action: t.Record) -> AsyncIterator[str]:
     if not (await reader.read(t.AuthStatusRequest(), t.AuthStatusResponse)).enabled:
         return
+    if isinstance(action, t.TokenRevokeRequest):
+        token = (await holders.tokens(reader)).get(action.name)
+        if token is not None and not token.roles:
+            for loss in _lost_permissions(token.permissions, []):
+                yield f"{holders.token_holder(token).label} loses {loss}"
+            return
     # Like the action, this requires the root role.
     await reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)
     if isinstance(action, t.AuthDisableRequest):
@@ -152,21 +159,28 @@ async def _losses(
         for role in kept_roles
         for permission in replaced.get(role, await holders.permissions_of(reader, role))
     ]
+    granted = [each for role in roles for each in await holders.permissions_of(reader, role)]
+    return _lost_permissions(granted, kept)
+
+
+def _lost_permissions(granted: Sequence[t.Permission], kept: Sequence[t.Permission]) -> list[str]:
     coverage = {
         name: Coverage((each.key, each.range_end) for each in kept if _grants(each, kind))
         for name, kind in _KINDS.items()
     }
     losses: dict[str, None] = {}
-    for role in roles:
-        for each in await holders.permissions_of(reader, role):
-            kinds = [
-                name
-                for name, kind in _KINDS.items()
-                if _grants(each, kind) and not coverage[name].covers(each.key, each.range_end)
-            ]
-            if kinds:
-                keys = describe_range(each.key, each.range_end)
-                losses[f"the permission to {' and '.join(kinds)} {keys}"] = None
+    administered = admin_prefixes(kept)
+    for each in granted:
+        kinds = [
+            name
+            for name, kind in _KINDS.items()
+            if _grants(each, kind) and not coverage[name].covers(each.key, each.range_end)
+        ]
+        if each.admin and not each.key.startswith(administered):
+            kinds = ["administer"]
+        if kinds:
+            keys = describe_range(each.key, each.range_end)
+            losses[f"the permission to {' and '.join(kinds)} {keys}"] = None
     return list(losses)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from kvstore import types as t
 from kvstore.changes.consequences import holders
 from kvstore.changes.consequences.reader import Reader
-from kvstore.changes.permissions import ROOT, describe_range
+from kvstore.changes.permissions import ROOT, describe_permission, describe_range
 from kvstore.errors import ErrorKind
 from kvstore.util.quoting import escape_text
 
@@ -38,7 +38,10 @@ async def access_summary(reader: Reader, action: object) -> list[str]:
             token = (await holders.tokens(reader)).get(name)
             if token is None:
                 raise ErrorKind.TOKEN_NOT_FOUND.error()
-            return [f"would revoke token {escape_text(name)}, which {_has(token.roles)}"]
+            access = _has(token.roles)
+            if token.permissions and not token.roles:
+                access = f"may {', '.join(map(describe_permission, token.permissions))}"
+            return [f"would revoke token {escape_text(name)}, which {access}"]
         case t.IssuerDeleteRequest(name):
             issuer = (await holders.issuers(reader)).get(name)
             if issuer is None:

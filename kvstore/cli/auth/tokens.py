@@ -5,13 +5,14 @@ from typing import Final
 
 import click
 
+from kvstore.changes.permissions import describe_permission
 from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
-from kvstore.tools.service_role import Grants, granted_roles
+from kvstore.tools.service_role import Grants, create_token
 from kvstore.types import TOKEN_OVERLAP_SECONDS, TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import whole_seconds
 
@@ -52,14 +53,14 @@ def create(
     """Create a token, and print it once.
 
     Use it as KVSTORE_TOKEN, as a Bearer token, or as the password of user NAME in an etcd client.
+    A team's token has the team's prefix, as in shop.ci, and only --read and --write.
     """
     grants, ttl = Grants(roles, read, write), _ttl(expires)
     if not any(grants):
         raise click.UsageError("give the token access with --read, --write or --role")
     warn_if_unenforced(client)
     try:
-        with granted_roles(client, name, grants) as granted:
-            response = client.token_create(name, granted, ttl)
+        response = create_token(client, name, grants, ttl)
     except UnknownOutcomeError as error:
         error.hint = "if 'kvstore token list' shows the token, revoke it and create it again"
         raise
@@ -100,6 +101,8 @@ def list_(client: Client) -> None:
     """List the tokens, with their approximate last use."""
     response = client.token_list()
     show(response, lambda: write_table(_HEADERS, map(_row, response.tokens)))
+    if response.skipped:
+        click.echo("this lists only the tokens that your team created", err=True)
 
 
 @token.command(forms=_FORMS)
@@ -137,7 +140,8 @@ def _row(info: TokenInfo) -> list[str]:
         old_use = _time(info.old_last_used_at)
         old = f"until {_time(info.overlap_ends_at)}, "
         old += f"last used {old_use}" if old_use else "not seen"
-    return [info.name, ", ".join(info.roles), _time(info.created_at), expires, last_used, old]
+    access = ", ".join(info.roles or map(describe_permission, info.permissions))
+    return [info.name, access, _time(info.created_at), expires, last_used, old]
 
 
 def _time(seconds: int) -> str:

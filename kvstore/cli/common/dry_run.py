@@ -32,6 +32,7 @@ from kvstore.types import (
     Member,
     RangeResponse,
     Record,
+    TokenRevokeRequest,
 )
 
 KEYS_LISTED_MAX: Final = 1000
@@ -101,7 +102,9 @@ def review_access_change(client: Client, request: Record, *, dry_run: bool) -> N
     warn_about(client.transport, request)
     if not dry_run:
         return
-    check_root(client)
+    if not isinstance(request, TokenRevokeRequest):
+        # The summary finds a token only if the caller may revoke it.
+        check_root(client)
     lines = run(summary_of(Reader.of(client.transport), request))
     response: Record
     match request:

@@ -70,15 +70,18 @@ EXAMPLES: Final = {
     "user get": "kvstore user get developer --detail",
     "user list": "kvstore user list",
     "auth status": "kvstore auth status",
+    "whoami": "kvstore whoami",
+    "access": "kvstore access config/shop/db/host",
+    "team add": "kvstore team add shop --lead developer",
     "auth enable": "kvstore user add root --password-stdin < password.txt\n"
     "kvstore role add root\nkvstore user grant-role root root\nkvstore auth enable",
     "rollout approve": "kvstore --user developer rollout approve config/shop/ --dry-run",
     "auth disable": "kvstore --user root auth disable",
     "token create": "kvstore token create web --read config/web/ --write services/web/\n"
-    "kvstore token create shop-prod --role shop --expires 90d",
+    "kvstore token create shop-ci --role shop --expires 90d",
     "token list": "kvstore token list",
-    "token rotate": "kvstore token rotate shop-prod --overlap 1h",
-    "token revoke": "kvstore token revoke shop-prod",
+    "token rotate": "kvstore token rotate shop-ci --overlap 1h",
+    "token revoke": "kvstore token revoke shop-ci",
     "issuer set": "kvstore issuer set ci --issuer https://ci.example.com --audience kvstore \\\n"
     "  --keys-file jwks.json",
     "issuer map": "kvstore issuer map ci --subject deploy-shop --role shop",

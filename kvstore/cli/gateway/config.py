@@ -23,7 +23,7 @@ from kvstore.cli.common.param_types import encoded
 from kvstore.cli.gateway.permissions import (
     read_document,
     read_documents,
-    read_prefix,
+    read_prefixes,
     reading,
     writing,
 )
@@ -131,7 +131,7 @@ def get(client: Client, name: str | None) -> None:
     """Print document NAME (shop, consumers/reports), or list all."""
     store = Store(client.transport)
     if name is None:
-        items = [each for prefix in READERS for each in read_prefix(store, prefix)]
+        items = [each for items in read_prefixes(store, READERS).values() for each in items]
         for each in items:
             print_escaped(name_of(each.key_bytes.decode(errors="replace")))
         return

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.gateway.permissions import read_prefix, reading
+from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.recipes.gateway_status import GATEWAYS, gateways
@@ -70,11 +70,8 @@ def explain(
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     store = Store(client.transport)
-    stored = {
-        item.key_bytes: item.value
-        for prefix in (SERVICES.decode(), *READERS)
-        for item in read_prefix(store, prefix, revision)
-    }
+    readable = read_prefixes(store, (SERVICES.decode(), *READERS), revision, is_routing=True)
+    stored = {item.key_bytes: item.value for items in readable.values() for item in items}
     earlier = apply_fallbacks(
         KeyOperations(store.transport), stored, document_errors(stored), revision
     )

@@ -1,13 +1,19 @@
-"""Reads and writes whose permission errors name the keys that the user needs."""
+"""Reads of what the user may read, and permission errors that name the keys that they need."""
 
-from collections.abc import Collection, Iterator
+import sys
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 
 from kvstore.changes.permissions import DENIED, check_writable
 from kvstore.cli.common.param_types import encoded
-from kvstore.client import Item, KvError, Store
-from kvstore.client.lowlevel import run
+from kvstore.client import Client, Item, KvError, Store
+from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.client.models import Pages, range_of
+from kvstore.errors import ErrorKind
 from kvstore.gateway.config.document_types import READERS
+from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.store.auth.ranges import Coverage
+from kvstore.types.health_rule import SERVICES
 from kvstore.util.quoting import escape_text
 
 
@@ -37,10 +43,50 @@ def writing(store: Store, keys: Collection[str]) -> Iterator[None]:
         raise
 
 
-def read_prefix(store: Store, prefix: str, revision: int = 0) -> list[Item]:
-    """Return the items under a prefix."""
-    with reading(prefix):
-        return list(store.items(prefix, revision=revision))
+def readable_ranges(store: Store, prefix: str) -> list[tuple[bytes, bytes]]:
+    """Return the ranges under a prefix that the user may read."""
+    whole = range_of(prefix)
+    client = Client.of(store.transport)
+    try:
+        client.get(*whole, count_only=True)
+    except KvError as error:
+        if error != DENIED:
+            raise
+    else:
+        return [whole]
+    try:
+        grants = client.whoami().grants
+    except KvError as error:
+        if not is_unknown_call(error):
+            raise
+        return []
+    readable = Coverage((it.key, it.range_end) for it in grants if it.access != "write")
+    return [(start, end or whole[1]) for start, end in readable.within(whole)]
+
+
+def read_prefixes(
+    store: Store, prefixes: Iterable[str], revision: int = 0, *, is_routing: bool = False
+) -> dict[str, list[Item]]:
+    """Return the items that the user may read under each prefix, and say if that is not all.
+
+    ``is_routing`` requires all routes, which affect each other, and some services.
+
+    Raises:
+        KvError: The user may read none of the prefixes, or not enough for routing.
+    """
+    ranges = {prefix: readable_ranges(store, prefix) for prefix in prefixes}
+    partial = [prefix for prefix, parts in ranges.items() if parts != [range_of(prefix)]]
+    for prefix in partial:
+        is_needed = prefix == ROUTES or (prefix == SERVICES and not ranges[prefix])
+        if (is_routing and is_needed) or not any(ranges.values()):
+            with reading(prefix):
+                raise ErrorKind.PERMISSION_DENIED.error()
+    if partial:
+        print(f"this covers only what you may read of {', '.join(partial)}", file=sys.stderr)
+    return {
+        prefix: [it for part in parts for it in run(Pages(store.transport, *part, revision).all())]
+        for prefix, parts in ranges.items()
+    }
 
 
 def read_document(store: Store, key: str) -> Item | None:

@@ -12,7 +12,7 @@ import msgspec
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.gateway.permissions import read_prefix, reading
+from kvstore.cli.gateway.permissions import read_prefixes, readable_ranges, reading
 from kvstore.cli.services.health import Verdict, read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.lowlevel import KeyOperations, run
@@ -25,6 +25,7 @@ from kvstore.client.recipes.gateway_status import (
     wait_gateways,
 )
 from kvstore.client.recipes.registry import Lookup
+from kvstore.errors import ErrorKind
 from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
@@ -126,7 +127,7 @@ def status(client: Client, service: str | None) -> int:
 
 
 def _collect(store: Store, service: str | None) -> Status:
-    stored = {prefix: read_prefix(store, prefix) for prefix in (SERVICES.decode(), *READERS)}
+    stored = read_prefixes(store, (SERVICES.decode(), *READERS), is_routing=True)
     newest = {
         prefix: max((item.revision for item in items), default=0)
         for prefix, items in stored.items()
@@ -144,17 +145,25 @@ def _collect(store: Store, service: str | None) -> Status:
     with reading(GATEWAYS):
         run(wait_gateways(store.transport, is_current, store.transport.clock() + LATE_SECONDS))
     running, revision = run(gateways(store.transport))
-    lookup = Lookup(store.transport, *range_of(SERVICES), revision=revision)
-    stored[SERVICES.decode()] = run(lookup.all())
+    lookups = [
+        Lookup(store.transport, *part, revision=revision)
+        for part in readable_ranges(store, SERVICES.decode())
+    ]
+    stored[SERVICES.decode()] = [item for lookup in lookups for item in run(lookup.all())]
+    statuses = {key: each for lookup in lookups for key, each in lookup.statuses.items()}
     in_effect = partial(_in_effect, store, running=running)
-    return _status(revision, stored, lookup.statuses, running, service, state, in_effect)
+    return _status(revision, stored, statuses, running, service, state, in_effect)
 
 
 def _collect_stale(client: Client, service: str | None, error: KvError) -> Status:
     """Build the status from serializable reads, which need no leader."""
     stored, revision = {}, 0
     for prefix in (SERVICES.decode(), *READERS, GATEWAYS):
-        response = client.get(*range_of(prefix), serializable=True)
+        try:
+            response = client.get(*range_of(prefix), serializable=True)
+        except KvError as failure:
+            # Finding the ranges that the user may read needs a leader.
+            raise error if ErrorKind.PERMISSION_DENIED.matches(failure) else failure from None
         stored[prefix] = [item_of(kv) for kv in response.kvs]
         revision = response.header.revision if response.header else revision
     running = [gateway for item in stored[GATEWAYS] if (gateway := Gateway.of(item))]

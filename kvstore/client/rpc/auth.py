@@ -35,6 +35,14 @@ class AuthMethods(ClientMethods):
         """Return a token for a user. A client created with ``user`` does this automatically."""
         return self.call(calls.AUTHENTICATE, t.AuthenticateRequest(name, password))
 
+    def whoami(self) -> t.WhoamiResponse:
+        """Return who this client is, with its roles and their permissions."""
+        return self.call(calls.WHOAMI, t.WhoamiRequest())
+
+    def key_access(self, key: Data) -> t.KeyAccessResponse:
+        """List who may read a key. This requires the root role, or admin permission on the key."""
+        return self.call(calls.KEY_ACCESS, record(t.KeyAccessRequest, key=key))
+
     # --- Users ---
 
     def user_add(

@@ -35,6 +35,7 @@ _ADMINISTRATIVE: Final = (
     Access.ROOT_TO_CHANGE,
     Access.BACKUP,
     Access.ROLLOUT,
+    Access.ADMIN_KEY,
     Access.POLICY_ADMIN,
     Access.NEW_TOKEN,
     Access.OWN_TOKEN,

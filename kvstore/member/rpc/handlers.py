@@ -5,6 +5,7 @@ from typing import NamedTuple
 from kvstore.member.node.maintenance.memory_budget import layer_cache_bytes
 from kvstore.member.node.node import Node
 from kvstore.member.node.sliced_task import DeliveryQueue
+from kvstore.member.rpc.access import AccessHandlers
 from kvstore.member.rpc.auth import AuthHandlers
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.cluster import ClusterHandlers
@@ -74,6 +75,7 @@ class ServiceHandlers(NamedTuple):
     upgrade: UpgradeHandlers
     times: TimeHandlers
     auth: AuthHandlers
+    access: AccessHandlers
     credentials: CredentialHandlers
     lock: LockHandlers
     election: ElectionHandlers
@@ -176,6 +178,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         UpgradeHandlers(backend, node.coordination.version_negotiator),
         TimeHandlers(backend, node.replication.internal_proposals, node.replication.voter_clocks),
         auth,
+        AccessHandlers(backend, auth),
         CredentialHandlers(backend, auth),
         LockHandlers(backend, kv, waiters),
         ElectionHandlers(backend, kv, lease, waiters),

@@ -93,6 +93,9 @@ class RpcMethods:
         self.role_revoke_permission = handlers.auth.role_revoke_permission
         self.change_own_password = handlers.auth.change_own_password
 
+        self.whoami = handlers.access.whoami
+        self.key_access = handlers.access.key_access
+
         self.token_create = handlers.credentials.token_create
         self.token_list = handlers.credentials.token_list
         self.token_rotate = handlers.credentials.token_rotate

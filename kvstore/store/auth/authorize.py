@@ -43,6 +43,7 @@ from kvstore.types import (
     ExpiriesRequest,
     HealthReportRequest,
     HistoryRequest,
+    KeyAccessRequest,
     LeaderKey,
     LeaderRequest,
     LeaseId,
@@ -592,6 +593,13 @@ def _admin(auth: AuthStore, identity: Identity) -> Access | None:
     return _access(auth, identity)
 
 
+def _admin_key(
+    auth: AuthStore, identity: Identity, request: KeyAccessRequest, _: LeaseKeys
+) -> None:
+    if (access := _admin(auth, identity)) is not None:
+        _require(request.key.startswith(access.admin))
+
+
 def _policy_admin(
     auth: AuthStore,
     identity: Identity,
@@ -640,6 +648,7 @@ _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
     rows.Access.OWN_USER: _user_get,
     rows.Access.OWN_ROLE: _role_get,
     rows.Access.FILTERED: _filtered,
+    rows.Access.ADMIN_KEY: _admin_key,
     rows.Access.POLICY_ADMIN: _policy_admin,
     rows.Access.NEW_TOKEN: _new_token,
     rows.Access.OWN_TOKEN: _own_token,

@@ -120,6 +120,8 @@ user delete alice
 role revoke-permission web --prefix app/
 role delete web
 auth status
+whoami
+access app/db
 ~ status
 ~ endpoint status -w json
 ~ endpoint health
@@ -175,6 +177,7 @@ NOT_COMPARED: Final = {
         "init reset-password", "recover", "options", "completion",
     ),
     "depends on the machine's load": ("doctor", "top"),
+    "needs a state format that the previous release lacks": ("team add",),
     "needs a second cluster": ("import", "make-mirror"),
 }  # fmt: skip
 """The other commands, by reason. ``test_surface.py`` checks their flags."""

@@ -31,6 +31,8 @@ INTENDED: Final[list[Intended]] = [
         added=r"(?<=1\.1)0",
     ),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
+    Intended(r"^(GET|HEAD) /v1/(whoami|access/)", "The routes are new."),
+    Intended(r"^kvstore (whoami|access )", "The commands are new."),
     Intended(
         r"^(GET|HEAD) /v1/config\?(?!.*(wait|digest)=).*revision=2",
         "Unless it is a position, 'revision' reads the past, where it had no effect but a warning.",

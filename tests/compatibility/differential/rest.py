@@ -66,6 +66,8 @@ TARGETS: Final = {
     "GET /v1/issuers": "issuers",
     "GET /v1/issuers/{name}": "issuers/ci",
     "DELETE /v1/issuers/{name}": "issuers/ci",
+    "GET /v1/whoami": "whoami",
+    "GET /v1/access/{key}": "access/app/db",
     "POST /v1/password": "password",
 }
 """The target of each route, in the order of the calls. ``#`` counts the route's requests."""

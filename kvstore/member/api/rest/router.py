@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import LOGGED_IN
 from kvstore.member.api.response import HttpStatusError, PreparedCall
+from kvstore.member.api.rest.access import RestAccess
 from kvstore.member.api.rest.basic_auth import TokenCache, is_basic
 from kvstore.member.api.rest.cluster import RestCluster
 from kvstore.member.api.rest.credentials import RestCredentials
@@ -57,6 +58,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestGateway,
     RestLeases,
     RestCredentials,
+    RestAccess,
 )
 
 _HOW_TO_REGISTER: Final = (

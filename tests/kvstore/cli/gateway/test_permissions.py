@@ -78,7 +78,6 @@ def test_permission_errors_name_the_keys(run: Run) -> None:
         "apply -f shop.yaml --wait": "read gateway/members/, which --wait needs",
         "diff -f other.yaml": "read gateway/routes/other",
         "delete blog": "write gateway/routes/blog",
-        "get": "read gateway/routes/",
         "get other": "read gateway/routes/other",
         "explain GET http://shop/": "read services/",
         "status": "read services/",
@@ -88,3 +87,10 @@ def test_permission_errors_name_the_keys(run: Run) -> None:
         code, _, err = run("gateway", *command.split())
         assert code != 0, command
         assert f"this user may not {missing}:" in err, command
+
+
+def test_list_has_the_documents_that_the_user_may_read(run: Run) -> None:
+    assert run("gateway", "apply", "-f", "shop.yaml")[0] == 0
+    code, out, err = run("gateway", "get")
+    assert (code, out) == (0, b"routes/shop\n")
+    assert "only what you may read of gateway/routes/" in err

@@ -156,6 +156,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("user_change_password", t.AuthUserChangePasswordRequest("absent", "x"), ROOT),
     ("user_change_password", t.AuthUserChangePasswordRequest("absent"), ROOT),
     ("change_own_password", t.OwnPasswordRequest("wrong", "x"), USERS),
+    ("whoami", t.WhoamiRequest(), USERS),
+    ("key_access", t.KeyAccessRequest(b"k"), ROOT),
     ("user_grant_role", t.AuthUserGrantRoleRequest("absent", "full"), ROOT),
     ("user_revoke_role", t.AuthUserRevokeRoleRequest("absent", "full"), ROOT),
     ("role_add", t.AuthRoleAddRequest("full"), ROOT),

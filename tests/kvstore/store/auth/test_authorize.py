@@ -79,6 +79,7 @@ from kvstore.types import (
     IssuerDeleteRequest,
     IssuerListRequest,
     IssuerSetRequest,
+    KeyAccessRequest,
     LeaderKey,
     LeaderRequest,
     LeaseGrantRequest,
@@ -136,6 +137,7 @@ from kvstore.types import (
     WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
+    WhoamiRequest,
 )
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.store.auth.support import BOTH, ENABLE, READ, WRITE, current, store, user
@@ -274,6 +276,8 @@ MATRIX: list[tuple[Record, str]] = [
     (TokenRevokeRequest(), ROOT),
     (TokenRotateRequest(), ROOT),
     (OwnPasswordRequest(), USERS),
+    (WhoamiRequest(), USERS),
+    (KeyAccessRequest(b"k"), ROOT),
     (TokenRotation("web", b"", 0, 0, "", 0), ROOT),
     (IssuerSetRequest(), ROOT),
     (IssuerDeleteRequest(), ROOT),

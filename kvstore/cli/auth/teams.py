@@ -1,0 +1,99 @@
+"""The ``kvstore team`` commands."""
+
+import click
+
+from kvstore.cli.auth.access_options import warn_if_unenforced
+from kvstore.cli.common.global_options import ClientGroup, client_command
+from kvstore.cli.common.output import cell, counted, write_table
+from kvstore.cli.common.passwords import new_password
+from kvstore.client import Client, prefix_end
+from kvstore.tools.teams import QUOTA_BYTES, Group, add_team, check_team, owned_prefixes, role_of
+from kvstore.util.sizes import format_size, size_bytes
+
+
+@click.group(cls=ClientGroup)
+def team() -> None:
+    """Let a team run its own services without root."""
+
+
+def _group(text: str) -> Group:
+    issuer, _, name = text.partition(":")
+    if not issuer or not name.strip("*"):
+        raise click.BadParameter(f"{text!r} is not ISSUER:GROUP, such as corp:shop-team")
+    return Group(issuer, name)
+
+
+def _quota(text: str) -> int:
+    size = size_bytes(text)
+    if size is None:
+        raise click.BadParameter(f"{text!r} is not a size, such as 100MB or 1GiB")
+    return size
+
+
+@team.command(forms=("simple",))
+@click.argument("name")
+@click.option("--lead", metavar="USER", help="Give this user the role. A new user is created.")
+@click.option(
+    "--password-stdin", is_flag=True, help="Read a new lead's password from standard input."
+)
+@click.option(
+    "--group",
+    type=_group,
+    metavar="ISSUER:GROUP",
+    help="Give the role to everyone whose single sign-on has GROUP in its 'groups' claim.",
+)
+@click.option(
+    "--quota",
+    type=_quota,
+    metavar="SIZE",
+    help="Limit the team's configuration, and its secrets; 0 for none.  "
+    f"[default for a new team: {format_size(QUOTA_BYTES, decimal=True)}]",
+)
+@client_command
+def add(
+    client: Client,
+    name: str,
+    lead: str | None,
+    group: Group | None,
+    quota: int | None,
+    *,
+    password_stdin: bool,
+) -> None:
+    """Create the role team-NAME, which owns the names that start with NAME and a dot.
+
+    For team shop, the role administers config/shop.*, secrets/shop.*, and the services, routes,
+    consumers, groups and tokens named shop.*. It also reads config/base/, all routes and the
+    gateways' status. For an existing team, the command applies only the options that you give.
+    """
+    if lead == "" or (password_stdin and lead is None):
+        raise click.UsageError("give the lead's user name with --lead")
+    groups = [group] if group else []
+    check_team(client, name, groups)
+    warn_if_unenforced(client)
+    if lead and lead not in client.user_list().users:
+        client.user_add(lead, new_password(lead, from_stdin=password_stdin))
+        print(f"User {cell(lead)} created")
+    elif password_stdin:
+        print(f"User {cell(lead)} exists, and keeps their password")
+    leads = [lead] if lead else []
+    is_new = add_team(client, name, leads=leads, groups=groups, quota_bytes=quota)
+    print(f"Team {name} {'created' if is_new else 'exists'}, with the role {role_of(name)}")
+    if lead:
+        print(f"User {cell(lead)} has the role")
+    if group:
+        print(f"Group {cell(group.name)} of issuer {cell(group.issuer)} has the role")
+    _print_prefixes(client, name)
+
+
+def _print_prefixes(client: Client, name: str) -> None:
+    """Show what the role administers now, including the keys that were there before the team."""
+    granted = {each.key for each in client.role_get(role_of(name)).perm if each.admin}
+    rows = []
+    for prefix in filter(granted.__contains__, owned_prefixes(name)):
+        policies = client.policy_list(prefix, exact=True).policies
+        quota = next((each.quota_bytes for each in policies), 0)
+        count = client.get(prefix, prefix_end(prefix), count_only=True).count
+        example = prefix.decode() + ("web" if prefix.startswith(b"gateway/") else "web/")
+        size = format_size(quota, decimal=True) if quota else "none"
+        rows.append((prefix.decode(), example, size, counted(count, "key")))
+    write_table(("prefix", "example", "quota", "stored"), rows)

@@ -1,0 +1,233 @@
+"""Onboarding a team, and what its lead does with the command line."""
+
+import io
+import json
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from kvstore import types as t
+from kvstore.client import Client, Store
+from kvstore.testing import MemoryServer
+from kvstore.tools.teams import QUOTA_BYTES, team_permissions
+from tests.kvstore.cli.conftest import ask_in_memory
+from tests.kvstore.gateway.auth.support import public_jwk
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+
+class Result(NamedTuple):
+    code: int
+    out: str
+    err: str
+
+
+class Site:
+    """A cluster with authentication, on which each user's password is their name."""
+
+    def __init__(
+        self, connect: Callable[..., Store], run: Callable[..., Any], patch: pytest.MonkeyPatch
+    ) -> None:
+        self._connect, self._run, self._patch = connect, run, patch
+        self.root = Client.of(connect(user="root", password="root").transport)
+
+    def attempt(self, user: str, line: str, stdin: str = "") -> Result:
+        login = {"token": user} if user.startswith("kv") else {"user": user, "password": user}
+        ask_in_memory(self._connect(**login), self._patch)
+        self._patch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(stdin.encode())))
+        code, out, err = self._run(*shlex.split(line))
+        return Result(code, out.decode(), err)
+
+    def run(self, user: str, line: str, stdin: str = "") -> Result:
+        result = self.attempt(user, line, stdin)
+        assert result.code == 0, result.err
+        assert "cannot check" not in result.err
+        return result
+
+    def rejection(self, user: str, line: str) -> str:
+        result = self.attempt(user, line)
+        assert result.code != 0, result.out
+        return result.err
+
+    def quota(self, prefix: str) -> int:
+        return self.root.policy_list(prefix, exact=True).policies[0].quota_bytes
+
+
+@pytest.fixture
+def site(
+    kvstore_server: MemoryServer, run: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Iterator[Site]:
+    """Return a site on which ``ann`` leads the team ``shop``, and ``bob`` has no role."""
+    monkeypatch.chdir(tmp_path)
+    with ExitStack() as stores:
+
+        def connect(**login: Any) -> Store:
+            return stores.enter_context(kvstore_server.connect(**login))
+
+        client = Client.of(connect().transport)
+        for name in ("root", "bob"):
+            client.user_add(name, name)
+        client.user_grant_role("root", "root")
+        client.auth_enable()
+        site = Site(connect, run, monkeypatch)
+        site.run("root", "team add shop --lead ann --password-stdin", "ann\n")
+        yield site
+
+
+def trust(site: Site) -> None:
+    Path("jwks.json").write_text(json.dumps({"keys": [public_jwk("ES256")]}))
+    site.run("root", "issuer set corp --issuer https://id.test --audience a --keys-file jwks.json")
+
+
+def test_new_team_has_its_role_quotas_and_masked_secrets(site: Site) -> None:
+    assert set(site.root.role_get("team-shop").perm) == set(team_permissions("shop"))
+    assert site.quota("config/shop.") == QUOTA_BYTES
+    assert site.quota("secrets/shop.") == QUOTA_BYTES
+    site.run("ann", "put secrets/shop.cart/password hunter2")
+    assert "hunter2" not in site.run("ann", "history secrets/shop.cart/password").out
+    for key in ("config/shop/a", "config/shopping.cart/a", "config/base/a"):
+        assert "permission denied" in site.rejection("ann", f"put {key} 1")
+
+
+def test_repeated_onboarding_keeps_later_adjustments(site: Site) -> None:
+    site.run("root", "policy set config/shop. --quota 1GB")
+    site.run("root", "policy delete secrets/shop.")
+    site.run("root", "role revoke-permission team-shop --prefix config/base/")
+    site.run("root", "role grant-permission team-shop read --prefix gateway/routes/shop.")
+    before = site.root.auth_status().authRevision, site.root.policy_list().policies
+    assert "exists" in site.run("root", "team add shop --lead ann --password-stdin", "new\n").out
+    assert (site.root.auth_status().authRevision, site.root.policy_list().policies) == before
+
+    site.run("root", "team add shop --lead bob --quota 5MB")
+    assert site.quota("config/shop.") == 5_000_000
+    assert site.root.user_get("bob").roles == ["team-shop"]
+
+
+def test_interrupted_onboarding_is_resumed(site: Site) -> None:
+    site.root.role_add("team-blog")
+    site.run("root", "role grant-permission team-blog admin --prefix config/blog.")
+    site.run("root", "policy set config/blog. --quota 7MB")
+    site.run("root", "put config/blog.web/a 1")
+    assert "1 key" in site.run("root", "team add blog").out
+    assert set(site.root.role_get("team-blog").perm) == set(team_permissions("blog"))
+    assert site.quota("config/blog.") == 7_000_000
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("shop.cart", "invalid team name"),
+        ("Shop", "invalid team name"),
+        ("blog", "teams cannot overlap"),
+        ("news", "already exists with other permissions"),
+        ("mail --group corp:mail", "issuer corp not found"),
+        ("mail --group mail", "is not ISSUER:GROUP"),
+        ("mail --quota much", "is not a size"),
+        ("mail", "use --password-stdin"),
+    ],
+)
+def test_rejected_onboarding_changes_nothing(site: Site, line: str, reason: str) -> None:
+    site.run("root", "role grant-permission team-shop admin --prefix config/blog.web/")
+    site.root.role_add("team-news")
+    site.run("root", "role grant-permission team-news read --prefix news/")
+    before = site.root.auth_status().authRevision, site.root.policy_list().policies
+    assert reason in site.rejection("root", f"team add {line} --lead carol")
+    assert (site.root.auth_status().authRevision, site.root.policy_list().policies) == before
+
+
+def test_similar_name_and_other_grants_are_no_overlap(site: Site) -> None:
+    site.root.role_add("platform")
+    site.run("root", "role grant-permission platform admin --prefix config/")
+    token = site.run("root", "token create deployer --write config/shop-eu.").out.strip()
+    site.run("root", "team add shop-eu")
+    site.run(token, "put config/shop-eu.cart/a 1")
+    assert "root role" in site.rejection("ann", "team add blog")
+
+
+def test_group_keeps_its_other_roles_and_its_sessions(site: Site) -> None:
+    trust(site)
+    site.run("root", "issuer map corp --claim groups=a:b --role team-shop")
+    site.run("root", "team add blog --group corp:a:b")
+    (issuer,) = site.root.issuer_list().issuers
+    claims = [t.ClaimMatch("groups", "a:b")]
+    assert issuer.mappings == [t.RoleMapping("", claims, ["team-blog", "team-shop"])]
+    site.run("root", "team add blog --group corp:a:b")
+    assert site.root.issuer_list().issuers == [issuer]
+
+
+def test_whoami_shows_the_caller_and_their_access(site: Site) -> None:
+    token = site.run("ann", "token create shop.ci --write config/shop.").out.strip()
+    for user, expected in {
+        "root": ["User: root", "full access"],
+        "bob": ["no access to any key"],
+        "ann": ["Roles: team-shop", "admin", "begin with config/shop.", "named shop.*"],
+        token: ["Token: shop.ci", "approvals as: ann", "readwrite", "begin with config/shop."],
+    }.items():
+        out = site.run(user, "whoami").out
+        assert [each for each in expected if each not in out] == [], out
+
+
+@pytest.mark.usefixtures("db")
+def test_without_authentication_everyone_has_access(run: Any) -> None:
+    assert b"every client has full access" in run("whoami")[1]
+    assert "every client has full access" in run("access", "a")[2]
+
+
+def test_only_root_and_the_admin_list_who_may_read_a_key(site: Site) -> None:
+    trust(site)
+    site.run("root", "team add shop --group corp:shop")
+    site.run("root", "token create audit --read secrets/")
+    site.run("ann", "token create shop.ci --write config/shop.")
+    token = site.run("ann", "token create shop.cart --write secrets/shop.cart/").out.strip()
+    site.root.role_add("drop")
+    site.run("root", "role grant-permission drop write --prefix secrets/")
+    site.root.user_grant_role("bob", "drop")
+    key = "secrets/shop.cart/password"
+    assert site.root.key_access(key).holders == [
+        t.KeyHolder("user", "ann", [], "admin", ["team-shop"]),
+        t.KeyHolder("user", "root", [], "root", ["root"]),
+        t.KeyHolder("token", "audit", [], "read", ["audit"]),
+        t.KeyHolder("token", "shop.cart", [], "readwrite", []),
+        t.KeyHolder("issuer", "corp", ["groups=shop"], "admin", ["team-shop"]),
+    ]
+    assert site.run("ann", f"access {key}") == site.run("root", f"access {key}")
+    for user, denied in (("ann", "config/base/a"), ("bob", key), (token, key)):
+        assert "only root and the key's admin" in site.rejection(user, f"access {denied}")
+
+
+def test_lead_manages_policies_and_tokens(site: Site) -> None:
+    site.run("ann", "policy set config/shop.cart/ --require-message")
+    site.run("ann", "put config/shop.web/key value --secret")
+    assert "config/shop.cart/" in site.run("ann", "policy list").out
+    site.run("ann", "policy delete config/shop.cart/")
+    site.rejection("ann", "policy set config/shop. --quota 0")
+
+    site.run("root", "token create shop.audit --read config/")
+    site.run("ann", "token create shop.ci --read config/base/ --write config/shop.cart")
+    listing = site.run("ann", "token list")
+    assert "read config/base/*" in listing.out
+    assert "shop.audit" not in listing.out
+    assert "only the tokens that your team created" in listing.err
+    site.run("ann", "token rotate shop.ci")
+    preview = site.run("ann", "token revoke shop.ci --dry-run")
+    assert "would revoke token shop.ci, which may read config/base/*" in preview.out
+    assert "loses the permission to read all keys that begin with config/base/" in preview.err
+    site.run("ann", "token revoke shop.ci")
+    for line in (
+        "revoke shop.audit",
+        "revoke shop.audit --dry-run",
+        "create ci --read config/base/",
+        "create shop.ci --write config/base/",
+        "create shop.ci --role team-shop",
+    ):
+        site.rejection("ann", f"token {line}")
+    assert "not a wildcard" in site.rejection("ann", "token create shop.ci --read config/shop.*")
+
+
+def test_losing_only_admin_is_reported(site: Site) -> None:
+    line = "role grant-permission team-shop readwrite --prefix config/shop."
+    assert "user ann loses the permission to administer" in site.run("root", line).err
