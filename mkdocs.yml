@@ -98,6 +98,7 @@ nav:
           - docs/guides/consul.md
           - docs/guides/kubernetes.md
       - Concepts:
+          - Layout: docs/concepts/layout.md
           - Guarantees: docs/concepts/guarantees.md
           - Security model: docs/concepts/security.md
           - Locks: docs/concepts/locks.md

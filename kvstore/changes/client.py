@@ -60,7 +60,8 @@ def run_change(
     """
     request = replace(request, reveal=True, returns_rejection=True)
     # A prefix that already matches its source stays as it is.
-    converges = request.keys or (request.revert and not request.revert.undo)
+    past = request.revert
+    converges = request.keys or request.promote or (past and not (past.undo or past.last))
     is_repeatable = request.dry_run or (converges and request.rollout is None)
 
     async def send[RequestT: t.Record, ResponseT: t.Record](
@@ -174,6 +175,9 @@ class ClientHost:
     async def has_merged_tag(self, _prefix: bytes, _tags: Sequence[str], /) -> bool:
         """Return False: only a member knows these tags."""
         return False
+
+    async def read_unauthorized(self, _prefix: bytes, /) -> None:
+        """Return None: a client has only the caller's permissions."""
 
     def check_read(self, _keys: Sequence[t.PastKey], /) -> None:
         """Accept any number of keys."""

@@ -50,7 +50,7 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
         violations = list(getattr(error, "violations", ()))
         response.rejection = t.Rejection(error.code, error.message, error.hint, violations)
         # A forced revert skips the rules that span keys.
-        is_revert = request.revert is not None and not request.revert.undo
+        is_revert = request.revert is not None and not (request.revert.undo or request.revert.last)
         is_forceable = any(kind.matches(error) for kind in _FORCEABLE)
         response.rejection.is_forceable = is_forceable or (is_revert and bool(violations))
         kinds = {each.kind for each in response.notices}
@@ -65,15 +65,18 @@ def _is_rejection(error: KvError) -> bool:
 
 
 def _check_request(request: t.ChangeRequest) -> None:
-    sources = (request.document, request.keys, request.batch, request.revert, request.copy)
+    sources = [request.document, request.keys, request.batch]
+    sources += [request.revert, request.copy, request.promote]
     problem = ""
     if sum(source is not None for source in sources) != 1:
-        problem = "give exactly one of 'document', 'keys', 'batch', 'revert' and 'copy'"
+        problem = "give exactly one of 'document', 'keys', 'batch', 'revert', 'copy' and 'promote'"
     elif (past := request.revert) and (
-        sum(map(bool, (past.undo, past.revision, past.time, past.backup))) != 1
+        sum(map(bool, (past.undo, past.revision, past.time, past.backup, past.last))) != 1
         or min(past.undo, past.revision, past.time) < 0
     ):
-        problem = "a revert needs exactly one of 'undo', 'revision', 'time' and 'backup'"
+        problem = "a revert needs exactly one of 'undo', 'revision', 'time', 'backup' and 'last'"
+    elif request.promote and request.promote.revision < 0:
+        problem = "the revision of a promotion must not be negative"
     elif (request.if_match or request.if_none_match) and not (request.document or request.keys):
         problem = "only a document or a set of keys has an entity tag"
     elif request.merge_base and not request.document:

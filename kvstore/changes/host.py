@@ -1,6 +1,6 @@
 """The program in which the engine runs: a member, or a command whose server cannot run it."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
@@ -37,6 +37,9 @@ class Host(Protocol):
 
     async def has_merged_tag(self, prefix: bytes, tags: Sequence[str], /) -> bool:
         """Check whether a prefix's merged document has one of these tags, in any format."""
+
+    async def read_unauthorized(self, prefix: bytes, /) -> Mapping[bytes, bytes] | None:
+        """Return keys that the caller may not read and must not see, or None if it cannot."""
 
     def check_read(self, keys: Sequence[t.PastKey], /) -> None:
         """Raise a ``KvError`` if a plan reads more keys than the host holds in memory."""

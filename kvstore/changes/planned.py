@@ -22,6 +22,8 @@ from kvstore.changes.sources import undo
 from kvstore.changes.sources.copy import plan_copy
 from kvstore.changes.sources.document import plan_document
 from kvstore.changes.sources.keys import plan_keys
+from kvstore.changes.sources.last_change import find_last_change
+from kvstore.changes.sources.promote import plan_promotion
 from kvstore.changes.sources.revert import plan_restore, plan_revert
 from kvstore.changes.tags import state_tag
 from kvstore.changes.unmasked import check_masked
@@ -41,6 +43,12 @@ ATTEMPTS_MAX: Final = 64
 
 async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeResponse) -> None:
     """Fill in the response as the change proceeds. Raises as ``engine.run`` does."""
+    undone: list[t.Notice] = []
+    if request.revert is not None and request.revert.last:
+        # Only once: after a concurrent write, a new plan must not undo that write instead.
+        response.undone_revision, notice = await find_last_change(host, request.prefix)
+        request = replace(request, revert=t.RevertSource(undo=response.undone_revision))
+        undone.append(notice)
     for _ in range(ATTEMPTS_MAX):
         try:
             draft = await _plan(host, request)
@@ -57,6 +65,7 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
             draft = _as_planned(host, draft, request, response)
         draft = await _with_marks(host, request, draft)
         _describe(draft, request, response)
+        response.notices[:0] = undone
         batches = await _check(host, request, draft, response)
         if not batches or await _commit(host, request, draft, batches, response):
             return
@@ -72,6 +81,8 @@ async def _plan(host: Host, request: t.ChangeRequest) -> Draft:
         return await plan_keys(host, request, request.keys)
     if request.copy is not None:
         return await plan_copy(host, request, request.copy)
+    if request.promote is not None:
+        return await plan_promotion(host, request, request.promote)
     assert request.revert is not None, "the request has a source"
     if request.revert.undo:
         return await undo.plan_undo(host, request.revert.undo)
@@ -234,7 +245,7 @@ def _check_rollouts(request: t.ChangeRequest, plan: Plan) -> None:
     if request.copy or (request.revert and request.revert.undo):
         return
     # The start of a rollout makes its own checks.
-    if not (request.for_rollout and plan.changes and request.keys):
+    if not (request.for_rollout and plan.changes and (request.keys or request.promote)):
         plan.check_rollouts(any_key=request.no_rollouts or request.revert is not None)
 
 

@@ -20,14 +20,15 @@ async def read_state(host: Host, request: t.PrefixStateRequest) -> t.PrefixState
     return await read_pages(host.send, request, host.check_read)
 
 
-async def read_listing(host: Host, prefix: bytes) -> tuple[Listing, bool]:
+async def read_listing(host: Host, prefix: bytes, revision: int = 0) -> tuple[Listing, bool]:
     """Return a prefix's keys at one revision, and whether the server stores hints, unlike etcd."""
+    request = t.PrefixStateRequest(prefix, revision, reveal=True)
     try:
-        return Listing.of(await read_state(host, t.PrefixStateRequest(prefix, reveal=True))), True
+        return Listing.of(await read_state(host, request)), True
     except KvError as error:
         if not is_unknown_call(error):
             raise
-    return await read_range(host.send, prefix), False
+    return await read_range(host.send, prefix, revision), False
 
 
 async def read_range(send: Send, prefix: bytes, revision: int = 0) -> Listing:

@@ -32,6 +32,7 @@ SECTIONS: Final = {
         "history": Entry(
             "keys.history:history", "Show the earlier versions of KEY, and who changed it and why."
         ),
+        "undo": Entry("undo:undo", "Undo the last change under PREFIX."),
         "revert": Entry(
             "revert:revert",
             "Undo the changes of one revision, or return a prefix to an earlier state.",
@@ -55,6 +56,7 @@ SECTIONS: Final = {
             "explain:explain", "Show where each value of a merged document comes from."
         ),
         "readers": Entry("readers:readers", "Show who reads the configuration under PREFIX."),
+        "promote": Entry("promote:promote", "Give one environment the configuration of another."),
         "run": Entry(
             "programs.run:run",
             "Run a command with keys in a file or in variables, and apply their changes.",
@@ -147,8 +149,8 @@ SECTIONS: Final = {
 COMMANDS: Final = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 EVERYDAY: Final = (
-    "cluster", "put", "get", "del", "tree", "edit", "apply", "history", "revert", "run",
-    "rollout", "service", "status", "doctor",
+    "cluster", "put", "get", "del", "tree", "edit", "apply", "history", "undo", "revert",
+    "run", "rollout", "service", "status", "doctor",
 )  # fmt: skip
 """The commands that ``--help`` describes. It lists the others by name."""
 

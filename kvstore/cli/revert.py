@@ -47,7 +47,10 @@ class _RevisionType(click.IntRange):
             command = f"history {key} --restore"
             if value.endswith("/"):
                 command = f"revert --prefix {key} --to"
-            self.fail(f"expected a number; to restore {key}, use: kvstore {command} REVISION")
+            self.fail(
+                f"expected a number; to restore {key}, use: kvstore {command} REVISION\n"
+                f"To undo its last change, use: kvstore undo {key}"
+            )
         return super().convert(value, param, ctx)
 
 
@@ -92,7 +95,8 @@ def revert(
     if len(sources) != 1 or (revision is None) != has_prefix:
         raise click.UsageError(
             "give either REVISION, or both --prefix and --to, or both --prefix and --from-backup "
-            "(--all instead of --prefix restores all keys)"
+            "(--all instead of --prefix restores all keys). 'kvstore undo PREFIX' undoes the "
+            "last change"
         )
     prefix, is_rollout = encoded(options["prefix"] or ""), wants_rollout()
     options["rollout"] = is_rollout

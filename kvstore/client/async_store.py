@@ -20,11 +20,13 @@ from kvstore.client.prefix_history import (
     PrefixChange,
     PrefixState,
     logged,
+    promote_request,
     read_prefix_history,
     read_state,
-    revert,
     revert_request,
     rollout_settings,
+    send_change,
+    undo_request,
 )
 from kvstore.client.recipes.barrier import AsyncBarrier, AsyncDoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import AsyncLeadership, AsyncLock, BaseLock
@@ -39,7 +41,14 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.changes import AsyncChanges
 from kvstore.client.watch.status import OnStatus
-from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
+from kvstore.types import (
+    DEFAULT_STEPS,
+    ChangeResponse,
+    Compare,
+    ConfigApplyResponse,
+    RequestOp,
+    SearchPlace,
+)
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -181,10 +190,12 @@ class AsyncStore(AsyncScope):
         return await read_history(self._transport, key, reveal=reveal)
 
     async def prefix_history(
-        self, prefix: Data, *, limit: int = 0, reveal: bool = False
+        self, prefix: Data, *, limit: int = 0, reveal: bool = False, author: str | None = None
     ) -> list[PrefixChange]:
         """Return the changes under a prefix that are uncompacted or retained, oldest first."""
-        return await read_prefix_history(self._transport, prefix, limit, reveal=reveal)
+        return await read_prefix_history(
+            self._transport, prefix, limit, reveal=reveal, author=author
+        )
 
     async def state_at(
         self, prefix: Data, at: int | datetime, *, reveal: bool = False
@@ -204,7 +215,33 @@ class AsyncStore(AsyncScope):
         """Restore the keys that a prefix had in one transaction, and return its revision."""
         request = revert_request(prefix, to, all_keys=all_keys, force=force)
         with attributed(message):
-            return (await revert(self._transport, request)).revision
+            return (await send_change(self._transport, request)).revision
+
+    async def undo(
+        self, prefix: Data, *, message: str = "", dry_run: bool = False, force: bool = False
+    ) -> ChangeResponse:
+        """Undo the last change under a prefix in a new revision, and return the changes."""
+        request = undo_request(prefix, dry_run=dry_run, force=force)
+        with attributed(message):
+            return await send_change(self._transport, request)
+
+    async def promote(
+        self,
+        source: Data,
+        target: Data,
+        *,
+        allow_missing: Sequence[Data] = (),
+        revision: int = 0,
+        message: str = "",
+        dry_run: bool = False,
+        force: bool = False,
+        unmask: bool = False,
+    ) -> ChangeResponse:
+        """Give one environment the configuration of another, and return the changes."""
+        flags = {"dry_run": dry_run, "force": force, "unmask": unmask}
+        request = promote_request(source, target, allow_missing, revision, **flags)
+        with attributed(message):
+            return await send_change(self._transport, request)
 
     async def apply(
         self,
@@ -260,7 +297,7 @@ class AsyncStore(AsyncScope):
             steps, bake, ignore, no_health=no_health, require_traffic=require_traffic
         )
         with attributed(message):
-            return (await revert(self._transport, request)).rollout or None
+            return (await send_change(self._transport, request)).rollout or None
 
     async def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current and oldest readable revisions, and the revision at ``time``."""

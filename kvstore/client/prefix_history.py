@@ -1,4 +1,4 @@
-"""The history of a prefix: its changes, its past states, and reverting to one."""
+"""The history of a prefix: its changes, its past states, and changes to stored values."""
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,7 +15,7 @@ from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.documents.keys import completed_prefix
-from kvstore.errors import KvError
+from kvstore.errors import Code, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 
@@ -62,22 +62,31 @@ class PrefixState(msgspec.Struct, frozen=True):
 
 
 async def read_prefix_history(
-    transport: Failover[Any], prefix: Data, limit: int = 0, *, reveal: bool = False
+    transport: Failover[Any],
+    prefix: Data,
+    limit: int = 0,
+    *,
+    reveal: bool = False,
+    author: str | None = None,
 ) -> list[PrefixChange]:
     """Implement ``Store.prefix_history``."""
     request = t.PrefixHistoryRequest(as_bytes("prefix", prefix), limit=limit, reveal=reveal)
+    if author is not None:
+        request.limit = 0
     changes: list[PrefixChange] = []
     while True:
         page = await transport.invoke(calls.PREFIX_HISTORY, request)
         for change in page.changes:
             assert change.written is not None, "a change has a new version"
+            if author not in (None, change.written.user) or 0 < limit <= len(changes):
+                continue
             previous = key_version_of(change.key, change.previous) if change.previous else None
             written = key_version_of(change.key, change.written)
             changes.append(PrefixChange(change.key, written, previous))
         if not page.next_key or 0 < limit <= len(changes):
             return sorted(changes, key=lambda each: (each.written.revision, each.key_bytes))
         request.revision, request.from_key = page.next_revision, page.next_key
-        request.limit = limit and limit - len(changes)
+        request.limit = request.limit and limit - len(changes)
 
 
 def state_request(prefix: Data, at: int | datetime, *, reveal: bool) -> t.PrefixStateRequest:
@@ -153,13 +162,34 @@ def rollout_settings(
     return msgspec.structs.replace(settings, ignore=list(ignore), **checks)
 
 
-async def revert(transport: Failover[Any], request: t.ChangeRequest) -> t.ChangeResponse:
-    """Send a revert, and log its notices."""
+def undo_request(prefix: Data, *, dry_run: bool, force: bool) -> t.ChangeRequest:
+    """Return the request of ``Store.undo``."""
+    name, source = as_bytes("prefix", prefix), t.RevertSource(last=True)
+    return t.ChangeRequest(name, revert=source, dry_run=dry_run, force=force, undecided=True)
+
+
+def promote_request(
+    source: Data, target: Data, allow_missing: Sequence[Data], revision: int, **flags: bool
+) -> t.ChangeRequest:
+    """Return the request of ``Store.promote``."""
+    if isinstance(allow_missing, str | bytes):
+        raise TypeError("allow_missing must be a list of names")
+    names = [as_bytes("allow_missing", each) for each in allow_missing]
+    promote = t.PromoteSource(as_bytes("source", source), revision, names)
+    request = t.ChangeRequest(as_bytes("target", target), promote=promote, undecided=True)
+    return msgspec.structs.replace(request, **flags)
+
+
+async def send_change(transport: Failover[Any], request: t.ChangeRequest) -> t.ChangeResponse:
+    """Send a revert, an undo or a promotion, and log its notices."""
     try:
         response = await transport.invoke(calls.CHANGE, request)
     except KvError as error:
         if not is_unknown_call(error):
             raise
+        if request.revert is None or request.revert.last:
+            hint = "upgrade the members, or use the command 'kvstore undo' or 'kvstore promote'"
+            raise KvError(Code.UNIMPLEMENTED, "this server lacks the call", hint=hint) from None
         response = await _revert_over_rest(transport, request)
     for notice in response.notices:
         log.log(logging.WARNING if notice.is_warning else logging.INFO, "%s", notice.text)

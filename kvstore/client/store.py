@@ -21,11 +21,13 @@ from kvstore.client.prefix_history import (
     PrefixChange,
     PrefixState,
     logged,
+    promote_request,
     read_prefix_history,
     read_state,
-    revert,
     revert_request,
     rollout_settings,
+    send_change,
+    undo_request,
 )
 from kvstore.client.recipes.barrier import Barrier, DoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import BaseLock, Leadership, Lock
@@ -41,7 +43,14 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
 from kvstore.client.watch.changes import Changes
 from kvstore.client.watch.status import OnStatus
-from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
+from kvstore.types import (
+    DEFAULT_STEPS,
+    ChangeResponse,
+    Compare,
+    ConfigApplyResponse,
+    RequestOp,
+    SearchPlace,
+)
 
 type OnLost = Callable[[], object] | None
 
@@ -263,7 +272,7 @@ class Store(BlockingScope):
         return run(read_history(self._transport, key, reveal=reveal))
 
     def prefix_history(
-        self, prefix: Data, *, limit: int = 0, reveal: bool = False
+        self, prefix: Data, *, limit: int = 0, reveal: bool = False, author: str | None = None
     ) -> list[PrefixChange]:
         """Return the changes under a prefix that are uncompacted or retained, oldest first.
 
@@ -271,8 +280,11 @@ class Store(BlockingScope):
             prefix: The prefix to read.
             limit: Return only this many of the latest changes; 0 for all.
             reveal: Return secret values instead of masking them.
+            author: Return only this user's changes.
         """
-        return run(read_prefix_history(self._transport, prefix, limit, reveal=reveal))
+        return run(
+            read_prefix_history(self._transport, prefix, limit, reveal=reveal, author=author)
+        )
 
     def state_at(self, prefix: Data, at: int | datetime, *, reveal: bool = False) -> PrefixState:
         """Return the keys that a prefix had, even after compaction if a policy retains them.
@@ -314,7 +326,62 @@ class Store(BlockingScope):
         """
         request = revert_request(prefix, to, all_keys=all_keys, force=force)
         with attributed(message):
-            return run(revert(self._transport, request)).revision
+            return run(send_change(self._transport, request)).revision
+
+    def undo(
+        self, prefix: Data, *, message: str = "", dry_run: bool = False, force: bool = False
+    ) -> ChangeResponse:
+        """Undo the last change under a prefix in a new revision, and return the changes.
+
+        Args:
+            prefix: A folder, or one key.
+            message: The reason for the change.
+            dry_run: Only check the change.
+            force: Undo it even if that breaks a reader.
+
+        Raises:
+            KvError: No change is known, the last one also changed other keys or a secret, or a
+                rollout is in progress. Nothing was written.
+        """
+        request = undo_request(prefix, dry_run=dry_run, force=force)
+        with attributed(message):
+            return run(send_change(self._transport, request))
+
+    def promote(
+        self,
+        source: Data,
+        target: Data,
+        *,
+        allow_missing: Sequence[Data] = (),
+        revision: int = 0,
+        message: str = "",
+        dry_run: bool = False,
+        force: bool = False,
+        unmask: bool = False,
+    ) -> ChangeResponse:
+        """Give one environment the configuration of another, and return the changes.
+
+        The target's other keys are deleted. Secrets and an environment's own values are never
+        copied or deleted.
+
+        Args:
+            source: The folder to promote, such as ``config/shop-staging/``.
+            target: The folder to change, such as ``config/shop/``.
+            allow_missing: The source's secrets and own values that the target does not need.
+            revision: Promote the source as it was at this revision, such as that of a dry run.
+            message: The reason for the change.
+            dry_run: Only check the change.
+            force: Promote even if that breaks a reader.
+            unmask: Let a secret get a key that no policy masks.
+
+        Raises:
+            KvError: The target lacks one of the source's secrets or own values, or a check
+                rejects the change. Nothing was written.
+        """
+        flags = {"dry_run": dry_run, "force": force, "unmask": unmask}
+        request = promote_request(source, target, allow_missing, revision, **flags)
+        with attributed(message):
+            return run(send_change(self._transport, request))
 
     def apply(
         self,
@@ -409,7 +476,7 @@ class Store(BlockingScope):
             steps, bake, ignore, no_health=no_health, require_traffic=require_traffic
         )
         with attributed(message):
-            return run(revert(self._transport, request)).rollout or None
+            return run(send_change(self._transport, request)).rollout or None
 
     def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current revision and the oldest readable one.

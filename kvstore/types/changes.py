@@ -89,7 +89,7 @@ class KeysSource(Record):
 
 
 class RevertSource(Record):
-    """An earlier state. Exactly one of ``undo``, ``revision``, ``time`` and ``backup`` is set.
+    """An earlier state. Exactly one field is set, apart from ``backup_policies``.
 
     Attributes:
         undo: Undo all changes of this revision, whatever their prefix.
@@ -97,6 +97,7 @@ class RevertSource(Record):
         time: Return the prefix to this time, in Unix milliseconds.
         backup: Return the prefix to these keys of a backup.
         backup_policies: The backup's policies. Its secrets stay masked.
+        last: Undo the last revision that changed the prefix.
     """
 
     undo: Int64 = 0
@@ -104,6 +105,7 @@ class RevertSource(Record):
     time: Int64 = 0
     backup: list[PastKey] = []
     backup_policies: list[Policy] = []
+    last: bool = False
 
 
 class CopySource(Record):
@@ -121,6 +123,20 @@ class CopySource(Record):
     overwrite: bool = False
 
 
+class PromoteSource(Record):
+    """Another environment's configuration, which the request's ``prefix`` should match.
+
+    Attributes:
+        source: Its folder.
+        revision: Promote it as it was at this revision, such as a dry run's ``base_revision``.
+        allow_missing: The names of its secrets and own values that the target does not need.
+    """
+
+    source: bytes = b""
+    revision: Int64 = 0
+    allow_missing: list[bytes] = []
+
+
 class KeyRevision(Record):
     """A key's mod revision, which is 0 if it does not exist."""
 
@@ -129,7 +145,7 @@ class KeyRevision(Record):
 
 
 class ChangeRequest(Record):
-    """Plan, check and commit one change. Exactly one of the five sources is set.
+    """Plan, check and commit one change. Exactly one of the six sources is set.
 
     Attributes:
         prefix: The prefix to change, or the source of a copy.
@@ -175,6 +191,7 @@ class ChangeRequest(Record):
     merge_base: Int64 = 0
     unmask: bool = False
     for_console: bool = False
+    promote: PromoteSource | None = None
 
     @property
     def is_read_only(self) -> bool:
@@ -251,6 +268,7 @@ class ChangeResponse(Record):
         result: The response to a ``batch``.
         hints: The types that are recorded for a ``batch``, in addition to its own hints.
         rejection: With ``returns_rejection``, why nothing was written.
+        undone_revision: The last revision that changed the prefix, if the request undoes that.
     """
 
     header: ResponseHeader | None = None
@@ -275,6 +293,7 @@ class ChangeResponse(Record):
     hints: list[KeyHint] = []
     kept_secrets: list[bytes] = []
     unmasked_keys: list[bytes] = []
+    undone_revision: Int64 = 0
 
     @property
     def warnings(self) -> list[str]:

@@ -35,13 +35,15 @@ RENAME_KEYS = _callers("cp, mv", screens="bulk")
 CHANGE_ROUTES = _callers(
     """
     put, del, txn, edit, cp, mv, revert, history, apply, diff, rollout start, lease revoke,
-    gateway apply, gateway diff, gateway delete
+    gateway apply, gateway diff, gateway delete, undo, promote
     """
 )
 HIDE_VALUES = _callers(screens="overview, services")
 
 REVERT_FOLDERS = _callers(routes="POST /v1/revert/{prefix}")
 """``changes/test_reverts.py`` runs these."""
+UNDO_AND_PROMOTE = _callers("undo, promote", "POST /v1/undo/{prefix}, POST /v1/promote/{prefix}")
+"""``changes/test_undo.py`` and ``changes/test_promotions.py`` run these."""
 DELETE_PREFIXES = _callers(routes="DELETE /v1/kv/{key}, POST /v1/txn")
 """``changes/test_deletions.py`` runs these."""
 
@@ -98,5 +100,6 @@ TABLES = (
     HIDE_VALUES,
     DELETE_PREFIXES,
     REVERT_FOLDERS,
+    UNDO_AND_PROMOTE,
     UNRELATED,
 )

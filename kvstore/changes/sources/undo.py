@@ -27,7 +27,7 @@ async def plan_undo(host: Host, revision: int) -> Draft:
     Raises:
         KvError: The revision is unavailable or too large, or its keys have changed since.
     """
-    history = await _changes_of(host, revision)
+    history = await changes_of(host, revision)
     keys = [change.key for change in history]
     activity = await PrefixActivity.read(host.send, common_prefix(keys))
     reads = t.BatchRequest(success=[t.RequestOp(request_range=t.RangeRequest(k)) for k in keys])
@@ -68,7 +68,8 @@ def too_large(revision: int) -> KvError:
     )
 
 
-async def _changes_of(host: Host, revision: int) -> list[t.KeyChange]:
+async def changes_of(host: Host, revision: int) -> list[t.KeyChange]:
+    """Return the changes of a revision, or raise a ``KvError`` if it cannot be undone."""
     request = t.RevisionsRequest(revision=revision, changes=True, reveal=True, for_revert=True)
     try:
         response = await host.send(calls.REVISIONS, request)

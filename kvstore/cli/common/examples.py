@@ -8,14 +8,16 @@ EXAMPLES: Final = {
     "put": "kvstore put config/shop/db/host db1\nkvstore put alive/web-1 10.0.0.7 --ttl 30s",
     "get": "kvstore get config/shop/db/host\nkvstore get --prefix config/shop/\n"
     "kvstore get config/shop/db/host --print-value-only --required",
-    "edit": "kvstore edit config/shop/db/host -m 'move the database'",
+    "edit": "kvstore edit config/shop/db/host -m 'move the database'\nkvstore edit config/shop/",
     "history": "kvstore history config/shop/db/host\nkvstore history --prefix config/shop/\n"
-    "kvstore history --since 1h",
+    "kvstore history --since 1h --author ada",
+    "undo": "kvstore undo config/shop/ --dry-run",
     "revert": "kvstore revert 4 --dry-run\nkvstore revert --prefix config/shop/ --to 2 --dry-run",
     "del": "kvstore del alive/web-1\nkvstore del --prefix config/shop/ --dry-run",
-    "cp": "kvstore cp --prefix config/shop/ staging/shop/",
-    "mv": "kvstore mv staging/shop/db/host staging/shop/db/server\n"
-    "kvstore mv --prefix staging/shop/ staging/store/",
+    "cp": "kvstore cp --prefix config/shop/ config/shop-staging/",
+    "promote": "kvstore promote config/shop-staging/ config/shop/ --dry-run",
+    "mv": "kvstore mv config/shop-staging/db/host config/shop-staging/db/server\n"
+    "kvstore mv --prefix config/shop-staging/ config/store-staging/",
     "txn": r"""printf 'create("owner") = "0"\n\nput owner me\n\nget owner\n' | kvstore txn""",
     "watch": "kvstore watch --prefix config/shop/ --rev 2",
     "tree": "kvstore tree --prefix config/",

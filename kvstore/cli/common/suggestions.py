@@ -8,7 +8,7 @@ _SYNONYMS: Final = (
     ("list", "ls"),
     ("get", "read", "cat", "show", "info", "inspect", "describe", "status", "timetolive"),
     ("del", "delete", "remove", "revoke", "rm", "deregister", "unregister"),
-    ("revert", "abort", "undo", "rollback", "cancel"),
+    ("undo", "revert", "abort", "rollback", "cancel"),
     ("status", "verify"),
     ("cp", "copy"),
     ("mv", "rename"),
@@ -17,9 +17,15 @@ _SYNONYMS: Final = (
 )
 """Names that other programs use for the same action, with the most likely command first."""
 
-ROUTE_ADVICE: Final = (
+_ROUTE_ADVICE: Final = (
     "store a route with 'kvstore gateway apply -f FILE'; 'kvstore gateway apply --help' has an "
     "example, and 'kvstore gateway get' and 'delete' list and remove routes"
+)
+_TRYING: Final = ("test", "try", "check", "match", "trace", "explain")
+_TRYING_ADVICE: Final = "use 'kvstore gateway explain GET URL' to see how a request is routed"
+_RETIRING_ADVICE: Final = (
+    "stop its instances and revoke its tokens before you delete its routes; "
+    "'kvstore help retire a service' has the steps"
 )
 
 _COMMANDS: Final = {
@@ -51,11 +57,14 @@ _COMMANDS: Final = {
     "rmdir": "use 'kvstore del --prefix FOLDER/'",
     **dict.fromkeys(
         ("log", "blame", "audit"),
-        "use 'kvstore history KEY', or 'kvstore history --since 1h' for all keys",
+        "use 'kvstore history KEY', 'kvstore history --prefix PREFIX', or 'kvstore history "
+        "--since 1h' for all keys; --author NAME selects one user's changes",
     ),
+    **dict.fromkeys(("retire", "decommission"), _RETIRING_ADVICE),
     **dict.fromkeys(("du", "df", "usage", "size"), "use 'kvstore top --once'"),
     "validate": "use 'kvstore policy set PREFIX --schema FILE'",
-    **dict.fromkeys(("route", "routes"), ROUTE_ADVICE),
+    **dict.fromkeys(("route", "routes"), _ROUTE_ADVICE),
+    **{f"{noun} {verb}": _TRYING_ADVICE for noun in ("route", "routes") for verb in _TRYING},
     "apikey": "use 'kvstore gateway consumer add NAME' for a gateway's API key, "
     "or 'kvstore token create NAME' for access to the store",
 }
@@ -74,6 +83,7 @@ _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("username", "u"), "--user"),
     **dict.fromkeys(("revision", "after-index"), "--rev"),
     **dict.fromkeys(("reason", "comment", "note"), "--message"),
+    **dict.fromkeys(("by", "who", "committer"), "--author"),
     "keys": "--keys-only",
     "raw": "--print-value-only",
     "stale": "--consistency=s",
@@ -96,6 +106,7 @@ _OTHER_OPTIONS: Final = {
     **dict.fromkeys(
         ("dns", "dns-port", "listen-dns"), "use 'kvstore gateway --listen-dns 127.0.0.1:8600'"
     ),
+    **dict.fromkeys(("last", "undo"), "use 'kvstore undo PREFIX' to undo the last change"),
     "role": "use 'kvstore user grant-role USER ROLE' to give a user a role",
     "datacenter": "select the cluster with --endpoints",
     "dev": "use 'kvstore cluster' to run a local cluster",
@@ -108,6 +119,10 @@ _RELATED_COMMANDS: Final = {
     "'kvstore snapshot status FILE'.",
     "import": "To store a configuration file, use 'kvstore apply FILE --prefix PREFIX'.",
     "export": "To print the keys, use 'kvstore export PREFIX -'.",
+    "status": "For a prefix, use 'kvstore rollout status PREFIX', which shows its instances and "
+    "rollouts. For a service, use 'kvstore service list NAME'.",
+    "promote": "To let a learner vote, use 'kvstore member promote MEMBER'.",
+    "undo": "To undo a revision, use 'kvstore revert REVISION'.",
 }
 """Advice for top-level commands whose name suggests another task."""
 
@@ -120,6 +135,15 @@ def related_command(name: str) -> str:
 def alternative_command(arguments: Sequence[str]) -> str:
     """Return advice for a top-level command that kvstore lacks, or an empty string."""
     return _COMMANDS.get(" ".join(arguments[:2])) or _COMMANDS.get(arguments[0], "")
+
+
+def alternative_gateway_command(arguments: Sequence[str]) -> str:
+    """Return advice for a command that ``kvstore gateway`` lacks, or an empty string."""
+    if arguments[0] in ("route", "routes"):
+        return alternative_command(arguments)
+    if arguments[0] in ("test", "try", "match", "trace"):
+        return _TRYING_ADVICE
+    return _ROUTE_ADVICE if arguments[0] in ("add", "add-route") else ""
 
 
 def synonyms_of(name: str) -> list[str]:

@@ -20,7 +20,7 @@ from kvstore.cli.common import logs
 from kvstore.cli.common.following import create_tracker
 from kvstore.cli.common.global_options import ClientGroup, DurationType, connect, current_options
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.common.suggestions import ROUTE_ADVICE
+from kvstore.cli.common.suggestions import alternative_gateway_command
 from kvstore.cli.gateway import config, consumers, explain, status
 from kvstore.cli.gateway.tls import instance_tls_options, tls_options
 from kvstore.client import AsyncStore
@@ -52,8 +52,8 @@ class _DefaultRunGroup(ClientGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert ``run`` if no command is given."""
-        if args[:1] in (["route"], ["routes"], ["add"], ["add-route"]):
-            ctx.fail(f"No such command {args[0]!r}: {ROUTE_ADVICE}.")
+        if args and (advice := alternative_gateway_command(args)):
+            ctx.fail(f"No such command {args[0]!r}: {advice}.")
         asks_for_help = any(word in ("-h", "--help") for word in args)
         # `run` takes only options, so a leading word is a command, even an unknown one.
         starts_with_word = bool(args) and not args[0].startswith("-")

@@ -61,18 +61,24 @@ def edit(
     exist. An unchanged value is not written. If a policy requires a message and -m is missing, you
     are asked for one.
 
-    With --prefix, values have their YAML types, secrets are masked, and all changes are saved in
-    one revision. With --hex, edit a key's bytes in hexadecimal.
+    If KEY ends with a slash, or with --prefix, you edit the keys under it as one document: values
+    have their YAML types, secrets are masked, and all changes are saved in one revision. A file
+    that is stored whole opens as it is. With --hex, edit a key's bytes in hexadecimal.
     """
-    if prefix:
+    store = Store(client.transport)
+    if prefix or is_document(store, encoded(key)):
         from kvstore.cli.keys.edit_prefix import PrefixEditing  # Imported lazily for startup time.
 
         PrefixEditing(client, encoded(key), reveal=reveal, force=force, unmask=unmask).run()
         return
-    store = Store(client.transport)
     Editing(
         store, encoded(key), as_hex=current_options().hex, reveal=reveal, force=force, unmask=unmask
     ).run()
+
+
+def is_document(store: Store, key: bytes) -> bool:
+    """Check whether a name means the keys under it, rather than a file that is stored whole."""
+    return key.endswith(b"/") and not _value(store.get(key))
 
 
 class Editing:

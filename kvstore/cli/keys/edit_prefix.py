@@ -63,7 +63,7 @@ class PrefixEditing:
         roll_out: Callable[[Plan], object] | None = None,
     ) -> None:
         if current_options().hex or reveal:
-            raise click.UsageError("--hex and --reveal apply to a single key: omit --prefix")
+            raise click.UsageError("--hex and --reveal apply to a single key, and not to a prefix")
         if not prefix:
             raise click.UsageError("the prefix must not be empty; use one such as config/shop/")
         self._client = client

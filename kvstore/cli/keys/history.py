@@ -22,8 +22,8 @@ from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import parse_time
 from kvstore.cli.keys.diff import difference
 from kvstore.cli.keys.hints import likely_command
-from kvstore.cli.keys.recent_changes import show_recent_changes
-from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, details, local_time
+from kvstore.cli.keys.recent_changes import EARLIEST, show_recent_changes
+from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, by, details, local_time
 from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.client.browse import milliseconds
 from kvstore.client.lowlevel import run
@@ -44,6 +44,7 @@ from kvstore.types import MASK, calls
     metavar="TIME",
     help="List the revisions since this time: 1h (ago), 14:03 (today) or '2026-12-22 14:03'.",
 )
+@click.option("--author", metavar="NAME", help="Show only the changes of this user or token.")
 @click.option(
     "--all", "all_keys", is_flag=True, help="With --since, include leased and reserved keys."
 )
@@ -81,6 +82,7 @@ def history(
     *,
     prefix: bool,
     since: datetime | None,
+    author: str | None,
     all_keys: bool,
     differences: bool | None,
     reveal: bool,
@@ -95,15 +97,19 @@ def history(
     With --prefix, each revision is listed with the keys that it changed.
 
     With --since, KEY is an optional prefix. The list has every change that you may read, newest
-    first, including the rollouts that were rolled back.
+    first, including the rollouts that were rolled back. --author without KEY lists them in the
+    same way, as far back as the history reaches.
     """
-    if since is not None:
+    if author is not None and revision is not None:
+        raise click.UsageError("--author cannot be combined with --restore")
+    if since is not None or (key is None and author is not None):
         if revision is not None or message or differences:
             raise click.UsageError("--since cannot be combined with --restore, --message or --diff")
+        start = EARLIEST if since is None else milliseconds(since)
         request = t.RecentChangesRequest(
-            encoded(key or ""), milliseconds(since), limit=limit, all_keys=all_keys, reveal=reveal
+            encoded(key or ""), start, limit=limit, all_keys=all_keys, reveal=reveal
         )
-        show_recent_changes(client, request)
+        show_recent_changes(client, request, author)
         return
     if all_keys:
         raise click.UsageError("--all requires --since")
@@ -121,13 +127,15 @@ def history(
     if message or force:
         raise click.UsageError(f"{'--message' if message else '--force'} requires --restore")
     warn_about_rollouts(client.transport, name)
-    if prefix:
-        _show_prefix(store, name, limit, differences=differences, reveal=reveal)
+    if prefix or (name.endswith(b"/") and not store.history(name)):
+        _show_prefix(store, name, limit, author, differences=differences, reveal=reveal)
     else:
-        _show_key(client, name, differences=differences, reveal=reveal)
+        _show_key(client, name, author, differences=differences, reveal=reveal)
 
 
-def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: bool) -> None:
+def _show_key(
+    client: Client, name: bytes, author: str | None, *, differences: bool | None, reveal: bool
+) -> None:
     store = Store(client.transport)
     versions = store.history(name, reveal=reveal)
     oldest = store.revisions().oldest
@@ -144,6 +152,8 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
         if name.startswith(b"/"):
             hint = escape_text(likely_command(client, "history", name, is_prefix=False)) or hint
         raise click.ClickException(f"no history for the key {shown}; {hint}")
+    if author is not None and all(each.user != author for each in versions):
+        raise click.ClickException(f"no history for the key {escape_bytes(name)}{by(author)}")
     shows_details = True
     if differences is None:
         differences = _shows_diffs(store, name, [(name, each) for each in versions])
@@ -153,6 +163,9 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
+        if author not in (None, version.user):
+            before = value
+            continue
         masked = version.masked or (value is None and before == MASK)
         lines = None
         if differences:
@@ -171,10 +184,16 @@ def _show_key(client: Client, name: bytes, *, differences: bool | None, reveal: 
 
 
 def _show_prefix(
-    store: Store, prefix: bytes, limit: int, *, differences: bool | None, reveal: bool
+    store: Store,
+    prefix: bytes,
+    limit: int,
+    author: str | None,
+    *,
+    differences: bool | None,
+    reveal: bool,
 ) -> None:
     with requiring_prefix_history():
-        changes = _latest_changes(store, prefix, limit, reveal=reveal)
+        changes = _latest_changes(store, prefix, limit, author, reveal=reveal)
     is_limited = 0 < limit <= len(changes)
     if is_limited:
         print_status(f"stopped at --limit {limit}; any earlier changes are not listed")
@@ -186,7 +205,9 @@ def _show_prefix(
             f"{t.KEEP_HISTORY_ADVICE}"
         )
     if not changes:
-        raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")
+        raise click.ClickException(
+            f"no history under the prefix {escape_bytes(prefix)}{by(author)}"
+        )
     shows_details = True
     if differences is None:
         differences = _shows_diffs(store, prefix, [(it.key_bytes, it.written) for it in changes])
@@ -229,11 +250,13 @@ def _shows_diffs(store: Store, prefix: bytes, versions: Sequence[tuple[bytes, Ke
     return any(policies.match(key) != t.Policy() for key in authored)
 
 
-def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) -> list[PrefixChange]:
+def _latest_changes(
+    store: Store, prefix: bytes, limit: int, author: str | None, *, reveal: bool
+) -> list[PrefixChange]:
     """Read a prefix's history, with type markers only where nothing but a type changed."""
     count = limit
     while True:
-        changes = store.prefix_history(prefix, limit=count, reveal=reveal)
+        changes = store.prefix_history(prefix, limit=count, reveal=reveal, author=author)
         written: dict[int, set[bytes]] = {}
         for each in changes:
             written.setdefault(each.written.revision, set()).add(each.key_bytes)

@@ -10,7 +10,7 @@ from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
-from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, details, local_time
+from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, by, details, local_time
 from kvstore.client import Client
 from kvstore.client.browse import time_of
 from kvstore.client.lowlevel import is_unknown_call
@@ -19,27 +19,36 @@ from kvstore.tools.common.retry import print_status
 from kvstore.types import calls
 from kvstore.util.prefixes import common_prefix
 
+EARLIEST: Final = 1
+"""The time that selects the whole history."""
+
 _LISTED_WITH_ALL: Final = ("leased", "reserved")
 
 
-def show_recent_changes(client: Client, request: t.RecentChangesRequest) -> None:
+def show_recent_changes(
+    client: Client, request: t.RecentChangesRequest, author: str | None
+) -> None:
     """Print each page as it arrives, and then explain on standard error what is missing."""
     notes: dict[str, str] = {}
-    count = 0
-    for page in _pages(client, request):
-        for summary in page.revisions:
+    count, limit = 0, request.limit
+    # The limit counts only the author's revisions.
+    for page in _pages(client, request if author is None else replace(request, limit=0)):
+        selected = [each for each in page.revisions if author in (None, each.user)]
+        shown = selected[: limit - count] if limit else selected
+        for summary in shown:
             if current_options().write_out == "json":
                 write_line(encode_printable(_to_object(summary)))
             else:
                 write_lines(*_lines(summary), "")
         for reason, warning in zip(page.skipped, page.warnings, strict=True):
             notes[reason] = f"{warning}; add --all" if reason in _LISTED_WITH_ALL else warning
-        count += len(page.revisions)
-        if page.next_revision and 0 < request.limit <= count:
-            notes["more"] = f"stopped at --limit {request.limit}; earlier revisions are not listed"
+        count += len(shown)
+        if (page.next_revision or len(shown) < len(selected)) and 0 < limit <= count:
+            notes["more"] = f"stopped at --limit {limit}; earlier revisions are not listed"
             break
     if not count:
-        print_status(f"no changes to list since {local_time(time_of(request.since))}")
+        since = "" if request.since == EARLIEST else f" since {local_time(time_of(request.since))}"
+        print_status(f"no changes{by(author)} to list{since}")
     for note in notes.values():
         print_status(escape_text(note))
 

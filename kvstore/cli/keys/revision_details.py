@@ -30,3 +30,8 @@ def details(revision: KeyVersion | RevisionSummary) -> Iterator[str]:
 def local_time(time: datetime | None) -> str:
     """Format a revision's time in the local time zone."""
     return f"{time.astimezone():%Y-%m-%d %H:%M:%S}" if time is not None else "time unknown"
+
+
+def by(author: str | None) -> str:
+    """Return the end of a message that names the selected author, if there is one."""
+    return "" if author is None else f" by '{escape_text(author)}'"

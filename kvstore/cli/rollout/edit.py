@@ -15,7 +15,7 @@ from kvstore.client import Client, Store
 @client_command
 def _edit(client: Client, **options: Any) -> None:
     store, key = Store(client.transport), encoded(options["key"])
-    if options["prefix"]:
+    if options["prefix"] or editing.is_document(store, key):
         # Imported lazily for startup time.
         from kvstore.cli.keys.edit_prefix import PrefixEditing
         from kvstore.cli.rollout.command import roll_out as roll_out_plan

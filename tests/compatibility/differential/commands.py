@@ -50,6 +50,8 @@ diff --prefix shop/ -f shop.yaml
 export shop/ -
 exp app/ abbreviated
 export shop/ exported
+undo shop/ --dry-run
+promote shop/ promoted/ --dry-run
 revert 4 --dry-run
 revert 4
 revert --prefix shop/ --to 2

@@ -30,6 +30,7 @@ INTENDED: Final[list[Intended]] = [
         "The number 1.10 keeps its digits.",
         added=r"(?<=1\.1)0",
     ),
+    Intended(r"^POST /v1/(undo|promote)/", "The routes are new."),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
     Intended(r"^(GET|HEAD) /v1/(whoami|access/)", "The routes are new."),
     Intended(r"^kvstore (whoami|access )", "The commands are new."),

@@ -40,6 +40,7 @@ PRINTED: Final = {
     "See where a value comes from": r'db.host = "db2".*from config/shop-local/.*overrides "db1"',
     "Copy a prefix": r"config/shop/db/host -> config/shop-staging/db/host\n.*3 keys copied",
     "Compare two environments": r"flags\.new_checkout(?=.*true)(?=.*false)",
+    "Promote staging to production": r"added config/mail/rps\n\+200\n1 added",
     "Edit or export a configuration as a file": (
         r"1 changed.*db:\n  host: db1\n  port: 6432\nflags:\n  new_checkout: false\n#"
     ),
@@ -47,8 +48,8 @@ PRINTED: Final = {
     "Deploy a new version that needs a key which the old version rejects": r"^OK\ndb1\n10$",
     "Validate values with a schema": r"Policy set$",
     "Mask secrets": r"Policy set$",
-    "See who changed what": r"changed shop/base/db/port  5432 -> 6432\n.*:\d\d  db2\n",
-    "Undo or roll back a change": r"-typo\n\+db2\n1 changed",
+    "See who changed what": r"changed config/shop/db/port  5432 -> 6432\n.*:\d\d  db2\n",
+    "Undo or roll back a change": r"-typo\n\+200\n1 changed",
     "See who reads a prefix": r"config/shop/ \+ config/shop-local/ +\| json",
     "Register a service": r"^201$",
     "Register an external database or another fixed address": r"main .*:5432 .*unchecked",
@@ -57,6 +58,7 @@ PRINTED: Final = {
     "Write a service's addresses to a file": r"^server 127.0.0.1:9000;$",
     "Add a gateway route": r"routes/api created",
     "Deregister an instance": r"will register again.*deregistered services/web/web-1",
+    "Retire a service": r"routes/api deleted",
     "Create a read-only token": r"kvs_\w{52}\n",
     "Check the cluster's health": r"^http://127.0.0.1:2379, .*(leader|follower), term",
     "Diagnose problems, or see when the certificates expire": (

@@ -147,12 +147,23 @@ def test_rule(row, site):
     row.check(site)
 
 
+def promote_route(site):
+    site.client.put(ADMIN_KEY.encode(), ADMIN.encode())
+    site.client.put(f"staging/{ADMIN_KEY}".encode(), OPEN.encode())
+    try:
+        site.cli("promote staging/gateway/ gateway/ --yes")
+    finally:
+        site.db.delete_prefix("staging/")
+
+
 COMMANDS = {
     "txn": lambda site: site.cli("txn", f"\nput {ADMIN_KEY} {json.dumps(OPEN)}\n\n\n".encode()),
     "edit": lambda site: edit(site, ADMIN_KEY, OPEN, force=False),
     "cp": lambda site: site.cli(f"cp --overwrite draft {ADMIN_KEY}"),
     "mv": lambda site: site.cli(f"mv {ADMIN_KEY} archive"),
     "revert": lambda site: site.cli("revert --prefix gateway/ --to 2"),
+    "undo": lambda site: site.cli(f"undo {ADMIN_KEY}"),
+    "promote": promote_route,
     "history": lambda site: site.cli(f"history {ADMIN_KEY} --restore 2"),
     "rollout start": lambda site: site.cli("rollout --steps=none --prefix gateway/ gateway"),
 }

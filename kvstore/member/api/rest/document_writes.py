@@ -96,7 +96,9 @@ class _PutQuery(_WriteQuery, frozen=True):
     )
 
 
-class _Change(msgspec.Struct, kw_only=True):
+class KeyDifference(msgspec.Struct, kw_only=True):
+    """The change to one key."""
+
     change: str
     key: Maybe[str] = UNSET
     key_base64: Maybe[Base64] = UNSET
@@ -118,7 +120,7 @@ class AppliedDocument(msgspec.Struct, kw_only=True):
     rollout: Maybe[str] = UNSET
     kept_secrets: Maybe[list[NamedKey]] = UNSET
     warnings: list[str]
-    changes: list[_Change]
+    changes: list[KeyDifference]
 
 
 class RestDocumentWrites(Handlers):
@@ -199,7 +201,7 @@ def _response(write: t.ConfigApplyRequest, result: t.ConfigApplyResponse) -> Res
         warnings=result.warnings,
         changes=[],
     )
-    changes = joined(map(_encoded, result.changes))
+    changes = joined(map(encoded_change, result.changes))
     return json_as_of(result.revision, chain([opening(head)], changes, [b"]}\n"]))
 
 
@@ -241,13 +243,14 @@ def _rollout(query: _WriteQuery) -> t.Rollout | None:
     )
 
 
-def _encoded(change: t.DocumentChange) -> bytes:
+def encoded_change(change: t.DocumentChange) -> bytes:
+    """Return the JSON of a ``KeyDifference``."""
     fields = text_field("key", change.key)
     if change.change != "added":
         fields |= text_field("old_value", change.old_value)
     if change.change != "deleted":
         fields |= text_field("value", change.value)
-    described = _Change(
+    described = KeyDifference(
         change=change.change,
         old_type=change.old_type or UNSET,
         type=change.type or UNSET,

@@ -1,4 +1,4 @@
-"""``/v1/history``, ``/v1/state`` and ``/v1/revert``: the past of a prefix."""
+"""``/v1/history`` and ``/v1/state``: the past of a prefix."""
 
 from typing import Annotated
 
@@ -6,33 +6,27 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.client.prefix_history import rollout_settings
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import (
     Base64,
     Maybe,
-    NamedKey,
     Timestamp,
-    named_keys,
     text_field,
 )
 from kvstore.member.api.rest.modes import Mode
-from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import (
     Bytes,
     Flag,
     Number,
-    Override,
     Query,
-    Seconds,
     Serializable,
     TimeOrAge,
     UnixMs,
 )
 from kvstore.member.api.rest.recent_changes import RecentRevision, revision_summary
-from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
+from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.revisions import Change, change_of
-from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
+from kvstore.member.api.rest.route import REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import (
     Version,
     format_time,
@@ -45,8 +39,6 @@ from kvstore.member.api.rest.serialize import (
 from kvstore.member.rpc.context import CallContext
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
-from kvstore.types.prefixes import check_all_keys
-from kvstore.types.rows import Rest
 
 
 class _HistoryQuery(Query, frozen=True):
@@ -57,19 +49,21 @@ class _HistoryQuery(Query, frozen=True):
     serializable: Serializable = False
     since: Annotated[TimeOrAge, "list the revisions since this time, or of this last period"] = 0
     all_: Annotated[Flag, "also list leased keys, and those under __kvstore/"] = False
+    author: Annotated[Bytes, "keep only this user's entries of each page"] = b""
+
+    def selects(self, user: str) -> bool:
+        """Check whether to list a user's changes."""
+        return "author" not in self.given or user.encode() == self.author
 
     modes = (
-        Mode("since", "all revision limit reveal serializable", "list the recent revisions"),
-        Mode("", "revision from limit reveal serializable", "list the changes of each key"),
+        Mode("since", "all author revision limit reveal serializable", "list the recent revisions"),
+        Mode("", "author revision from limit reveal serializable", "list the changes of each key"),
     )
 
 
-class _PointQuery(Query, frozen=True):
+class _StateQuery(Query, frozen=True):
     revision: Annotated[Number, "the past revision"] = 0
     time: Annotated[UnixMs, "the past time, instead of 'revision'"] = 0
-
-
-class _StateQuery(_PointQuery, frozen=True):
     changes: Annotated[Flag, "list only the keys that differ now, with both versions"] = False
     for_revert: Annotated[Flag, "list the type markers that are gone as hints"] = False
     from_: Annotated[Bytes, "start at this key"] = b""
@@ -79,25 +73,6 @@ class _StateQuery(_PointQuery, frozen=True):
 
     modes = (
         Mode("", "revision|time changes for_revert from limit reveal serializable", "list keys"),
-    )
-
-
-class _RevertQuery(_PointQuery, frozen=True):
-    all_: Annotated[Override, "restore all keys; the prefix must then be empty"] = False
-    force: Annotated[Override, "revert even if that breaks a reader"] = False
-    steps: Annotated[Bytes, "start a rollout with these steps (comma-separated) instead"] = b""
-    bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
-    no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
-    ignore: Annotated[Bytes, "with 'steps', the signals not to judge by (comma-separated)"] = b""
-    require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
-
-    modes = (
-        Mode(
-            "steps",
-            "revision|time all force bake no_health ignore require_traffic",
-            "start a rollout",
-        ),
-        Mode("", "revision|time all force", "restore the keys in one revision"),
     )
 
 
@@ -135,17 +110,6 @@ class PrefixState(msgspec.Struct, kw_only=True):
     next_base64: Maybe[Base64] = UNSET
 
 
-class Reverted(msgspec.Struct):
-    """The store's revision, the restored one, the number of changed keys, and any rollout's ID."""
-
-    revision: int
-    restored_revision: int
-    changed: int
-    warnings: list[str]
-    rollout: Maybe[str] = UNSET
-    kept_secrets: Maybe[list[NamedKey]] = UNSET
-
-
 class RestPrefixHistory(Handlers):
     """REST handlers for the past of a prefix."""
 
@@ -166,7 +130,9 @@ class RestPrefixHistory(Handlers):
         )
         page = await response_to(self._service.prefix_history, read, caller)
         body = PrefixHistory(
-            changes=list(map(change_of, page.changes)),
+            changes=[
+                change_of(c) for c in page.changes if c.written and query.selects(c.written.user)
+            ],
             more=bool(page.next_key),
             skipped=page.skipped or UNSET,
             next_revision=page.next_revision or UNSET,
@@ -199,7 +165,8 @@ class RestPrefixHistory(Handlers):
             warnings=page.warnings,
             revisions=[],
         )
-        return json_as_of(revision_of(page), sliced(body, map(revision_summary, page.revisions)))
+        listed = (revision_summary(each) for each in page.revisions if query.selects(each.user))
+        return json_as_of(revision_of(page), sliced(body, listed))
 
     @route(calls.PREFIX_STATE, Returns(PrefixState))
     async def get_state(
@@ -220,46 +187,6 @@ class RestPrefixHistory(Handlers):
             **(text_field("next", page.next_key) if page.next_key else {}),
         )
         return json_response(body)
-
-    @route(Rest("POST", "/v1/revert/{prefix}"), Returns(Reverted), headers=ATTRIBUTION)
-    async def revert(
-        self, request: RestRequest, query: _RevertQuery, caller: CallContext
-    ) -> Response:
-        """Restore the keys that a prefix had at a revision or time, directly or as a rollout."""
-        reject_conditions(request, "a revert")
-        if not (query.revision or query.time):
-            raise bad_request("parameter 'revision' or 'time' is missing")
-        prefix = decode_key(request.path)
-        check_all_keys(prefix, all_keys=query.all_, spelling="'all'")
-        change = t.ChangeRequest(
-            prefix,
-            revert=t.RevertSource(revision=query.revision, time=query.time),
-            all_keys=query.all_,
-            force=query.force,
-            rollout=_rollout(query),
-        )
-        result = await response_to(self._service.change, change, caller)
-        body = Reverted(
-            result.revision,
-            result.restored_revision,
-            len(result.changes),
-            result.warnings,
-            result.rollout or UNSET,
-            named_keys(result.kept_secrets),
-        )
-        return json_response(body)
-
-
-def _rollout(query: _RevertQuery) -> t.Rollout | None:
-    if "steps" not in query.given:
-        return None
-    return rollout_settings(
-        query.steps.decode(errors="replace").split(","),
-        query.bake,
-        query.ignore.decode(errors="replace").split(",") if query.ignore else [],
-        no_health=query.no_health,
-        require_traffic=query.require_traffic,
-    )
 
 
 def _past_key(entry: t.PastKey, *, changes: bool) -> _PastKey:

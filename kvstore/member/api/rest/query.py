@@ -50,8 +50,15 @@ _FOREIGN_PARAMETERS: Final = {
     "stale": "'serializable' reads from this member only",
     "acquire": "locks are at /v3/lock/lock",
     "release": "locks are at /v3/lock/unlock",
+    **dict.fromkeys(
+        ("message", "m", "reason", "comment"), "send a write's message as 'X-Kvstore-Message: TEXT'"
+    ),
+    "commit": "send a write's Git commit as 'X-Kvstore-Commit: HASH'",
+    "emergency": "send 'X-Kvstore-Emergency: true', with 'X-Kvstore-Message: TEXT'",
+    **dict.fromkeys(("author", "user", "by"), "/v1/history/PREFIX?author=NAME lists their changes"),
+    "rollout": "'steps=1,100%25' starts a rollout of a document, an undo, a revert or a promotion",
 }
-"""Hints that map Consul and etcd v2 parameters to their equivalents here."""
+"""Hints that map the parameters of Consul and etcd v2, and the CLI's options, to those here."""
 
 
 class Syntax(NamedTuple):
@@ -269,7 +276,7 @@ class QueryParser:
             parameter = self.parameters.get(name)
             if parameter is None:
                 names = ", ".join(self.parameters) or "no parameters"
-                hint = f"{_FOREIGN_PARAMETERS[name]}; " if name in _FOREIGN_PARAMETERS else ""
+                hint = self._hint_for(name)
                 raise bad_request(f"unknown parameter {name!r}; {hint}supported: {names}")
             if name in given:
                 raise bad_request(f"duplicate parameter {name!r}")
@@ -278,6 +285,12 @@ class QueryParser:
             # As in forms, a plus sign is a space, and a literal plus is %2B.
             given[name] = percent_decoded(value.replace("+", " "), parameter.label)
         return given
+
+    def _hint_for(self, unknown: str) -> str:
+        if unknown in _FOREIGN_PARAMETERS:
+            return f"{_FOREIGN_PARAMETERS[unknown]}; "
+        spelling = unknown.replace("-", "_")
+        return f"did you mean {spelling!r}? " if spelling in self.parameters else ""
 
     def _split_with_lists(self, text: str) -> dict[str, Any]:
         lists: dict[str, list[bytes]] = {}

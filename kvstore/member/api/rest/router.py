@@ -17,6 +17,7 @@ from kvstore.member.api.rest.gateway import RestGateway
 from kvstore.member.api.rest.key_routes import RestKeys
 from kvstore.member.api.rest.leases import RestLeases
 from kvstore.member.api.rest.policies import RestPolicies
+from kvstore.member.api.rest.prefix_changes import RestPrefixChanges
 from kvstore.member.api.rest.prefix_history import RestPrefixHistory
 from kvstore.member.api.rest.query import Query
 from kvstore.member.api.rest.readers import RestReaders
@@ -53,6 +54,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestReaders,
     RestRevisions,
     RestPrefixHistory,
+    RestPrefixChanges,
     RestCluster,
     RestTop,
     RestGateway,

@@ -33,9 +33,11 @@ SLOW_BY_DESIGN: Final = frozenset(
         "get_gateway_routes",
         "patch_config",
         "patch_policy",
+        "promote",
         "put_config",
         "put_policy",
         "revert",
+        "undo",
         "validate_writes",
     }
 )

@@ -15,9 +15,8 @@ from kvstore.changes.reads import read_listing
 from kvstore.changes.sources.document import check_format, check_prefix
 from kvstore.changes.tags import state_tag
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
-from kvstore.documents.hints import Hint
 from kvstore.documents.keys import completed_prefix
-from kvstore.documents.type_markers import is_marker
+from kvstore.documents.planning.described import document_changes
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
@@ -149,15 +148,7 @@ async def _stored_text(host: MemberHost, prefix: bytes, text_format: str) -> Sto
 
 
 def _applied(response: t.ChangeResponse) -> t.ConfigApplyResponse:
-    changes = []
-    for each in response.changes:
-        before = each.before or t.KeyVersion()
-        if not is_marker(each.key, each.value or before.value):
-            old_type = Hint.decode(before.hint).kind
-            new_type = Hint.decode(each.hint).kind if each.sets_hint else old_type
-            change = t.DocumentChange(each.change, each.key, before.value, each.value, old_type)
-            change.type, change.masked = "" if each.change == "deleted" else new_type, each.masked
-            changes.append(change)
+    changes = list(document_changes(response.changes))
     warnings = [
         notice.text
         for notice in response.notices

@@ -180,6 +180,12 @@ class MemberHost:
                 return True
         return False
 
+    async def read_unauthorized(self, prefix: bytes) -> dict[bytes, bytes]:
+        """Return a prefix's keys, whatever the caller's permissions."""
+        request = t.RangeRequest(prefix, prefix_end(prefix))
+        stored = await on_loop(partial(self._parts.access.read, request))
+        return {each.key: each.value for each in stored.kvs}
+
     def check_read(self, keys: Sequence[t.PastKey]) -> None:
         """Raise a ``KvError`` if a plan reads more than one revision can change."""
         size = sum(len(each.key) + len(each.past.value) for each in keys if each.past)

@@ -1,0 +1,33 @@
+"""The layout of a service's keys, which says where an environment keeps what is its own.
+
+=======================  ===============================================
+``config/NAME/``         the configuration, which a promotion copies
+``config/NAME-local/``   the environment's own values, such as addresses
+``secrets/NAME/``        its secrets
+=======================  ===============================================
+
+Each environment is a service with its own name, such as ``shop`` and ``shop-staging``.
+"""
+
+import re
+from typing import Final
+
+_CONFIGURATION: Final = re.compile(rb"config/([^/]+/)")
+_LOCAL: Final = b"-local/"
+_SECRETS: Final = b"secrets/"
+
+
+def local_layer(folder: bytes) -> bytes:
+    """Return the layer of an environment's own values, given that of its configuration."""
+    return folder.removesuffix(b"/") + _LOCAL
+
+
+def secrets_layer(folder: bytes) -> bytes | None:
+    """Return the layer of an environment's secrets, or None for a folder outside the layout."""
+    match = _CONFIGURATION.fullmatch(folder)
+    return None if match is None else _SECRETS + match[1]
+
+
+def is_own_layer(folder: bytes) -> bool:
+    """Check whether a folder holds an environment's own values or secrets."""
+    return _LOCAL in folder or folder.startswith(_SECRETS)

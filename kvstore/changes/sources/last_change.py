@@ -1,0 +1,94 @@
+"""Finds the revision that last changed a prefix, so that it can be undone."""
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.changes.errors import ChangeConflictError, contended, some_keys
+from kvstore.changes.host import Host
+from kvstore.changes.policies import Policies
+from kvstore.changes.rollouts import PrefixActivity, describe
+from kvstore.changes.sources.undo import changes_of
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.planning.kept_secrets import is_own_secret
+from kvstore.documents.type_markers import subject_of
+from kvstore.errors import Code, KvError
+from kvstore.shared.runtime.json_log import timestamp
+from kvstore.types import calls
+from kvstore.util.quoting import escape_bytes, escape_text
+
+_PAGE_CHANGES = 64
+
+
+async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
+    """Return the last revision of a folder, or else of the key of that name, and its description.
+
+    Keys that come and go with a lease, such as locks, do not count.
+
+    Raises:
+        KvError: There is none, or undoing it may not be what the caller means.
+    """
+    if not name:
+        raise KvError(Code.INVALID_ARGUMENT, "the prefix is empty; use one such as config/shop/")
+    prefix = completed_prefix(name)
+    last, is_key = await _latest(host, prefix, is_key=False), False
+    if last is None and prefix != name:
+        prefix, is_key = name, True
+        last = await _latest(host, prefix, is_key=True)
+    # The newest change is then the rollout, and not the last one that was stored.
+    for rollout in (await PrefixActivity.read(host.send, prefix)).rollouts:
+        raise ChangeConflictError(f"nothing was undone: {describe(rollout)}")
+    if last is None:
+        advice = f"; to undo a revision, use 'kvstore revert {int(name)}'" if name.isdigit() else ""
+        raise ChangeConflictError(f"no change of {escape_bytes(name)} is known{advice}")
+
+    keys = [subject_of(each.key) for each in await changes_of(host, last.revision)]
+    # After a compaction, a later deletion may be unknown.
+    state = t.PrefixStateRequest(prefix, last.revision, limit=1, for_revert=True)
+    if not is_key and (warnings := (await host.send(calls.PREFIX_STATE, state)).warnings):
+        raise _ambiguous(last, f"is only the last known change: {warnings[0]}")
+    if others := [key for key in keys if not _is_covered(key, prefix, is_key=is_key)]:
+        raise _ambiguous(last, f"also changed {some_keys(others)}")
+    policies = await Policies.read(host.send, prefix)
+    if secrets := [key for key in keys if is_own_secret(policies, prefix, key)]:
+        raise _ambiguous(last, f"changed the secret {some_keys(secrets)}")
+    return last.revision, t.Notice.info(t.NoticeKind.PLAN, f"undoing {_described(last)}")
+
+
+async def _latest(host: Host, prefix: bytes, *, is_key: bool) -> t.KeyVersion | None:
+    request = t.PrefixHistoryRequest(prefix, limit=_PAGE_CHANGES)
+    while host.has_time():
+        page = await host.send(calls.PREFIX_HISTORY, request)
+        for change in page.changes:
+            if _is_covered(change.key, prefix, is_key=is_key) and not _follows_lease(change):
+                return change.written
+        if not page.next_key:
+            return None
+        request = replace(request, revision=page.next_revision, from_key=page.next_key, limit=0)
+    raise contended()
+
+
+def _is_covered(key: bytes, prefix: bytes, *, is_key: bool) -> bool:
+    return key == prefix if is_key else key.startswith(prefix)
+
+
+def _follows_lease(change: t.KeyChange) -> bool:
+    """Check whether a change neither writes nor replaces a value without a lease."""
+    assert change.written is not None, "a change has a new version"
+    values = [each for each in (change.written, change.previous) if each and not each.deleted]
+    return all(each.lease for each in values) if values else change.written.expired
+
+
+def _described(version: t.KeyVersion) -> str:
+    text = f"revision {version.revision}"
+    if version.time:
+        text += f" of {timestamp(version.time)}"
+    if version.user:
+        text += f" by {version.user}"
+    return escape_text(f"{text} ({version.message})" if version.message else text)
+
+
+def _ambiguous(last: t.KeyVersion, problem: str) -> KvError:
+    return ChangeConflictError(
+        f"nothing was undone: {_described(last)} {problem}; to undo all of it, use "
+        f"'kvstore revert {last.revision}'"
+    )

@@ -1,0 +1,225 @@
+"""A promotion copies the configuration, and never a secret or an environment's own value."""
+
+import json
+from urllib.parse import urlencode
+
+import pytest
+
+import kvstore
+from kvstore import types as t
+from kvstore.client import prefix_end
+from kvstore.errors import KvError
+from tests.rules.changes.site import RejectedError
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+STAGING, PRODUCTION = "config/shop-staging/", "config/shop/"
+PROMOTE = f"promote {STAGING} {PRODUCTION}"
+
+
+def over_rest(site, source, target, *missing):
+    query = urlencode({"from": source, "allow_missing": ",".join(missing)})
+    return site.rest("POST", f"/v1/promote/{target}?{query}")
+
+
+def in_cli(site, source, target, *missing):
+    options = " ".join(f"--allow-missing {name}" for name in missing)
+    return site.cli(f"promote '{source}' '{target}' --yes {options}")
+
+
+def in_python(site, source, target, *missing):
+    return site.python(lambda db: db.promote(source, target, allow_missing=missing))
+
+
+def in_console(site, source, target, *missing):
+    promote = t.PromoteSource(source.encode(), allow_missing=[name.encode() for name in missing])
+    return site.change(t.ChangeRequest(target.encode(), promote=promote))
+
+
+WAYS = {
+    "rest": lambda site, it: over_rest(site, *it),
+    "cli": lambda site, it: in_cli(site, *it),
+    "python": lambda site, it: in_python(site, *it),
+    "console": lambda site, it: in_console(site, *it),
+}
+PROMOTED = {"config/shop/rps": "200", "config/shop/new": "x", "config/shop/old": None}
+
+
+def mask(site):
+    for key in ("config/shop-staging/token", "config/shop/token", "config/shop/pin"):
+        site.client.policy_set(t.Policy(key.encode(), secret=True))
+    site.client.lease_grant(600, 7)
+    site.client.put(b"config/shop/lock", b"", lease=7)
+    site.client.put(b"config/shop-staging/leader", b"a", lease=7)
+
+
+OWN_VALUES = Rule(
+    name="own values",
+    given={
+        "config/shop-staging/rps": "200",
+        "config/shop-staging/new": "x",
+        "config/shop/rps": "100",
+        "config/shop/old": "x",
+        # Only staging has moved these out of its configuration.
+        "config/shop-staging-local/DB_HOST": "staging-db",
+        "config/shop/db/host": "prod-db",
+        "secrets/shop-staging/db/password": "staging",
+        "config/shop/db/password": "prod",
+        # Only production has moved this one.
+        "config/shop-staging/queue": "staging-queue",
+        "config/shop-local/queue": "prod-queue",
+        # Policies mask these.
+        "config/shop-staging/token": "staging",
+        "config/shop/token": "prod",
+        "config/shop/pin": "prod",
+    },
+    prepare=mask,
+    ways=WAYS,
+    outcomes=[
+        Done("folders", (STAGING, PRODUCTION), PROMOTED),
+        Done("without slashes", (STAGING[:-1], PRODUCTION[:-1]), PROMOTED),
+        Rejected("mistyped source", ("config/shop-stage/", PRODUCTION), "no keys to promote"),
+        Rejected("mistyped target", (STAGING, "config/shpo/"), "no value for DB_HOST, db/pass"),
+        Rejected("overlap", ("config/", PRODUCTION), "must not overlap"),
+        Rejected("empty target", (STAGING, ""), "needs two folders"),
+        Rejected("secrets", ("secrets/shop-staging/", "secrets/shop/"), "never promoted"),
+        Rejected("local", ("config/shop-staging-local/", PRODUCTION), "never promoted"),
+    ],
+)
+
+
+def missing(name, stored, secret=b""):
+    def prepare(site):
+        if secret:
+            site.client.policy_set(t.Policy(secret, secret=True))
+
+    return Rule(
+        name=f"missing {name}",
+        given={"config/shop-staging/rps": "200", "config/shop/rps": "100", **stored},
+        prepare=prepare,
+        ways=WAYS,
+        outcomes=[
+            Rejected("stops", (STAGING, PRODUCTION), "no value for db/key.*--allow-missing"),
+            Done("allowed", (STAGING, PRODUCTION, "db/key"), {"config/shop/rps": "200"}),
+        ],
+    )
+
+
+@rows(
+    OWN_VALUES,
+    missing("own value", {"config/shop-staging-local/db/key": "x"}),
+    missing("value of a whole file", {"config/shop-staging-local/": "db: {key: x}"}),
+    missing("secret", {"secrets/shop-staging/db/key": "x"}),
+    missing("masked key", {"config/shop-staging/db/key": "x"}, b"config/shop-staging/db/key"),
+    missing(
+        "placeholder",
+        {"config/shop-staging/db/key": "x", "config/shop/db/key": ""},
+        b"config/shop/db/key",
+    ),
+)
+def test_rule(row, site):
+    row.check(site)
+
+
+def test_types_and_order_are_promoted(site):
+    site.db.apply(PRODUCTION, {"a": "1", "z": 1})
+    site.db.apply(STAGING, {"z": "1", "list": [1], "a": 1, "none": None, "x/y": {}})
+    site.cli(f"{PROMOTE} --yes")
+    staging, production = (
+        json.dumps(site.rest("GET", f"/v1/config?prefix={each}&format=json"))
+        for each in (STAGING, PRODUCTION)
+    )
+    assert production == staging
+    assert site.cli(PROMOTE) == "nothing to change\n"
+
+
+def test_script_must_confirm_and_a_dry_run_writes_nothing(site):
+    site.db.put(f"{STAGING}rps", "200")
+    with pytest.raises(RejectedError, match="pass --yes"):
+        site.cli(PROMOTE)
+    assert site.cli(f"{PROMOTE} --dry-run") == "added config/shop/rps\n+200\ndry run: 1 added\n"
+    assert site.db.get(f"{PRODUCTION}rps") is None
+
+
+def test_edit_of_the_source_during_the_prompt_is_not_promoted(site, monkeypatch):
+    site.db.put(f"{STAGING}rps", "200")
+    terminal = type("Terminal", (), {"isatty": lambda: True})
+    monkeypatch.setattr("kvstore.cli.promote.sys", type("Sys", (), {"stdin": terminal}))
+    monkeypatch.setattr("click.confirm", lambda *_, **__: site.db.put(f"{STAGING}rps", "0"))
+    site.cli(PROMOTE)
+    assert site.db.get(f"{PRODUCTION}rps").text == "200"
+
+
+@pytest.mark.parametrize("way", ["cli", "rest"])
+def test_required_rollout_is_started(site, way):
+    site.db.put(f"{STAGING}rps", "200")
+    site.db.put(f"{PRODUCTION}old", "x")
+    site.client.policy_set(t.Policy(PRODUCTION.encode(), require_rollout=True))
+    site.rest("PUT", f"/v1/instances/a?prefix={PRODUCTION}&session=s&ttl=5m", {"revision": 3})
+    with pytest.raises(RejectedError, match="add --rollout"):
+        site.cli(f"{PROMOTE} --yes")
+    if way == "cli":
+        site.cli(f"{PROMOTE} --detach")
+    else:
+        site.rest("POST", f"/v1/promote/{PRODUCTION}?from={STAGING}&steps=1,100%25")
+    (rollout,) = site.rest("GET", f"/v1/rollouts/{PRODUCTION}")["rollouts"]
+    assert [each["key"] for each in rollout["changes"]] == ["config/shop/old", "config/shop/rps"]
+
+
+def test_prefix_outside_the_layout_says_that_secrets_are_unchecked(site):
+    site.db.put("staging/shop/rps", "200")
+    assert "no layer of secrets was checked" in site.cli("promote staging/shop prod/shop --yes")
+
+
+@pytest.fixture
+def promote_as(site):
+    """Return a function that promotes with a token that may write and read some prefixes."""
+    for key in (f"{STAGING}rps", "secrets/shop-staging/api_key"):
+        site.db.put(key, "x")
+    site.client.user_add("root", "secret")
+    site.client.role_add("root")
+    site.client.user_grant_role("root", "root")
+
+    def promote(write, read=()):
+        site.client.role_add("ci")
+        for kind, prefixes in ((t.PermissionType.READWRITE, write), (t.PermissionType.READ, read)):
+            for prefix in map(str.encode, prefixes):
+                site.client.role_grant_permission("ci", kind, prefix, prefix_end(prefix))
+        site.client.user_add("ci", "secret")
+        site.client.user_grant_role("ci", "ci")
+        site.client.auth_enable()
+        with kvstore.connect(site.url, user="ci", password="secret") as db:
+            return [each.key for each in db.promote(STAGING, PRODUCTION).changes]
+
+    return promote
+
+
+def test_pipeline_promotes_without_reading_the_secrets(site, promote_as):
+    site.db.put("secrets/shop/api_key", "y")
+    assert promote_as([PRODUCTION], [STAGING]) == [b"config/shop/rps"]
+
+
+def test_pipeline_learns_only_how_many_secrets_are_missing(promote_as):
+    with pytest.raises(KvError, match="lacks 1 secret") as error:
+        promote_as(["config/"])
+    assert "api_key" not in str(error.value)
+
+
+def test_developer_is_told_which_of_stagings_secrets_production_lacks(site, promote_as):
+    site.db.put("secrets/shop/other", "y")
+    with pytest.raises(KvError, match="no value for api_key"):
+        promote_as(["config/", "secrets/shop-staging/"])
+
+
+@pytest.mark.parametrize(
+    ("write", "read", "needed"),
+    [
+        ([], ["config/"], "write permission on config/shop/"),
+        (["config/", "secrets/shop/"], [], "read permission on secrets/shop-staging/"),
+        ([PRODUCTION], [STAGING], "read permission on config/shop-local/"),
+    ],
+)
+def test_hidden_layers_are_not_compared_for_others(site, promote_as, write, read, needed):
+    site.db.put("config/shop-local/db/host", "prod-db")
+    with pytest.raises(KvError, match="permission denied") as error:
+        promote_as(write, read)
+    assert needed in error.value.hint
