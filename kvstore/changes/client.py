@@ -13,6 +13,7 @@ from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text
 
 if TYPE_CHECKING:
+    from kvstore.changes.consequences import KeyChanges
     from kvstore.changes.send import Send
     from kvstore.client.lowlevel import Transport
     from kvstore.types.rows import Rpc
@@ -149,6 +150,12 @@ class ClientHost:
         from kvstore.changes.permissions import forbidden_keys
 
         return await forbidden_keys(self.send, keys)
+
+    async def check_ownership(self, _writes: KeyChanges, /) -> None:
+        """Do nothing: the member checks each transaction, including that of ``size_error``."""
+
+    async def hidden_issuers(self) -> None:
+        """Return None: only a member can read them."""
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Send the batch with a condition that fails."""

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from kvstore import types as t
+    from kvstore.changes.consequences import KeyChanges
     from kvstore.changes.send import Send
     from kvstore.errors import KvError
 
@@ -28,6 +29,12 @@ class Host(Protocol):
 
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that the caller may not write."""
+
+    async def check_ownership(self, writes: KeyChanges, /) -> None:
+        """Raise a ``KvError`` if a route, a consumer or an instance would affect another team."""
+
+    async def hidden_issuers(self) -> Mapping[bytes, bytes] | None:
+        """Return the issuers that the caller may not read, if its routes depend on them."""
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the server's error if a batch is too large for one transaction."""

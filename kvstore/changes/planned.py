@@ -194,7 +194,10 @@ async def _check(
     writes = KeyChanges.of_plan(plan.value_changes)
     if request.document or (request.keys and request.keys.split_file):
         writes = replace(writes, document=plan.prefix)
-    reader = Reader(host.send)
+    is_comparison = request.keys is not None and request.keys.compare_only
+    if not is_comparison:
+        await host.check_ownership(writes)
+    reader = Reader(host.send, host.hidden_issuers)
     response.notices += await objections_to(reader, writes)
     # The dry run has shown them.
     if plan.changes and (request.dry_run or not request.planned):
@@ -202,7 +205,6 @@ async def _check(
     response.notices += await reader_notices(
         host, writes, partial(_mask_exposed, request, response)
     )
-    is_comparison = request.keys is not None and request.keys.compare_only
     if not is_comparison:
         _check_rollouts(request, plan)
     if not plan.changes:

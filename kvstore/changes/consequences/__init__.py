@@ -2,7 +2,8 @@
 
 An action is the API request that would be sent, or ``KeyChanges``. Each check reads the cluster
 through the ordinary API as the caller, so it reveals nothing that the caller cannot read, and it
-works with etcd. A check that cannot read what it needs reports it as a warning.
+works with etcd. A check that cannot read what it needs reports it as a warning. The one exception
+is that a member lets the checks of a team's routes see the auth services.
 """
 
 from contextlib import suppress

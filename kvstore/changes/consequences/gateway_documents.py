@@ -15,6 +15,7 @@ from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.gateway.config.stored_issuers import valid_auth_services
 from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.routing.routes import Routes
@@ -122,12 +123,24 @@ async def auth_services(
     reader: Reader, changes: KeyChanges
 ) -> tuple[list[AuthService], list[AuthService]]:
     """Return all auth services before and after a change."""
-    before = await stored_documents(reader, ISSUERS, read_issuer)
+    before = await reader.once(_issuers_for_routes)
     after = before | (await changed_documents(reader, changes, ISSUERS, read_issuer))[1]
     return (
         [each for each in before.values() if isinstance(each, AuthService)],
         [each for each in after.values() if isinstance(each, AuthService)],
     )
+
+
+async def _issuers_for_routes(reader: Reader) -> dict[str, object]:
+    try:
+        return await stored_documents(reader, ISSUERS, read_issuer)
+    except KvError as error:
+        if not (reader.hidden_issuers and ErrorKind.PERMISSION_DENIED.matches(error)):
+            raise
+        if (hidden := await reader.hidden_issuers()) is None:
+            raise
+    # Unlike the other issuers, an auth service holds no keys.
+    return {each.name: each for each in valid_auth_services(hidden)}
 
 
 async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:

@@ -1,6 +1,6 @@
 """Read access to a cluster with the caller's permissions, for the checks of one action."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import types as t
@@ -26,10 +26,19 @@ _LOGIN_ERRORS: Final = (ErrorKind.AUTH_FAILED, ErrorKind.USER_EMPTY, ErrorKind.N
 
 
 class Reader:
-    """Sends each distinct read once."""
+    """Sends each distinct read once.
 
-    def __init__(self, send: Send) -> None:
+    Attributes:
+        hidden_issuers: ``Host.hidden_issuers``, if the checks run in the engine.
+    """
+
+    def __init__(
+        self,
+        send: Send,
+        hidden_issuers: Callable[[], Awaitable[Mapping[bytes, bytes] | None]] | None = None,
+    ) -> None:
         self.send = send
+        self.hidden_issuers = hidden_issuers
         self._responses: dict[str, Any] = {}
         self._results: dict[object, Any] = {}
 

@@ -45,7 +45,8 @@ async def run_batch(
     # Deleting the key that equals a layer's prefix is how its mark is removed.
     emptied = await emptied_layers(host, writes)
     marks = [t.PutRequest(it) for it in emptied if t.DeleteRangeRequest(it) not in writes.deletes]
-    reader = Reader(host.send)
+    await host.check_ownership(writes)
+    reader = Reader(host.send, host.hidden_issuers)
     response.notices = await objections_to(reader, writes) + await notices_for(reader, writes)
     response.notices += [mark_notice(each.key) for each in marks]
     writes.puts.extend(marks)

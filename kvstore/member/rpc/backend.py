@@ -152,6 +152,8 @@ class Backend:
         self.renewal_batches = RenewalBatches(config.warning_unary_request_duration_ms / 1000)
         self.on_policy_changed: Callable[[PendingProposal], None] | None = None
         """Validates and proposes a write again. The ``WriteGuard`` sets it."""
+        self.on_readmitted: Callable[..., None] | None = None
+        """Checks a write again for a user's new permissions. The ``OwnershipGuard`` sets it."""
 
     @property
     def machine(self) -> StateMachine:
@@ -296,22 +298,24 @@ class Backend:
         if not (left and self.authorizer.is_stale(proposal.identity, rejection)):
             return False
         # The command had no effect, and the local state includes the change that rejected it.
-        self.admit(
+        call = proposal.body, proposal.caller, proposal.reply
+        then = partial(self._propose_again, proposal)
+        if self.on_readmitted is not None:
+            then = partial(self.on_readmitted, *call, then)
+        self.admit(*call, then)
+        return True
+
+    def _propose_again(self, proposal: PendingProposal, identity: Identity) -> None:
+        self.propose(
+            proposal.kind,
             proposal.body,
             proposal.caller,
             proposal.reply,
-            lambda identity: self.propose(
-                proposal.kind,
-                proposal.body,
-                proposal.caller,
-                proposal.reply,
-                proposal.finish,
-                identity=identity,
-                admissions_left=left - 1,
-                metadata=proposal.metadata,
-            ),
+            proposal.finish,
+            identity=identity,
+            admissions_left=proposal.admissions_left - 1,
+            metadata=proposal.metadata,
         )
-        return True
 
     def read(self, caller: CallContext, reply: Reply[Any], then: Callable[[], None]) -> None:
         """Call ``then`` once the local store includes every write acknowledged before now."""

@@ -34,6 +34,7 @@ from kvstore.member.rpc.lease import LeaseHandlers
 from kvstore.member.rpc.lock import LockHandlers
 from kvstore.member.rpc.lock_waiters import LockWaiters
 from kvstore.member.rpc.maintenance import MaintenanceHandlers
+from kvstore.member.rpc.ownership.guard import OwnershipGuard
 from kvstore.member.rpc.policy.handlers import PolicyHandlers
 from kvstore.member.rpc.policy.write_guard import WriteGuard
 from kvstore.member.rpc.readers.handlers import ReaderHandlers
@@ -133,6 +134,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         node.maintenance.alarms,
         node.maintenance.memory,
         WriteGuard(backend, checker, tasks),
+        OwnershipGuard(access, Workers(node.new_lane, node.clock), tasks),
     )
     lease = LeaseHandlers(backend, node.coordination.leases, node.maintenance.alarms)
     watch = WatchHandlers(backend, watches)

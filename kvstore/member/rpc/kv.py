@@ -14,6 +14,7 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.issuers import KeysUnavailableError
+from kvstore.member.rpc.ownership.guard import GUARDED, OwnershipGuard
 from kvstore.member.rpc.policy.write_guard import WriteGuard
 from kvstore.member.rpc.range_stream import RangeStreamer
 from kvstore.member.rpc.request_size import (
@@ -47,8 +48,14 @@ class KvHandlers:
     """
 
     def __init__(
-        self, backend: Backend, alarms: Alarms, memory: MemorySweeper, guard: WriteGuard
+        self,
+        backend: Backend,
+        alarms: Alarms,
+        memory: MemorySweeper,
+        guard: WriteGuard,
+        ownership: OwnershipGuard,
     ) -> None:
+        self.ownership = ownership
         self._guard = guard
         self._backend = backend
         self._alarms = alarms
@@ -176,12 +183,10 @@ class KvHandlers:
                 return
         if self._applier.machine.auth.enabled:
             # Not a closure, because its cells would slow down every put.
-            self._backend.admit(
-                request,
-                caller,
-                reply,
-                partial(self.write, Kind.PUT, request, bytes_max, caller, reply),
-            )
+            then = partial(self.write, Kind.PUT, request, bytes_max, caller, reply)
+            if request.key.startswith(GUARDED):
+                then = partial(self.ownership.admit, request, caller, reply, then)
+            self._backend.admit(request, caller, reply, then)
         else:
             self.write(Kind.PUT, request, bytes_max, caller, reply, ANONYMOUS)
 
@@ -201,12 +206,9 @@ class KvHandlers:
         if size + ENVELOPE_BYTES > self._config.max_request_bytes:
             self._reject_oversized(size, reply)
         elif self._applier.machine.auth.enabled:
-            self._backend.admit(
-                request,
-                caller,
-                reply,
-                partial(self._guard.write, Kind.DELETE_RANGE, request, caller, reply),
-            )
+            write = partial(self._guard.write, Kind.DELETE_RANGE, request, caller, reply)
+            then = partial(self.ownership.admit, request, caller, reply, write)
+            self._backend.admit(request, caller, reply, then)
         else:
             self._guard.write(Kind.DELETE_RANGE, request, caller, reply, ANONYMOUS)
 
@@ -293,12 +295,9 @@ class KvHandlers:
         reply: Reply[t.TxnResponse],
     ) -> None:
         if self._applier.machine.auth.enabled:
-            self._backend.admit(
-                request,
-                caller,
-                reply,
-                partial(self.write, Kind.TXN, request, bytes_max, caller, reply),
-            )
+            write = partial(self.write, Kind.TXN, request, bytes_max, caller, reply)
+            then = partial(self.ownership.admit, request, caller, reply, write)
+            self._backend.admit(request, caller, reply, then)
         else:
             self.write(Kind.TXN, request, bytes_max, caller, reply, ANONYMOUS)
 

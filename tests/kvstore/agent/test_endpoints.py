@@ -19,6 +19,7 @@ from kvstore.agent import checks, cluster, queries, registry, server, watches
 from kvstore.agent.definitions import CHECKS_MAX, DEFINITION_BYTES_MAX
 from kvstore.client import Client, Store, prefix_end
 from kvstore.errors import ConfigError
+from kvstore.tools.teams import add_team
 from kvstore.types import Policy
 from kvstore.types.service_drain import clear_draining, mark_draining
 from tests.e2e.agent import SECONDS, ConsulApi, agent_thread, finish, token_for
@@ -754,3 +755,16 @@ def test_agent_leaves_its_key_and_lease_to_a_clone_of_its_machine(
         wait_for("both are listed", lambda: len(_addresses(db)) == 2, SECONDS)
         assert list(_addresses(db).values()) == ["127.0.0.2:81", "127.0.0.1:81"]
         assert len({each.lease for each in db.items("services/twin/")}) == 2
+
+
+def test_registration_cannot_take_another_teams_address(anonymous: ConsulApi, root: Client):
+    add_team(root, "blog")
+    root.put("services/blog.web/1", "10.0.0.7:80")
+    caller = ConsulApi(anonymous.port, token_for(root, "alias", write="services/alias/"))
+    service = {"Name": "alias", "Address": "10.0.0.7", "Port": 80}
+    reply = finish(caller.start("PUT", "agent/service/register", service))
+    assert reply.status == 400
+    assert b"another team's service has the address 10.0.0.7:80" in reply.body
+    assert (
+        finish(caller.start("PUT", "agent/service/register", service | {"Port": 81})).status == 200
+    )

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.sources.revert import revert_read
 from kvstore.documents.editing.body import too_large as document_too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
@@ -18,6 +19,7 @@ from kvstore.member.rpc.batches import check_count, operations_max
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.worker import on_loop
+from kvstore.member.rpc.ownership.guard import may_be_guarded, writes_routes
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
@@ -35,6 +37,8 @@ READERS_SECONDS_MAX: Final = 4.0
 """How long a change waits for the check of its readers, before it proceeds without the result."""
 REJECTIONS_SECONDS_MAX: Final = 2.0
 """The same for the list of instances that reject their values. Clients wait for ten seconds."""
+
+_ISSUERS: Final = b"gateway/issuers/"
 
 
 class MemberParts(NamedTuple):
@@ -69,6 +73,7 @@ class MemberHost:
         self._backend = backend = parts.access.backend
         self._rpc = rpc
         self._caller = caller
+        self._identity = identity
         self._is_revert = is_revert
         self._writable = write_coverage(backend.machine.auth, identity)
         self._deadline = backend.deadline(caller)
@@ -139,6 +144,21 @@ class MemberHost:
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that the caller may not write."""
         return {key for key in keys if not self._writable.covers_key(key)}
+
+    async def check_ownership(self, writes: KeyChanges) -> None:
+        """Raise the error with which this member would reject the writes of a team."""
+        operations = [*writes.puts, *writes.deletes]
+        if any(map(may_be_guarded, operations)):
+            check = self._rpc.handlers.kv.ownership.check
+            await on_loop(partial(check, operations, self._caller, self._identity))
+
+    async def hidden_issuers(self) -> dict[bytes, bytes] | None:
+        """Return all issuers if the caller may write a route, which can ask an auth service."""
+        if not writes_routes(self._writable):
+            return None
+        request = t.RangeRequest(_ISSUERS, prefix_end(_ISSUERS))
+        stored = await on_loop(partial(self._parts.access.read, request))
+        return {each.key: each.value for each in stored.kvs}
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the error for a batch that is too large."""

@@ -142,6 +142,7 @@ class RolloutControl:
             if transactions.has_changed(self._access.store, change):
                 message = f"{text_of(change.key)} changed since the plan was made; plan again"
                 raise KvError(Code.ABORTED, message)
+        await self._kv.ownership.check(transactions.writes(plain), caller, identity)
         warnings = await self._check_policies(
             rollout.changes, plain, caller, dry_run=request.dry_run
         )
@@ -427,6 +428,7 @@ class RolloutControl:
         caller = await self._with_hints(caller, changes, plain)
         # Policies and other keys may have changed since the start.
         await self._check_policies(changes, plain, caller)
+        await self._check_ownership(plain, caller, identity)
         if rollout.by_leader:
             attributed = CallContext(
                 message=caller.message, commit=caller.commit, hints=caller.hints
@@ -440,6 +442,17 @@ class RolloutControl:
         user = rollout.user if rollout.by_leader else identity.name
         audit = partial(self._audit, result, user, caller.address)
         return await self._write(txn, caller, identity, audit)
+
+    async def _check_ownership(
+        self, txn: t.TxnRequest, caller: CallContext, identity: Identity
+    ) -> None:
+        try:
+            await self._kv.ownership.check(transactions.writes(txn), caller, identity)
+        except KvError as error:
+            if error.code not in (Code.PERMISSION_DENIED, Code.FAILED_PRECONDITION):
+                raise
+            # With this code, the driver rolls back instead of trying again.
+            raise KvError(Code.INVALID_ARGUMENT, error.message) from None
 
     def _audit(
         self, rollout: t.Rollout, user: str, address: str, result: t.TxnResponse | KvError

@@ -28,6 +28,11 @@ def plain(changes: list[t.RolloutChange]) -> t.TxnRequest:
     return t.TxnRequest([unchanged(each.key, each.base_revision) for each in changes], operations)
 
 
+def writes(txn: t.TxnRequest) -> list[t.PutRequest | t.DeleteRangeRequest]:
+    """Return the operations of a transaction from ``plain``."""
+    return [write for op in txn.success if (write := op.request_put or op.request_delete_range)]
+
+
 def hints_of(changes: list[t.RolloutChange]) -> list[t.KeyHint]:
     """Return the hints that the changes set."""
     return [t.KeyHint(each.key, each.hint) for each in changes if each.sets_hint]

@@ -403,6 +403,7 @@ def test_checks_reveal_nothing_that_the_user_cannot_read(warned, log_in):
     for key in ("gateway/consumers/bob", "services/web/a"):
         warned(f"role grant-permission app readwrite {key}")
     warned(f"role grant-permission app write {ROUTE}")
+    warned("role grant-permission app write --prefix services/billing/")
     log_in("bob")
     assert warned("put services/web/a a:81") == []
     assert warned("del services/web/a") == [

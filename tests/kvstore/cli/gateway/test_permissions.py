@@ -31,6 +31,9 @@ def team(kvstore_server: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -
         for kind, name in ((PermissionType.READWRITE, "shop"), (PermissionType.READ, "blog")):
             prefix = f"gateway/routes/{name}".encode()
             root.role_grant_permission("team", kind, prefix, prefix_end(prefix))
+        root.role_grant_permission(
+            "team", PermissionType.WRITE, b"services/shop/", b"services/shop0"
+        )
         root.auth_enable()
     with kvstore_server.connect(user="team", password="team") as store:
         ask_in_memory(store, monkeypatch)

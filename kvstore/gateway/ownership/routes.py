@@ -1,0 +1,130 @@
+"""The rules for the routes of a user who cannot write all routes."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
+
+from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.gateway.ownership.writer import Writer
+from kvstore.gateway.routing.access import Scope
+from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute
+from kvstore.types.teams import team_of
+
+_INTERNAL: Final = ".internal"
+_IP_ADDRESS: Final = re.compile(r"[\d.]+|\[.*\]")
+_ASK_ROOT: Final = "choose another host, or ask root to set this route's host and path"
+
+
+def unregistrable_targets(writer: Writer, route: GatewayRoute) -> list[str]:
+    """Return the services that a route leads to, but that a user may not register."""
+    return sorted(service for service in route.services if not writer.may_register(service))
+
+
+class RouteOwnership:
+    """The stored routes and services, which decide the routes that a user may write.
+
+    Args:
+        routes: All stored routes, by name.
+        services: The names of the services that have instances, or have had some.
+    """
+
+    def __init__(
+        self, routes: Mapping[str, GatewayRoute | InvalidRoute], services: Iterable[str]
+    ) -> None:
+        self._routes = routes
+        self._by_host: dict[bytes, list[str]] = {}
+        """The names of the routes that have each host or wildcard."""
+        known = set(services)
+        for name, route in routes.items():
+            is_valid = isinstance(route, GatewayRoute)
+            for each in (route.conditions,) if is_valid else route.scopes:
+                for host in each.hosts:
+                    self._by_host.setdefault(host, []).append(name)
+            known.update(route.services if is_valid else ())
+        self._services: dict[str, list[str]] = {}
+        """The services by their host."""
+        for service in sorted(known):
+            self._services.setdefault(service.lower(), []).append(service)
+
+    def objection(self, writer: Writer, name: str, new: GatewayRoute | None) -> str:
+        """Return why a user may not store a route, or delete it for None, or an empty string."""
+        stored = self._routes.get(name)
+        old = stored if isinstance(stored, GatewayRoute) else None
+        if old and (others := unregistrable_targets(writer, old)):
+            if old.policy.rules:
+                return (
+                    f"it protects service {others[0]}, which this user may not register; ask root "
+                    "to change it"
+                )
+            old = None
+        if new is None:
+            return ""
+        if others := unregistrable_targets(writer, new):
+            return (
+                f"it leads to service {others[0]}, which this user may not register; name one of "
+                f"your own services, or ask root for write permission on services/{others[0]}/"
+            )
+        if new.is_by_name:
+            return ""
+        kept = _kept_hosts(old, new)
+        for host in new.conditions.hosts or (b"",):
+            if host not in kept and (problem := self._host_problem(writer, name, host)):
+                return problem
+        return ""
+
+    def _host_problem(self, writer: Writer, route: str, host: bytes) -> str:
+        text = host.decode()
+        if not host or host.startswith(b"*"):
+            return (
+                f"{text or 'a route without a host'} can match other teams' requests; use exact "
+                "hosts or by_name: true, or ask root to set this route's host and path"
+            )
+        if self._may_call_others(writer, route, text):
+            return (
+                f"host {text} is reserved for calls to services that this user may not register; "
+                f"{_ASK_ROOT}"
+            )
+        for pattern in _patterns(host):
+            for other in self._by_host.get(pattern, ()):
+                if other != route and not self._is_own(writer, route, other):
+                    return f"another team's route uses host {pattern.decode()}; {_ASK_ROOT}"
+        return ""
+
+    def _may_call_others(self, writer: Writer, route: str, host: str) -> bool:
+        """Return whether callers reach another's service through a host, now or once it starts."""
+        service = host.removesuffix(_INTERNAL)
+        if named := self._services.get(service):
+            return not all(map(writer.may_register, named))
+        # Calls by path, such as http://gateway/cart/, use a short name or an address.
+        if _IP_ADDRESS.fullmatch(host):
+            return True
+        if writer.may_register(service):
+            return False
+        owner = team_of(service, [team.lower() for team in writer.teams])
+        is_internal = service != host or "." not in host
+        return is_internal or owner not in ("", writer.team_of(route).lower())
+
+    def _is_own(self, writer: Writer, route: str, other: str) -> bool:
+        """Return whether another route and its services are the user's, or its route's team's."""
+        stored = self._routes[other]
+        services = unregistrable_targets(writer, stored) if isinstance(stored, GatewayRoute) else []
+        names = services if writer.may_write(ROUTES + other) else [other, *services]
+        return all(writer.is_same_team(route, name) for name in names)
+
+
+def _kept_hosts(old: GatewayRoute | None, new: GatewayRoute) -> tuple[bytes, ...]:
+    """Return the hosts on which a route matches the same requests as before. Empty is any host."""
+    if old is None or old.is_by_name:
+        return ()
+    before, after = (
+        (Scope.of_path(each.path, each.methods), each.headers)
+        for each in (old.conditions, new.conditions)
+    )
+    return (old.conditions.hosts or (b"",)) if before == after else ()
+
+
+def _patterns(host: bytes) -> Iterator[bytes]:
+    """Yield a host, and each wildcard that matches it."""
+    yield host
+    while host := host.partition(b".")[2]:
+        yield b"*." + host

@@ -1,0 +1,241 @@
+"""The step between the authorization of a write and the policies' checks."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvstore import types as t
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.gateway.ownership.instances import canonical_address, is_alias
+from kvstore.gateway.ownership.writer import Writer
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.fairness.scheduler import Call
+from kvstore.member.rpc.ownership.addresses import SERVICES, AddressIndex, service_of
+from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.waiter import Tasks
+from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.shared.policy.workers import Workers
+from kvstore.store.auth.authorize import write_coverage
+from kvstore.store.auth.identity import Identity
+from kvstore.store.auth.ranges import Coverage
+from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
+from kvstore.types.health_rule import SHORT_HOSTS
+from kvstore.util.cycles import copy_of
+from kvstore.util.quoting import escape_bytes
+
+if TYPE_CHECKING:
+    from kvstore.member.rpc.ownership.documents import DocumentCheck
+
+ROUTES: Final = b"gateway/routes/"
+CONSUMERS: Final = b"gateway/consumers/"
+GUARDED: Final = (SERVICES, ROUTES, CONSUMERS)
+"""Writes outside these prefixes need no check."""
+PARSE_SECONDS_MAX: Final = 10.0
+
+type Operation = t.PutRequest | t.DeleteRangeRequest
+
+
+class OwnershipGuard:
+    """Rejects the routes, consumers and instances that would affect another team's."""
+
+    def __init__(self, access: SystemAccess, workers: Workers, tasks: Tasks) -> None:
+        self._access = access
+        self._backend = access.backend
+        self._workers = workers
+        self._tasks = tasks
+        self._addresses = AddressIndex()
+        self._updating = asyncio.Lock()
+        self._documents: DocumentCheck | None = None
+        self._backend.on_readmitted = self.admit
+
+    def admit(
+        self,
+        request: object,
+        caller: CallContext,
+        reply: Reply[Any],
+        then: Callable[[Identity], None],
+        identity: Identity,
+    ) -> None:
+        """Continue with an authorized request, or reply with the reason for its rejection."""
+        operations = self._to_check(_operations(request), identity)
+        if not operations:
+            then(identity)
+            return
+        deadline = self._backend.deadline(caller)
+
+        def conclude(rejection: KvError | None) -> None:
+            if rejection is not None:
+                reply(rejection)
+            elif isinstance(reply, Call):
+                reply.resume(partial(then, identity), deadline)
+            else:
+                then(identity)
+
+        if isinstance(reply, Call):
+            reply.pause()
+        self._tasks.start(self._check_in_time(operations, caller, identity), conclude)
+
+    async def check(
+        self, operations: Sequence[Operation], caller: CallContext, identity: Identity
+    ) -> None:
+        """Check writes that are only planned. It skips the keys that the user may not write.
+
+        Raises:
+            KvError: A write would be rejected, or the check failed.
+        """
+        if operations := self._to_check(operations, identity):
+            await self._check_in_time(operations, caller, identity)
+
+    def _to_check(self, operations: Sequence[Operation], identity: Identity) -> list[Operation]:
+        """Select the operations to which a rule applies. This parses no document."""
+        operations = [each for each in operations if may_be_guarded(each)]
+        auth = self._backend.machine.auth
+        if not operations or not auth.enabled or auth.is_root(identity.user):
+            return []
+        write = auth.access(identity.user).write
+        return [each for each in operations if self._has_rule(each, write)]
+
+    def _has_rule(self, operation: Operation, write: Coverage) -> bool:
+        key = operation.key
+        if isinstance(operation, t.DeleteRangeRequest):
+            return write.covers(key, operation.range_end) and any(_deleted(operation, write))
+        if not key.startswith(SERVICES):
+            prefix = ROUTES if key.startswith(ROUTES) else CONSUMERS
+            return write.covers_key(key) and not _covers_prefix(write, prefix)
+        machine = self._backend.machine
+        if operation.ignore_value or not (machine.auth.teams() or writes_routes(write)):
+            return False
+        if _covers_prefix(write, ROUTES) or not write.covers_key(key):
+            return False
+        # An instance that renews or drains keeps its address.
+        stored = machine.store.get(key)
+        if stored is None:
+            return True
+        old, new = stored.value, operation.value
+        return old != new and canonical_address(key, old) != canonical_address(key, new)
+
+    async def _check_in_time(
+        self, operations: list[Operation], caller: CallContext, identity: Identity
+    ) -> None:
+        try:
+            async with asyncio.timeout_at(self._backend.deadline(caller)):
+                await self._check(operations, caller, identity)
+        except TimeoutError, TimeLimitExceeded:
+            error = ErrorKind.TIMEOUT.error()
+            error.hint = "the write was not applied: it was still being compared with other teams'"
+            raise error from None
+
+    async def _check(
+        self, operations: list[Operation], caller: CallContext, identity: Identity
+    ) -> None:
+        await self._access.catch_up(caller)
+        async with self._updating:
+            await self._access.sliced(partial(self._addresses.update, self._access.store))
+        auth = self._backend.machine.auth
+        write = write_coverage(auth, identity)
+        writer, documents = Writer(write.covers, auth.teams()), []
+        for each in operations:
+            if isinstance(each, t.PutRequest) and each.key.startswith(SERVICES):
+                self._check_instance(each, writer, write)
+            else:
+                documents.append(each)
+        if documents:
+            await self._check_documents(documents, writer, write, identity)
+
+    def _check_instance(self, put: t.PutRequest, writer: Writer, write: Coverage) -> None:
+        address = canonical_address(put.key, put.value)
+        holders = self._addresses.holders(address)
+        if is_alias(writer, service_of(put.key), holders, writes_routes=writes_routes(write)):
+            # No permission is missing: the address is free again once that instance is gone.
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                f"{escape_bytes(put.key)}: an instance of another team's service has the address "
+                f"{address}; register your own address, or retry once that instance has expired",
+            )
+
+    async def _check_documents(
+        self, operations: list[Operation], writer: Writer, write: Coverage, identity: Identity
+    ) -> None:
+        changes: list[tuple[bytes, bytes | None]] = []
+        stored: dict[bytes, bytes] = {}
+        for each in operations:
+            if isinstance(each, t.DeleteRangeRequest):
+                for low, high in _deleted(each, write):
+                    values = await self._values(low, high)
+                    stored |= values
+                    changes += dict.fromkeys(values).items()
+            else:
+                stored |= await self._values(each.key)
+                # A new lease would delete the document, so it counts as a change.
+                value = stored.get(each.key) if each.ignore_value else each.value
+                changes.append((each.key, value))
+        services: set[str] = set()
+        if any(key.startswith(ROUTES) for key, _ in changes):
+            stored |= await self._values(ROUTES, prefix_end(ROUTES))
+            services = self._known_services()
+
+        def rejection(limit: TimeLimit) -> KvError | None:
+            # On the thread, because the import would stall the event loop.
+            from kvstore.member.rpc.ownership.documents import DocumentCheck
+
+            self._documents = self._documents or DocumentCheck()
+            return self._documents.rejection(writer, changes, stored, services, limit.tick)
+
+        (error,) = await self._workers.advance(identity.user, [rejection], PARSE_SECONDS_MAX)
+        if error is not None:
+            raise copy_of(error)
+
+    def _known_services(self) -> set[str]:
+        """Return the services that have instances, and those that gateways remember."""
+        services, record = set(self._addresses.services()), self._access.store.get(SHORT_HOSTS)
+        hosts = record.value.decode(errors="replace").split() if record else []
+        return services | (set(hosts) - {each.lower() for each in services})
+
+    async def _values(self, key: bytes, range_end: bytes = b"") -> dict[bytes, bytes]:
+        stored = await self._access.read(t.RangeRequest(key, range_end))
+        return {each.key: each.value for each in stored.kvs}
+
+
+def _operations(request: object) -> list[Operation]:
+    """Return the writes of every branch that can run."""
+    if isinstance(request, t.PutRequest | t.DeleteRangeRequest):
+        return [request]
+    operations: list[Operation] = []
+    pending = [request] if isinstance(request, t.TxnRequest) else []
+    while pending:
+        txn = pending.pop()
+        # Without compares, the failure branch cannot run. Dry runs probe permissions with it.
+        for each in (*txn.success, *txn.failure) if txn.compare else txn.success:
+            if each.request_put is not None:
+                operations.append(each.request_put)
+            if each.request_delete_range is not None:
+                operations.append(each.request_delete_range)
+            if each.request_txn is not None:
+                pending.append(each.request_txn)
+    return operations
+
+
+def may_be_guarded(operation: Operation) -> bool:
+    """Return False for a write that needs no check, whoever makes it."""
+    is_range = isinstance(operation, t.DeleteRangeRequest) and bool(operation.range_end)
+    return is_range or operation.key.startswith(GUARDED)
+
+
+def _deleted(delete: t.DeleteRangeRequest, write: Coverage) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a deletion's ranges of routes and of consumers, unless the user may write all."""
+    end = upper_bound(delete.key, delete.range_end)
+    for prefix in (ROUTES, CONSUMERS):
+        limit = prefix_end(prefix)
+        low, high = max(delete.key, prefix), min(end or limit, limit)
+        if low < high and not _covers_prefix(write, prefix):
+            yield low, high
+
+
+def _covers_prefix(write: Coverage, prefix: bytes) -> bool:
+    return write.covers(prefix, prefix_end(prefix))
+
+
+def writes_routes(write: Coverage) -> bool:
+    """Return whether some permissions allow writing at least one route."""
+    return bool(write.within(prefix_area(ROUTES)))

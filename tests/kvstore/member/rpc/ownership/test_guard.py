@@ -1,0 +1,170 @@
+"""A member checks a team's routes, consumers and instances, however they are written."""
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.errors import KvError
+from kvstore.member.rpc.ownership.guard import OwnershipGuard
+from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
+from tests.kvstore.member.rpc.ownership.support import add_teams
+from tests.kvstore.member.rpc.rollouts.support import planned, start
+from tests.support.cluster import Cluster
+from tests.support.scenario import scenario
+
+ROUTE, CONSUMER, INSTANCE = (
+    b"gateway/routes/shop.a",
+    b"gateway/consumers/shop.a",
+    b"services/shop.a/1",
+)
+OWN, BLOGS = b"{service: shop.a, host: a.test}", b"{service: blog.a, host: a.test}"
+ADDRESS = b"10.0.0.7:80"
+TAKEN = "another team's service has the address 10.0.0.7:80"
+
+
+def requests(key: bytes, value: bytes) -> list[tuple[str, t.Record]]:
+    put = t.RequestOp(request_put=t.PutRequest(key, value))
+    fails = t.Compare(t.CompareResult.LESS, t.CompareTarget.VERSION, key, version=0)
+    nested = t.RequestOp(request_txn=t.TxnRequest([fails], [], [put]))
+    keys = t.KeysSource([t.SourceKey(key.rpartition(b"/")[2], value)])
+    return [
+        ("put", t.PutRequest(key, value)),
+        ("txn", t.TxnRequest([], [put])),
+        ("txn", t.TxnRequest([], [nested])),
+        ("batch", t.BatchRequest([fails], [], [put])),
+        ("change", t.ChangeRequest(batch=t.BatchRequest([], [put]), force=True)),
+        ("change", t.ChangeRequest(batch=t.BatchRequest([], [put]), dry_run=True)),
+        *([("change", t.ChangeRequest(b"services/shop.a/", keys=keys))] * (key == INSTANCE)),
+    ]
+
+
+@scenario(1, size=1)
+async def test_every_call_that_writes_is_checked(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, blog = await add_teams(host)
+    await host.put(b"services/blog.a/1", ADDRESS, caller=blog)
+    for key, harmless, harmful, problem in (
+        (ROUTE, OWN, BLOGS, "permission denied: gateway/routes/shop.a: it leads to service blog.a"),
+        (ROUTE, OWN, b"servce: shop.a", "invalid gateway document"),
+        (CONSUMER, b"groups: [shop.x]", b"groups: [staff]", "group staff"),
+        (CONSUMER, b"groups: [shop.x]", b"subject: [", "invalid gateway document"),
+        (INSTANCE, b"10.0.0.7:81", b"10.7:80", TAKEN),
+    ):
+        revision = host.machine.store.revision
+        for method, request in requests(key, harmful):
+            with pytest.raises(KvError, match=problem):
+                await host.call(method, request, shop)
+        assert host.machine.store.revision == revision
+        await host.put(key, harmful, caller=root)
+        for method, request in requests(key, harmless):
+            await host.call(method, request, shop)
+    lease = (await host.call("lease_grant", t.LeaseGrantRequest(60), shop)).ID
+    with pytest.raises(KvError, match=TAKEN):
+        await host.call("campaign", t.CampaignRequest(b"services/shop.b", lease, ADDRESS), shop)
+
+
+@scenario(1, size=1)
+async def test_rule_for_another_service_cannot_be_deleted_or_leased(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    await host.put(ROUTE, b"{service: blog.a, host: a.test, allow: {groups: [a]}}", caller=root)
+    lease = (await host.call("lease_grant", t.LeaseGrantRequest(60), shop)).ID
+    everything = t.DeleteRangeRequest(b"gateway/routes/shop.", b"gateway/routes/shop/")
+    for method, request in (
+        ("delete_range", t.DeleteRangeRequest(ROUTE)),
+        ("txn", t.TxnRequest([], [t.RequestOp(request_delete_range=everything)])),
+        ("put", t.PutRequest(ROUTE, lease=lease, ignore_value=True)),
+    ):
+        with pytest.raises(KvError, match=r"protects service blog\.a"):
+            await host.call(method, request, shop)
+    await host.put(ROUTE, OWN, caller=root)
+    assert (await host.call("delete_range", everything, shop)).deleted == 1
+
+
+@scenario(1, size=1)
+async def test_rollout_is_checked_at_its_start_and_at_its_commit(cluster: Cluster) -> None:
+    host = cluster[0]
+    _, shop, blog = await add_teams(host)
+    with pytest.raises(KvError, match=r"leads to service blog\.a"):
+        await start(host, planned(host, {ROUTE: BLOGS}, prefix=ROUTE), shop)
+    rollout = await start(host, planned(host, {ROUTE: OWN}, prefix=ROUTE), shop)
+    await host.put(b"gateway/routes/blog.a", BLOGS, caller=blog)
+    attach = t.RolloutUpdateRequest(ROUTE, rollout.id, t.RolloutAction.DRIVE, "d" * 8)
+    commit = t.RolloutUpdateRequest(ROUTE, rollout.id, t.RolloutAction.COMMIT, "d" * 8)
+    await host.call("rollout_update", attach, shop)
+    with pytest.raises(KvError, match=r"another team's route uses host a\.test"):
+        await host.call("rollout_update", commit, shop)
+    await host.call("delete_range", t.DeleteRangeRequest(b"gateway/routes/blog.a"), blog)
+    await host.call("rollout_update", commit, shop)
+    assert host.machine.store.get(ROUTE)
+
+
+@scenario(1, size=1)
+async def test_address_is_free_once_its_last_instance_is_gone(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, blog = await add_teams(host)
+    for is_compacted in (False, True):
+        lease = (await host.call("lease_grant", t.LeaseGrantRequest(5), blog)).ID
+        await host.put(b"services/blog.a/1", ADDRESS, lease=lease, caller=blog)
+        await host.put(b"services/blog.a/2", ADDRESS, caller=blog)
+        await host.put(b"services/blog.a/2", b"10.0.0.8:80", caller=blog)
+        with pytest.raises(KvError, match=TAKEN):
+            await host.put(INSTANCE, ADDRESS, caller=shop)
+        await asyncio.sleep(10)
+        if is_compacted:
+            revision = (await host.put(b"other", b"", caller=root)).header.revision
+            await host.call("compact", t.CompactionRequest(revision, physical=True), root)
+        await host.put(INSTANCE, ADDRESS, caller=shop)
+        await host.call("delete_range", t.DeleteRangeRequest(INSTANCE), shop)
+
+
+@scenario(1)
+async def test_member_that_is_behind_catches_up_before_it_checks(cluster: Cluster) -> None:
+    leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+    _, shop, blog = await add_teams(leader)
+    await cluster.wait_equal()
+    follower.pause(0.3)
+    late = follower.send("put", t.PutRequest(ROUTE, OWN), shop)
+    await leader.put(b"gateway/routes/blog.a", BLOGS, caller=blog)
+    with pytest.raises(KvError, match="another team's route"):
+        await late
+
+
+@scenario(1, size=1)
+async def test_write_is_checked_again_if_its_user_loses_a_permission(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    routes = b"gateway/", b"gateway0"
+    grant = t.AuthRoleGrantPermissionRequest("shop", t.Permission(READWRITE, *routes))
+    await host.call("role_grant_permission", grant, root)
+    await host.put(ROUTE, BLOGS, caller=shop)
+    revoke = t.AuthRoleRevokePermissionRequest("shop", *routes)
+    revoked = host.begin("role_revoke_permission", revoke, root)
+    with pytest.raises(KvError, match="leads to service"):
+        await host.put(ROUTE, BLOGS, caller=shop)
+    await revoked
+
+
+@scenario(1, size=1)
+async def test_renewals_and_other_writes_need_no_check(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    await host.put(INSTANCE, ADDRESS, caller=shop)
+    with mock.patch.object(OwnershipGuard, "_check", side_effect=AssertionError):
+        await host.put(INSTANCE, ADDRESS, caller=shop)
+        await host.put(INSTANCE, b'{"address": "%b", "draining": true}' % ADDRESS, caller=shop)
+        await host.call("delete_range", t.DeleteRangeRequest(INSTANCE), shop)
+        await host.put(b"config/shop.a/b", b"1", caller=shop)
+        await host.put(ROUTE, BLOGS, caller=root)
+
+
+@scenario(1, size=1)
+async def test_registrations_need_no_check_in_a_cluster_without_teams(cluster: Cluster) -> None:
+    host = cluster[0]
+    await add_user(host, "web", (READWRITE, b"services/web/", b"services/web0"))
+    await host.put(b"services/cart/1", ADDRESS)
+    await enable(host)
+    with mock.patch.object(OwnershipGuard, "_check", side_effect=AssertionError):
+        await host.put(b"services/web/1", ADDRESS, caller=await log_in(host, "web"))
