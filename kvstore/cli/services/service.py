@@ -9,13 +9,14 @@ from typing import Any, Final
 import click
 
 from kvstore.changes.consequences import KeyChanges
-from kvstore.changes.permissions import check_writable
+from kvstore.changes.permissions import DENIED, check_writable
 from kvstore.cli.common.consequences import print_warnings, warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.output import note_skipped
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.services.health import read_health
@@ -32,7 +33,7 @@ from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import report_busy
-from kvstore.types import ExpiriesRequest, LeaseGrantRequest, calls
+from kvstore.types import SKIPPED_FORBIDDEN, ExpiriesRequest, LeaseGrantRequest, calls
 from kvstore.types.service_drain import (
     END_DRAIN_TTL_SECONDS,
     clear_draining,
@@ -351,14 +352,36 @@ _passing: Final = click.option(
 @click.argument("name", required=False)
 @client_command
 def list_(client: Client, name: str | None, *, passing: bool) -> None:
-    """List the instances of service NAME with their statuses, or all services."""
-    lookup = Lookup(client.transport, *range_of(_prefix(name, is_required=passing)))
-    items = run(lookup.select(passing=passing))
-    health = read_health(client, _prefix(name))
+    """List the instances of service NAME with their statuses, or the services you may read."""
+    prefix = _prefix(name, is_required=passing)
     if name is None:
-        write_services(items, lookup.revision, health)
+        write_services(*_permitted_instances(client), read_health(client, prefix))
         return
-    write_list(items, lookup.statuses, lookup.revision, health)
+    lookup = Lookup(client.transport, *range_of(prefix))
+    items = run(lookup.select(passing=passing))
+    write_list(items, lookup.statuses, lookup.revision, read_health(client, prefix))
+
+
+def _permitted_instances(client: Client) -> tuple[list[Item], int]:
+    """Return the instances that the user may read and their revision, and say if more may exist."""
+    lookup = Lookup(client.transport, *range_of(SERVICES))
+    try:
+        return run(lookup.all()), lookup.revision
+    except KvError as error:
+        if error != DENIED:
+            raise
+        # Imported lazily, because the gateway's parsers are slow to import.
+        from kvstore.cli.gateway.permissions import readable_ranges
+
+        if not (parts := readable_ranges(Store(client.transport), SERVICES)):
+            raise
+    items, revision = [], 0
+    for part in parts:
+        lookup = Lookup(client.transport, *part, revision=revision)
+        items += run(lookup.all())
+        revision = lookup.revision
+    note_skipped([SKIPPED_FORBIDDEN])
+    return items, revision
 
 
 @service.command("watch", forms=("simple", "json"))

@@ -8,7 +8,7 @@ the event loop for too long.
 import asyncio
 from collections.abc import Coroutine
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 
 import msgspec
 from msgspec import UNSET
@@ -19,13 +19,14 @@ from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.fields import Maybe
 from kvstore.member.api.rest.query import Query
+from kvstore.member.api.rest.readable import read_permitted
 from kvstore.member.api.rest.request import RestRequest, bad_request, below
 from kvstore.member.api.rest.route import Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_response, revision_of
 from kvstore.member.api.rest.watch import RestWatches
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.types import RangeRequest, RangeResponse
+from kvstore.types import SKIPPED_FORBIDDEN, RangeRequest, RangeResponse
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.rows import Rest
 
@@ -42,12 +43,10 @@ WAITING_MAX: Final = 8
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _TOO_LARGE: Final = ErrorKind.RESPONSE_TOO_LARGE.error()
 _USE_CLI: Final = "Run 'kvstore gateway explain' instead, which does the work locally."
-_CONFIG_PREFIXES: Final = (
-    b"services/",
-    b"gateway/routes/",
-    b"gateway/consumers/",
-    b"gateway/issuers/",
-)
+_SERVICES: Final = b"services/"
+_ROUTES: Final = b"gateway/routes/"
+_ISSUERS: Final = b"gateway/issuers/"
+_CONFIG_PREFIXES: Final = (_SERVICES, _ROUTES, b"gateway/consumers/", _ISSUERS)
 _MEMBERS: Final = b"gateway/members/"
 
 
@@ -103,11 +102,12 @@ class _GatewayIssuer(msgspec.Struct):
 
 
 class GatewayRoutes(msgspec.Struct):
-    """The routes and issuers by name. An invalid one has only its name and problem."""
+    """The readable routes and issuers by name. An invalid one has only its name and problem."""
 
     revision: int
     routes: list[_GatewayRoute]
     issuers: Maybe[list[_GatewayIssuer]] = UNSET
+    skipped: Maybe[list[str]] = UNSET
 
 
 class _Reason(msgspec.Struct):
@@ -139,6 +139,20 @@ class GatewayExplanation(msgspec.Struct):
     problems: list[str]
     auth_service: Maybe[dict[str, Any]] = UNSET
     inherited: Maybe[list[_InheritedRule]] = UNSET
+
+
+class _Stored(NamedTuple):
+    """The keys under some prefixes that a caller may read.
+
+    Attributes:
+        partial: The prefixes that it may not read in full.
+        hidden: Those of them under which it may read nothing.
+    """
+
+    values: dict[bytes, bytes]
+    revision: int
+    partial: list[bytes]
+    hidden: list[bytes]
 
 
 class RestGateway(Handlers):
@@ -187,19 +201,16 @@ class RestGateway(Handlers):
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
         from kvstore.gateway.dry_run import describe_issuers, describe_routes
 
-        stored, revision = await self._stored(_CONFIG_PREFIXES[1:2], 0, caller)
-        try:
-            stored |= (await self._stored(_CONFIG_PREFIXES[3:], revision, caller))[0]
-        except KvError as error:
-            # Listing routes needs no permission to read issuers.
-            if not ErrorKind.PERMISSION_DENIED.matches(error):
-                raise
+        stored, revision, partial, hidden = await self._stored((_ROUTES, _ISSUERS), 0, caller)
+        if _ROUTES in hidden:
+            raise _denied("keys under gateway/routes/")
         routes = await asyncio.to_thread(describe_routes, stored)
         issuers = await asyncio.to_thread(describe_issuers, stored)
         return GatewayRoutes(
             revision,
             [_GatewayRoute(**fields) for fields in routes],
             [_GatewayIssuer(**fields) for fields in issuers] or UNSET,
+            [SKIPPED_FORBIDDEN] if _ROUTES in partial else UNSET,
         )
 
     async def _explain(
@@ -209,9 +220,17 @@ class RestGateway(Handlers):
         from kvstore.shared.http.tls.server import wall_clock
 
         head = dry_run.build_request_head(query.method, query.url, query.headers)
-        stored, revision = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
+        read = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
+        # Any route may take the request, or add a rule to the one that does.
+        if _ROUTES in read.partial or _SERVICES in read.hidden:
+            raise _denied("all keys under gateway/routes/, and for a service under services/")
+        stored, revision = read.values, read.revision
         invalid_docs = await asyncio.to_thread(dry_run.document_errors, stored)
         gaps = []
+        if read.partial:
+            gaps.append(
+                f"this covers only what you may read of {b', '.join(read.partial).decode()}"
+            )
         if len(invalid_docs) > WRONG_MAX:
             gaps.append(f"only {WRONG_MAX} of {len(invalid_docs)} invalid documents were examined")
         invalid_docs = dict(list(invalid_docs.items())[:WRONG_MAX])
@@ -223,7 +242,7 @@ class RestGateway(Handlers):
         running = statuses or []
         hosts: dict[bytes, bytes] = {}
         if statuses is not None and not query.revision:
-            hosts, _ = await self._stored((SHORT_HOSTS,), revision, caller)
+            hosts = (await self._stored((SHORT_HOSTS,), revision, caller)).values
 
         def evaluate() -> GatewayExplanation:
             name = query.consumer
@@ -253,27 +272,31 @@ class RestGateway(Handlers):
 
     async def _stored(
         self, prefixes: tuple[bytes, ...], revision: int, caller: CallContext
-    ) -> tuple[dict[bytes, bytes], int]:
-        """Read all keys and values under the prefixes at a single revision."""
+    ) -> _Stored:
+        """Read the permitted keys and values under the prefixes at a single revision."""
         stored: dict[bytes, bytes] = {}
+        partial, hidden = [], []
         for prefix in prefixes:
             left = KEYS_MAX - len(stored)
-            request = RangeRequest(*below(prefix), limit=left, revision=revision)
             try:
-                response: RangeResponse = await response_to(self._service.range, request, caller)
+                response, is_all = await read_permitted(
+                    self._service, prefix, caller, limit=left, revision=revision
+                )
             except KvError as error:
-                if error == _DENIED:
-                    names = ", ".join(name.decode() for name in prefixes)
-                    hint = f"The user needs read permission for all keys under {names}."
-                    raise KvError(error.code, error.message, hint=hint) from None
                 if error == _TOO_LARGE:
                     raise _too_many() from None
-                raise
+                if error != _DENIED:
+                    raise
+                partial.append(prefix)
+                hidden.append(prefix)
+                continue
+            if not is_all:
+                partial.append(prefix)
             stored |= {item.key: item.value for item in response.kvs}
             if response.count > len(response.kvs) or len(stored) >= KEYS_MAX:
                 raise _too_many()
             revision = revision or revision_of(response)
-        return stored, revision
+        return _Stored(stored, revision, partial, hidden)
 
     async def _running(self, caller: CallContext) -> list[Any] | None:
         """Return the running gateways' status records, or None if the caller cannot read them."""
@@ -305,6 +328,11 @@ class _DocumentHistory:
         request = RangeRequest(key, revision=revision)
         response: RangeResponse = await response_to(self._service.range, request, self._caller)
         return item_of(response.kvs[0]) if response.kvs else None
+
+
+def _denied(keys: str) -> KvError:
+    hint = f"The user needs read permission for {keys}."
+    return KvError(_DENIED.code, _DENIED.message, hint=hint)
 
 
 def _too_many() -> KvError:

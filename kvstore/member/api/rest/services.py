@@ -23,10 +23,12 @@ from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.body_cache import BodyCache, measure_records
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.event_data import ascii_json
+from kvstore.member.api.rest.fields import Maybe
 from kvstore.member.api.rest.keys import delete, deleted_at, renewed, stored
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.preconditions import Tags, conditions_of
 from kvstore.member.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
+from kvstore.member.api.rest.readable import read_permitted
 from kvstore.member.api.rest.registration import Registration, registration_problems, value_to_store
 from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, decode_key
 from kvstore.member.api.rest.route import (
@@ -154,10 +156,11 @@ class _Service(msgspec.Struct):
     instances: int
 
 
-class Services(msgspec.Struct):
-    """All services, with the number of instances of each."""
+class Services(msgspec.Struct, kw_only=True):
+    """The services that the caller may read, with the number of instances of each."""
 
     revision: int
+    skipped: Maybe[list[str]] = msgspec.UNSET
     services: list[_Service]
 
 
@@ -256,7 +259,7 @@ class RestServices(Handlers):
     async def get_services(
         self, request: RestRequest, query: _ListQuery, caller: CallContext
     ) -> Response:
-        """List all services."""
+        """List the services that the caller may read."""
         return await self._read(request, query, caller)
 
     def _prepare_lookup(self, request: RestRequest, query: _ListQuery) -> PreparedCall | None:
@@ -297,21 +300,31 @@ class RestServices(Handlers):
                 return unchanged(quiet)
         elif after:
             raise bad_request("Last-Event-ID requires 'watch' or 'wait'")
-        if lists_instances and not instance:
+        if not name:
+            return await self._list(chosen, query, caller)
+        if not instance:
             lookup = self._lookup(key, chosen, query)
             return lookup.finish(await response_to(lookup.begin, b"", caller))
-        read = t.RangeRequest(*watched, keys_only=not lists_instances)
-        response: t.RangeResponse = await response_to(self._service.range, read, caller)
+        response: t.RangeResponse = await response_to(
+            self._service.range, t.RangeRequest(key), caller
+        )
         revision = revision_of(response)
-        if not lists_instances:
-            start = opening(Services(revision, []))
-            return self._listings.response((key,), revision, start, response.kvs, _encode_services)
         if not response.kvs:
             # A long-polling client continues from this revision.
             raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance", as_of(revision))
         verdicts = self._service.handlers.lookups.verdicts(revision, *watched)
         body = _instance(response.kvs[0], verdicts.status_of(response.kvs[0]))
         return HttpResponse(body + b"\n", None, 200, JSON_HEAD + as_of(revision))
+
+    async def _list(self, chosen: Filter, query: _ReadQuery, caller: CallContext) -> HttpResponse:
+        as_targets = "format" in query.given
+        read, is_all = await read_permitted(self._service, ROOT, caller, keys_only=not as_targets)
+        if as_targets:
+            return self._lookup(ROOT, chosen, query).finish(read)
+        revision = revision_of(read)
+        skipped = msgspec.UNSET if is_all else [t.SKIPPED_FORBIDDEN]
+        start = opening(Services(revision=revision, skipped=skipped, services=[]))
+        return self._listings.response((ROOT,), revision, start, read.kvs, _encode_services)
 
     def _lookup(self, prefix: bytes, chosen: Filter, query: _ReadQuery) -> _Lookup:
         as_targets = "format" in query.given
