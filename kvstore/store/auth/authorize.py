@@ -72,6 +72,7 @@ from kvstore.types import (
     SearchRequest,
     ServiceHealthRequest,
     TokenCreateRequest,
+    TokenListRequest,
     TokenRevokeRequest,
     TokenRotateRequest,
     TxnRequest,
@@ -677,6 +678,8 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     **{row.request: _IMPLEMENTATIONS[row.access] for row in CALLS},
     WatchCreateRequest: _watch,
     AuthToken: _anyone,
+    # Like other calls that involve no key, it accepts a login of any auth revision.
+    TokenListRequest: _any_user,
     ServiceToken: _new_token,
     TokenRotation: _own_token,
     **dict.fromkeys((MembershipChange, Downgrade), _only_root),

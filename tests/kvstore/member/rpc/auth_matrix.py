@@ -76,7 +76,7 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("policy_change", t.PolicyChangeRequest(policy=t.Policy(b"k"), dry_run=True), ROOT),
     ("policy_delete", t.PolicyDeleteRequest(b"k"), ROOT),
     ("token_create", t.TokenCreateRequest("service", ["root"]), ROOT),
-    ("token_list", t.TokenListRequest(), ROOT),
+    ("token_list", t.TokenListRequest(), USERS),
     ("token_rotate", t.TokenRotateRequest("service"), ROOT),
     ("token_revoke", t.TokenRevokeRequest("service"), ROOT),
     ("issuer_set", t.IssuerSetRequest(), ROOT),

@@ -349,7 +349,7 @@ MATRIX: list[tuple[Record, str]] = [
     (LogLevelRequest(), ROOT),
     (RepairTimesRequest(), ROOT),
     (IssuerListRequest(), ROOT),
-    (TokenListRequest(), ROOT),
+    (TokenListRequest(), USERS),
     (PolicyChangeRequest(), ROOT),
     (DowngradeRequest(), ROOT),
     (Downgrade(enabled=True), ROOT),
