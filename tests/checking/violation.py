@@ -30,6 +30,7 @@ CHECKERS = {
     "lease": "a lease and its keys last as long as promised, and not much longer",
     "mutual exclusion": "a lock has one holder at a time, ordered by fencing token",
     "auth": "a revoked permission allows no further reads or writes",
+    "delegation": "an admin changes a policy or a token only while it may, and never root's",
     "policy": "every write satisfies the policy in effect when it is applied",
     "rollout": "a rollout is approved by another user, bakes in full, and has a permitted author",
     "containment": "a harmful change stays within each service's first step, and is not committed",

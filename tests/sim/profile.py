@@ -145,6 +145,16 @@ PROFILES = {
             settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
         ),
         Profile(
+            name="teams",
+            sizes=(3, 3, 5),
+            seconds=12.0,
+            faults=_table("crash 2, pause 1, partition 1, restart 2, follower left behind 1"),
+            fault_every_seconds=4.0,
+            waiting_for=_table("leader elected 1, snapshot begun 1"),
+            workloads=_table("teams 1, leadership 1"),
+            settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
+        ),
+        Profile(
             name="rollouts",
             sizes=(3, 3, 5),
             seconds=20.0,

@@ -23,6 +23,7 @@ from tests.sim.checkers.priorities import Priorities
 from tests.sim.checkers.replicas import Replicas
 from tests.sim.checkers.rollouts import Rollouts
 from tests.sim.checkers.states import States
+from tests.sim.checkers.teams import Teams
 from tests.sim.checkers.times import Times
 from tests.sim.client import Client, Site
 from tests.sim.faults import FAULTS
@@ -126,6 +127,8 @@ class World(Site):
             self.observer.checkers.insert(0, Authors(self))
         if "rollouts" in profile.workloads:
             self.observer.checkers.insert(0, Rollouts(self))
+        if "teams" in profile.workloads:
+            self.observer.checkers.insert(0, Teams(self))
         self.times = Times(self)
         self.observer.checkers.append(self.times)
         self.replicas = Replicas(self)

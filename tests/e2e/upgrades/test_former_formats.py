@@ -20,14 +20,15 @@ import pytest
 from kvstore import connect
 from kvstore.cli.serve.cluster_nodes import LocalNode, plan
 from kvstore.client import Client
-from kvstore.types import HashRequest, calls
+from kvstore.errors import KvError
+from kvstore.store.apply.snapshot_format import FORMAT
+from kvstore.types import HashRequest, Policy, calls
 from tests.compatibility.differential.comparison import differences
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import Foreground, kvstore
 from tests.e2e.processes import READY_SECONDS, Member, start_all, wait_for
 from tests.e2e.upgrades.former_formats import contents
 from tests.e2e.upgrades.former_formats.contents import ARCHIVES, Record, keys_at, read, request
-from tests.e2e.versions import PREVIOUS_FORMAT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -40,6 +41,7 @@ FORMATS = {
     "0.5.0": 7,
     "0.8.0": 8,
     "0.13.0": 8,
+    "0.14.0": 9,
 }
 """Each archive's release, and its state format."""
 ONE_MEMBER = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("one_member/*.xz"))
@@ -179,6 +181,20 @@ def check_contents(member: Member, record: Record, last_revision: int) -> None:
         assert request(url, SHOP, {"Authorization": f"Bearer {record.revoked_token}"})[0] == 401
     if record.state_format >= 6:
         assert read(url, SHOP) == contents.SHOP
+    if record.team_token:
+        bearer = {"Authorization": f"Bearer {record.team_token}"}
+        keys = ("shop/port", "team/cart/port", "kept/a")
+        assert [request(url, f"/v1/kv/{key}", bearer)[0] for key in keys] == [200, 404, 403]
+
+
+def check_team(member: Member) -> None:
+    """Check that an admin still manages its team's policy and token, and none of root's."""
+    with Client(member.client_url, 30.0, user="lead", password="secret") as lead:
+        assert [token.name for token in lead.token_list().tokens] == ["team.ci"]
+        lead.token_revoke("team.ci")
+        lead.policy_set(Policy(b"team/cart/", secret=True))
+        with pytest.raises(KvError, match="permission denied"):
+            lead.policy_delete(b"team/")
 
 
 def check_new_write(member: Member, state_format: int) -> None:
@@ -195,7 +211,7 @@ def check_new_write(member: Member, state_format: int) -> None:
 
 def test_each_state_format_has_an_archive() -> None:
     assert {path.name for path in ARCHIVES.glob("*.xz")} == {f"{it}.tar.xz" for it in FORMATS}
-    assert set(FORMATS.values()) == set(range(2, PREVIOUS_FORMAT + 1))
+    assert set(FORMATS.values()) == set(range(2, FORMAT + 1))
 
 
 @since(2)
@@ -205,6 +221,8 @@ def test_killed_members_agree(record: Record, stack: ExitStack, tmp_path: Path) 
     for member in members:
         check_contents(member, record, max(record.revisions))
     check_new_write(members[2], record.state_format)
+    if record.team_token:
+        check_team(members[2])
     clients = [stack.enter_context(as_root(member)) for member in members]
 
     def have_equal_states() -> bool:
@@ -225,6 +243,8 @@ def test_backup_restores_whole(record: Record, stack: ExitStack, tmp_path: Path)
             assert (rollout["id"], rollout["state"]) == (pending["rollouts"][0]["id"], "aborted")
         check_contents(member, record, record.backup_revision)
         check_new_write(member, record.state_format)
+        if record.team_token:
+            check_team(member)
     source = f"--from-backup={tmp_path / 'backup'}"
     done = kvstore("export", "many/", str(tmp_path / "many.yaml"), source)
     assert b"160 keys" in done.stdout, done.stderr

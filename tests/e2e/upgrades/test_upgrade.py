@@ -10,7 +10,7 @@ import pytest
 from kvstore import aconnect, connect
 from kvstore.client import attributed
 from kvstore.store.apply.snapshot_format import FORMAT
-from kvstore.types import Policy
+from kvstore.types import PermissionType, Policy
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import Record
@@ -43,6 +43,14 @@ def use_ordinary_features(member: Member) -> None:
         db.put("app/k", "2", message="why")
         db.delete("app/k")
         client.compact(db.put("app/k", "3"))
+        client.role_grant_permission("team", PermissionType.READ, b"app/", b"app0")
+        client.token_create("app", ["team"])
+        client.token_rotate("app")
+
+
+def grant_admin(member: Member) -> str:
+    """Try the feature of the newest state format, and return the command's output."""
+    return run(member, "role", "grant-permission", "team", "admin", "team/", "--prefix")
 
 
 @pytest.mark.long
@@ -54,17 +62,20 @@ def test_upgrade_can_be_rolled_back_while_clients_write(tmp_path: Path) -> None:
     try:
         versions.cluster.start()
         with versions.under_load() as writes:
+            run(first, "role", "add", "team")
             writes.wait_progress()
             versions.upgrade(first)
             versions.upgrade(second)
             if before < FORMAT:
                 rejected = run(first, "upgrade", "finalize")
                 assert f"supports only state format {before}" in rejected
+                assert "granted only readwrite" in grant_admin(last)
             versions.upgrade(last)
             use_ordinary_features(first)
             writes.wait_progress()
             if before < FORMAT:
                 assert f"state format {before}: rollback is still possible" in run(last, "doctor")
+                assert "run 'kvstore upgrade finalize'" in grant_admin(first)
             for member in cluster.members:
                 versions.roll_back(member)
                 writes.wait_progress()
@@ -75,7 +86,10 @@ def test_upgrade_can_be_rolled_back_while_clients_write(tmp_path: Path) -> None:
             raised = f"Raised the state format from {before} to {FORMAT}"
             assert (raised if before < FORMAT else "already uses the newest") in finalized
             assert ": up to date" in run(second, "doctor")
+            assert "revoked" in run(second, "token", "revoke", "app")
             use_ordinary_features(second)
+            assert "Role team updated" in grant_admin(second)
+            assert "Admin:" in run(last, "role", "get", "team")
             writes.wait_progress()
         check_everywhere(cluster, writes)
         assert writes.rejected == {}

@@ -16,6 +16,7 @@ from tests.sim.mutants import (
     server,
     service,
     state,
+    teams,
     wal,
 )
 from tests.sim.mutants.planting import Mutant
@@ -24,7 +25,7 @@ from tests.sim.run import run
 
 ROOMS = (
     *(raft, wal, server, state, service, policies, rollouts, replicas, fairness, priorities),
-    recovery,
+    *(recovery, teams),
 )
 MUTANTS = {
     mutant.name: mutant

@@ -17,6 +17,7 @@ from tests.sim.workloads.members import leadership, members
 from tests.sim.workloads.policies import policies
 from tests.sim.workloads.recovery import drills, history
 from tests.sim.workloads.rollouts import rollouts
+from tests.sim.workloads.teams import teams
 from tests.sim.workloads.watches import watches
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ WORKLOADS: dict[str, Callable[[World, Client], Work]] = {
     **{
         work.__name__: work
         for work in (
-            *(observer, watches, administrator, visitor, policies, rollouts, noisy),
+            *(observer, watches, administrator, visitor, policies, rollouts, teams, noisy),
             *(compaction, backups, hashes, members, leadership, drills, history),
         )
     },

@@ -45,6 +45,7 @@ class Record(msgspec.Struct):
         responses: The body of each read, by its path, followed by a JSON body for a POST.
         tokens: Secrets that may read ``shop/``.
         revoked_token: A secret that was revoked.
+        team_token: A secret that ``lead``, an admin of the team ``team.``, created.
         agent_token: The secret that registered a service with the agent.
         api_key: The key of the gateway's consumer, who belongs to ``staff``.
     """
@@ -55,6 +56,7 @@ class Record(msgspec.Struct):
     responses: dict[str, Any] = {}
     tokens: list[str] = []
     revoked_token: str = ""
+    team_token: str = ""
     agent_token: str = ""
     api_key: str = ""
 

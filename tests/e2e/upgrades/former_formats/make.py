@@ -39,6 +39,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from kvstore import types as t
+from kvstore.changes.grants import prefix_permissions
 from kvstore.cli.serve.cluster_nodes import plan
 from kvstore.client import Client
 from kvstore.errors import KvError
@@ -68,6 +69,7 @@ READS: Final = {
         *("/v1/kv/kept/a?history", "/v1/kv/kept/gone?history", "/v1/kv/flags/color?history"),
     ],
     5: ["/v1/history/kept/", "/v1/rollouts/gated/", "/v1/config?prefix=shop/&format=json"],
+    9: ['/v3/auth/role/get {"role": "team"}'],
 }
 """The reads to record, by the first state format whose releases serve them."""
 
@@ -119,6 +121,8 @@ class Maker:
         if state_format >= 4:
             self._write_policies()
             self._write_credentials()
+        if state_format >= 9:
+            self._write_team()
         self.members[2].kill()
         if state_format >= 4:
             self._write_documents()
@@ -207,6 +211,23 @@ class Maker:
         Path("key.pem").write_bytes(key.public_bytes(*pem))
         self._run("issuer set ci --issuer https://id.test --audience kvstore --keys-file key.pem")
         self._run("issuer map ci --subject job-* --claim branch=main --role r")
+
+    def _write_team(self) -> None:
+        """Leave an admin, its policy, and its rotated token, which has lost a permission."""
+        self._run("role add team")
+        self._run("role grant-permission team admin team/ --prefix")
+        self._run("role grant-permission team admin services/team. --prefix")
+        self._run("role grant-permission team read shop/ --prefix")
+        self._run("role grant-permission team read kept/ --prefix")
+        self._run("user add lead:secret")
+        self._run("user grant-role lead team")
+        self._run("policy set team/ --quota 1MB")
+        with Client(self._url, user="lead", password="secret") as lead:
+            lead.policy_set(t.Policy(b"team/cart/", json.dumps(SCHEMA)))
+            permissions = prefix_permissions([b"shop/", b"kept/"], [b"team/cart/"])
+            lead.token_create("team.ci", permissions=permissions)
+            self.record.team_token = lead.token_rotate("team.ci").token
+        self._run("role revoke-permission team kept/ --prefix")
 
     def _write_documents(self) -> None:
         Path("shop.json").write_text(json.dumps(contents.SHOP))
