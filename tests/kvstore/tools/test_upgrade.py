@@ -113,7 +113,8 @@ def test_finished_rollback_is_not_mistaken_for_an_upgrade():
     ("current", "newest", "programs"),
     [
         (7, 7, ["every host", "gateways"]),
-        (8, 8, ["gateways"]),
+        (8, 8, ["every host", "gateways"]),
+        (9, 9, ["gateways"]),
         (8, 9, ["every host", "gateways"]),
     ],
 )

@@ -104,7 +104,7 @@ async def test_token_outlives_its_creator_but_not_its_team(cluster: Cluster) -> 
     assert cluster[0].machine.auth.services.person_of(token_principal("app.ci")) == "app"
     await cluster[0].call("role_delete", t.AuthRoleDeleteRequest("app"), root)
     for stream in streams:
-        assert (await stream.wait_responses(1))[0].cancel_reason.endswith(DENIED.message)
+        assert (await stream.wait_responses(2))[1].cancel_reason.endswith(DENIED.message)
     await assert_rejected(cluster, ci, DENIED)
 
 
