@@ -21,7 +21,7 @@ class PolicyMethods(ClientMethods):
         dry_run: bool = False,
         remove_history: bool = False,
     ) -> t.PolicySetResponse:
-        """Add rules to the policy of a prefix, or create it. This requires the root role.
+        """Add rules to the policy of a prefix, or create it. This requires root or an admin.
 
         Rules that ``policy`` leaves off stay as they are; ``policy_update`` turns them off.
         ``remove_history`` removes the history limits that ``policy`` does not have.
@@ -90,7 +90,7 @@ class PolicyMethods(ClientMethods):
     def policy_delete(
         self, prefix: Data, *, force: bool = False, dry_run: bool = False
     ) -> t.PolicyDeleteResponse:
-        """Delete the policy of exactly this prefix. This requires the root role.
+        """Delete the policy of exactly this prefix. This requires root or an admin.
 
         If that would unmask stored secrets or destroy retained history, this raises ``KvError``
         unless ``force`` is set. The response lists the rules that keys lose. With ``dry_run``,

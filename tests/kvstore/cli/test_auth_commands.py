@@ -29,6 +29,7 @@ from kvstore.types import (
     RangeResponse,
     ResponseHeader,
 )
+from kvstore.types.teams import admin_permission
 
 
 class Terminal(io.StringIO):
@@ -149,6 +150,21 @@ def test_permissions_are_granted_and_revoked_on_keys_and_ranges(
     out = run("role", "revoke-permission", "r", *arguments)[1]
     assert out == b"Permission of " + shown + b" is revoked from role r\n"
     assert fake.calls[-1][1] == ("r", key, end)
+
+
+def test_admin_is_granted_only_on_a_prefix(fake, run):
+    fake.responses.update(
+        role_grant_admin=AuthRoleGrantPermissionResponse(admin=True),
+        role_get=AuthRoleGetResponse(None, [admin_permission(b"a/")]),
+    )
+    grant = ("role", "grant-permission", "r", "admin", "--force")
+    for keys in (["a/"], ["a/", "z"], ["a/", "--from-key"], ["", "--prefix"]):
+        code, _, err = run(*grant, *keys)
+        assert code == 2
+        assert "admin applies to a prefix" in err
+    assert run(*grant, "a/", "--prefix")[1] == b"Role r updated\n"
+    assert fake.calls[-1][1] == ("r", b"a/")
+    assert run("role", "get", "r")[1].endswith(b"Admin:\n\t[a/, a0) (prefix a/)\n")
 
 
 # --- Passwords ------------------------------------------------------------------------------------
