@@ -15,7 +15,7 @@ from kvstore.util.quoting import escape_bytes
 def prefix_permissions(read: Iterable[bytes], write: Iterable[bytes]) -> list[t.Permission]:
     """Return the permissions to read some prefixes, and to read and write others, sorted by key.
 
-    ``shop`` is the folder ``shop/`` and the key ``shop``. ``shop,`` is a literal prefix.
+    ``config/shop`` is that key and the folder ``config/shop/``. ``config/shop,`` is literal.
     """
     kinds: dict[tuple[bytes, bytes], t.PermissionType] = {}
     for kind, names in (t.PermissionType.READ, read), (t.PermissionType.READWRITE, write):

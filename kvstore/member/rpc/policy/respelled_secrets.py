@@ -2,8 +2,9 @@
 
 Two keys are spellings of each other if they have the same ``loose_name`` in one document. That is
 the document that is being written, the merged layers of a known reader, or the folder that
-directly holds one of the keys. So ``shop/db.pin`` spells ``shop/db/pin``, but ``shop-db/pin`` is
-another service's key. A layer may have a public default for the secret of a later one.
+directly holds one of the keys. So ``config/shop/db.pin`` spells ``config/shop/db/pin``, but
+``config/shop-db/pin`` is another service's key. A layer may have a public default for the secret of
+a later one.
 """
 
 from bisect import bisect_left
