@@ -81,7 +81,7 @@ class Converter:
         return await self._run(lambda: _render(body), b"application/yaml")
 
     async def apply_rule(self, name: str, body: bytes) -> HttpResponse:
-        """Return the result of one of ``folder_rules.RULES``.
+        """Return the result of one of ``folder_rules.RULES``, or of ``consumer_keys.add_key``.
 
         Raises:
             KvError: The request or a file is invalid, or too many conversions are pending.
@@ -146,11 +146,13 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
 
 
 def _apply_rule(name: str, body: bytes) -> bytes:
+    from kvstore.member.console.consumer_keys import NewKey, add_key
     from kvstore.member.console.folder_rules import RULES
 
-    if name not in RULES:
+    rules = RULES | {"consumer-key": (NewKey, add_key)}
+    if name not in rules:
         raise HttpStatusError(404, Code.NOT_FOUND, f"unknown conversion {name!r}")
-    request_type, rule = RULES[name]
+    request_type, rule = rules[name]
     try:
         return msgspec.json.encode(rule(msgspec.json.decode(body, type=request_type)))
     except ValueError as error:

@@ -249,7 +249,7 @@ def test_lost_rules_are_confirmed_and_an_empty_history_field_keeps_the_limit(
 def test_other_users_only_read_policies(open_page: OpenPage, node: Cluster, root: Client) -> None:
     page = open_as(open_page, node, "ann", "policies/a/?do=edit")
     expect(page.get_by_role("region", name="Schema")).to_contain_text("12345678901234567891")
-    expect(page.get_by_text("Only users with the root role")).to_be_visible()
+    expect(page.get_by_text("Only root and a prefix's admins")).to_be_visible()
     expect(button(page, "Edit")).to_have_count(0)
 
 

@@ -87,9 +87,7 @@ def test_user_changes_their_password_and_stays_logged_in(
 ) -> None:
     page = open_page(secured.urls[0], "#/tokens/")
     log_in_with_password(page, "ann", "first")
-    expect(
-        page.get_by_text("Only users with the root role can view and manage tok")
-    ).to_be_visible()
+    expect(page.get_by_text("Only root and a team's admins can view")).to_be_visible()
     page.get_by_role("link", name="Users").click()
     new = ("New password", "second")
     press(page, "Change your password…", ("Current password", "wrong"), new, done="Change")

@@ -4,7 +4,7 @@
 // whether the menu lists the screen for the current user. `listsFindings` replaces the banner about a degraded cluster.
 
 import { bytesOf } from "./lib/bytes.js";
-import { session } from "./lib/session.js";
+import { session, teams } from "./lib/session.js";
 import { canAccessSome } from "./parts/prefix.js";
 
 const readsUnder = (prefix) => () => canAccessSome("read", bytesOf(prefix));
@@ -40,7 +40,7 @@ const MENU = {
   },
   Access: {
     users: { title: "Users", shortcut: "u" },
-    tokens: { title: "Tokens", shortcut: "t", mayOpen: hasRootRole },
+    tokens: { title: "Tokens", shortcut: "t", mayOpen: () => hasRootRole() || teams().length > 0 },
   },
   Cluster: {
     cluster: { title: "Members", shortcut: "c", listsFindings: true },

@@ -5,11 +5,13 @@ import json
 import subprocess
 import sys
 import threading
+from base64 import b64encode
 
 import pytest
 
 from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.errors import Code, KvError
+from kvstore.gateway.auth.api_keys import hash_of_key
 from kvstore.member.api.response import HttpStatusError
 from kvstore.member.console import convert
 from kvstore.member.console.convert import PENDING_MAX, Converter
@@ -92,3 +94,18 @@ def test_folder_rules_are_those_of_the_command_line():
 def test_invalid_folder_request_names_the_problem(name, body, message):
     with pytest.raises(KvError, match=message):
         apply_rule(name, body)
+
+
+def test_consumer_gets_the_hash_of_a_new_key():
+    def add_key(**fields):
+        body = json.dumps(fields).encode()
+        return json.loads(asyncio.run(Converter().apply_rule("consumer-key", body)).body)
+
+    first = add_key(groups=["shop.callers"])
+    second = add_key(document=b64encode(first["document"].encode()).decode(), note="second")
+    assert "shop.callers" in second["document"]
+    for each in (first, second):
+        assert hash_of_key(each["key"]) in second["document"]
+        assert each["key"] not in second["document"]
+    with pytest.raises(KvError, match="expected a date"):
+        add_key(expires="soon")

@@ -21,8 +21,8 @@ export async function readUser(name, signal) {
 /** Return a role's permissions as {kinds, key, end}. An empty `end` means a single key. */
 export async function readRole(role, signal) {
   const { perm = [] } = await auth("role/get", { role }, { signal, reads: true });
-  return perm.map(({ permType = "READ", key = "", range_end: end = "" }) => ({
-    type: permType,
+  return perm.map(({ permType = "READ", key = "", range_end: end = "", admin = false }) => ({
+    type: admin ? "ADMIN" : permType,
     kinds: KINDS[permType] ?? [],
     key: fromBase64(key),
     end: fromBase64(end),
@@ -40,7 +40,7 @@ export function describeRange({ key, end }) {
   return { label: "keys in the range (end exclusive)", text: `${printable(key)} … ${printable(end)}` };
 }
 
-export const kindsOf = ({ kinds }) => kinds.join(" and ");
+export const kindsOf = ({ type, kinds }) => (type === "ADMIN" ? "administer" : kinds.join(" and "));
 
 /** Return the range for a single key or a prefix. */
 export function rangeOf(text, isPrefix) {

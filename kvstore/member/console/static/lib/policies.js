@@ -131,6 +131,7 @@ export function policyOf(fields, usedBytes = 0) {
     checkFormats: Boolean(fields.check_formats),
     secret: Boolean(fields.secret),
     quotaBytes: Number(fields.quota_bytes ?? 0),
+    delegated: Boolean(fields.delegated),
     usedBytes: Number(usedBytes),
   };
 }

@@ -1,6 +1,6 @@
 // The current user and their permissions.
 
-import { bytesField, compare, equal } from "./bytes.js";
+import { bytesField, compare, equal, startsWith, textOf } from "./bytes.js";
 import { fetchJson } from "./http.js";
 
 const USE_MS = 60000;
@@ -72,6 +72,20 @@ export function endOf(prefix) {
 export function isRoot() {
   const { authentication, is_root: root, read_only: readOnly } = session.current;
   return !readOnly && (!authentication || root);
+}
+
+/** Return the prefixes on which the user has the admin permission, ignoring root. */
+export const administered = () => session.current.permissions.filter(({ type }) => type === "admin").map((permission) => bytesField(permission, "key"));
+
+/** Return the name prefixes of the user's teams, such as "shop.", as in kvstore/types/teams.py. */
+export const teams = () => [...new Set(administered().flatMap((prefix) => /^services\/([^/]+)$/.exec(textOf(prefix) ?? "")?.[1] ?? []))];
+
+/** Check whether the user can create policies, on some prefixes at least. */
+export const managesPolicies = () => isRoot() || (!session.current.read_only && administered().length > 0);
+
+/** Check whether the user can change a stored policy. An admin can change those that an admin set on a longer prefix. */
+export function canChangePolicy({ prefix, delegated }) {
+  return isRoot() || (managesPolicies() && delegated && administered().some((own) => prefix.length > own.length && startsWith(prefix, own)));
 }
 
 export const separator = () => session.current.separator;

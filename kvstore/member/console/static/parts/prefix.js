@@ -17,6 +17,16 @@ export function canAccessSome(what, prefix) {
   return canAccessPrefix(what, prefix) || permitted(what).some(meets);
 }
 
+/** Return the ranges under a prefix that the user can read, as {first, end}. They may overlap, and `end` is null for one key. */
+export function readableRanges(prefix) {
+  const last = endOf(prefix);
+  if (canAccessPrefix("read", prefix)) return [{ first: prefix, end: last }];
+  const clipped = ({ first, end }) => ({ first: compare(first, prefix) > 0 ? first : prefix, end: isOpen(end) || compare(end, last) > 0 ? last : end });
+  return permitted("read")
+    .map((range) => (range.end ? clipped(range) : range))
+    .filter(({ first, end }) => (end ? compare(first, end) < 0 : startsWith(first, prefix)));
+}
+
 /**
  * Return true if the user can read the route's whole prefix. Otherwise redirect to the readable prefix inside it, or
  * list the choices in `view`.

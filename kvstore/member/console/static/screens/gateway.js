@@ -1,6 +1,6 @@
-// The Gateway screen: running gateways, routes, issuers, and an explanation of how a request is routed.
+// The Gateway screen: running gateways, routes, consumers, issuers, and an explanation of how a request is routed.
 
-import { bytesOf, printable } from "../lib/bytes.js";
+import { bytesOf, fromBase64, printable, toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { readGateways } from "../lib/gateways.js";
 import { fetchJson } from "../lib/http.js";
@@ -11,11 +11,14 @@ import { copyAs } from "../parts/copy_as.js";
 import { attempt } from "../parts/notice.js";
 import { emptyState, table } from "../parts/table.js";
 import { poll } from "../parts/poll.js";
+import { canAccessSome, readableRanges } from "../parts/prefix.js";
+import { CONSUMERS, ROUTES, addKey, createConsumer, createRoute } from "./gateway_edit.js";
 import { issuerLink, renderExplanation, routeLink, serviceLink } from "./gateway_explain.js";
 
 export const styles = ["parts/table.css", "screens/gateway.css"];
 
 const POLL_MS = 2000;
+const CONSUMERS_SHOWN = 200;
 /** The prefixes that gateways watch, and their contents. */
 const FOLLOWED = {
   "services/": "instances",
@@ -32,15 +35,22 @@ export async function open({ view, route, signal, shortcut }) {
   const readDocuments = sharedRead(signal);
   const routes = routeTable(readDocuments, signal);
   const issuers = issuerTable(readDocuments, signal);
+  const failure = h("div");
+  // A failed change may still have been applied, so the lists are read again in any case.
+  const run = (work) => attempt(failure, () => work(signal).finally(() => Promise.all([routes.read(), consumers.read()])));
+  const consumers = consumerTable(run, signal);
+  const create = (folder, text, work) => (canAccessSome("write", bytesOf(folder)) ? h("div.buttons", {}, h("button", { type: "button", on: { click: () => run(work) } }, text)) : null);
   shortcut("e", "explain a request", () => question.first.focus());
   fill(
     view,
     section("explain", "Explain a request", question.element),
     section("running", "Gateways", [gateways.element, h("p.quiet", {}, "A gateway that has lost the store is not listed, but keeps serving its old configuration.")]),
-    section("routes", "Routes", routes.element),
+    failure,
+    section("routes", "Routes", [routes.element, create(ROUTES, "Create a route…", createRoute)]),
+    section("consumers", "Consumers", [consumers.element, create(CONSUMERS, "Create a consumer…", createConsumer)]),
     section("issuers", "Issuers and auth services", issuers.element),
   );
-  await Promise.all([gateways.read(), routes.read(), issuers.read(), question.read()]);
+  await Promise.all([gateways.read(), routes.read(), consumers.read(), issuers.read(), question.read()]);
 }
 
 const section = (id, title, content) => h("section", { "aria-labelledby": id }, h("h2", { id }, title), content);
@@ -232,6 +242,36 @@ function noRoute() {
     h("p", {}, "No routes. Services are reachable by name without them; add a route to configure hosts, versions, limits or consumers."),
     h("pre", {}, curl("PUT", "/v1/kv/gateway/routes/shop", { body: "host: shop.example.com\npath: /api/*\nservice: shop" })),
   );
+}
+
+// --- Consumers ---------------------------------------------------------------------------------
+
+function consumerTable(run, signal) {
+  const prefix = bytesOf(CONSUMERS);
+  const more = h("p.quiet", { hidden: true }, "There are ", h("a", { href: link("keys", prefix) }, "more consumers"), ".");
+  const list = liveTable("Consumers", ["Consumer", ""], 5 * POLL_MS, signal, async () => {
+    const ranges = readableRanges(prefix);
+    if (!ranges.length) return emptyState(h("p", {}, `You need read permission under ${CONSUMERS} to see consumers.`));
+    const read = ({ first, end }) => fetchJson("POST", "/v3/kv/range", { json: { key: toBase64(first), range_end: end ? toBase64(end) : "", limit: CONSUMERS_SHOWN, keys_only: true }, signal, reads: true });
+    const pages = await Promise.all(ranges.map(read));
+    const keys = new Set(pages.flatMap(({ kvs = [] }) => kvs.map(({ key }) => key)));
+    more.hidden = !pages.some((page) => page.more);
+    return keys.size ? Array.from(keys, (key) => consumerRow(fromBase64(key), run)) : emptyState(h("p", {}, "No consumers. A consumer is a program or a person that routes can allow."));
+  });
+  return { ...list, element: [list.element, more] };
+}
+
+function consumerRow(key, run) {
+  const name = printable(key).slice(CONSUMERS.length);
+  const add = () => run((signal) => addKey(key, signal));
+  return {
+    id: toBase64(key),
+    signature: "",
+    cells: () => [
+      h("a", { href: link("key", key) }, name),
+      can("write", key) ? h("div.actions", {}, h("button.small", { type: "button", "aria-label": `Add a key to ${name}`, on: { click: add } }, "Add a key…")) : null,
+    ],
+  };
 }
 
 // --- Issuers -----------------------------------------------------------------------------------

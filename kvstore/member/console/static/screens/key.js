@@ -1,6 +1,6 @@
 // The screen for a single key: #/key/KEY?revision=N. The value is read-only until the user selects Edit.
 
-import { bytesOf, equal, printable } from "../lib/bytes.js";
+import { bytesOf, equal, printable, startsWith } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { hintOf, typeChange, typeIn } from "../lib/hints.js";
@@ -10,7 +10,7 @@ import { Policies } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { revisions } from "../lib/revisions.js";
 import { replace, replacing } from "../lib/guarded_write.js";
-import { can, separator, session } from "../lib/session.js";
+import { administered, can, separator, session } from "../lib/session.js";
 import { get } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
 import { copyAs } from "../parts/copy_as.js";
@@ -25,6 +25,7 @@ import { mask, revealable } from "../parts/secret.js";
 import { download, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
 import { confirmWrite } from "../parts/write_dialog.js";
+import { showAccess } from "./key_access.js";
 import { Editor } from "./key_editor.js";
 import { keyMetadata, snippets } from "./key_metadata.js";
 import { KeyHistory } from "./key_history.js";
@@ -161,11 +162,13 @@ class KeyScreen {
     const name = printable(this.key).split("/").at(-1) || "value";
     const isMasked = this.#isMasked();
     const button = (text, run, kind = "") => h(`button${kind}`, { type: "button", on: { click: run } }, text);
+    const listsAccess = session.current.is_root || administered().some((prefix) => startsWith(this.key, prefix));
     return [
       this.mayWrite ? button(isMasked ? "Reveal and edit" : "Edit", () => this.edit(), ".primary") : null,
       this.policies.isSecret(this.key, this.item.value) ? button(isMasked ? "Reveal" : "Hide", () => this.#toggleSecret(), ".reveal") : null,
       copyAs(snippets(this.item, this.revision)),
       isMasked ? null : button("Download", () => download(new Blob([this.item.value]), name)),
+      listsAccess ? button("Who may read it…", () => attempt(this.banner, () => showAccess(this.key, this.signal))) : null,
       this.mayWrite ? button("Delete", () => this.#remove(), ".danger") : null,
       this.mayWrite || this.revision ? null : session.current.read_only ? readOnly() : h("span.quiet", {}, "You have read-only access to this key."),
     ];

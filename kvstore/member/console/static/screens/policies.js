@@ -5,7 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { plural, size } from "../lib/format.js";
 import { deletePolicy, readPolicies } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
-import { isRoot, session } from "../lib/session.js";
+import { canChangePolicy, managesPolicies, session } from "../lib/session.js";
 import { command, curl } from "../lib/snippets.js";
 import { copyAs } from "../parts/copy_as.js";
 import { readOnly } from "../parts/denied.js";
@@ -23,7 +23,7 @@ export async function open(context) {
   const action = route.query.get("do");
   const policies = await readPolicies(route.key, signal);
   const policy = policies.get(route.key);
-  if (isRoot() && (action === "new" || (action === "edit" && policy))) {
+  if (policy ? canChangePolicy(policy) && ["new", "edit"].includes(action) : managesPolicies() && action === "new") {
     title(policy ? `Edit the policy of ${prefixName(route.key)}` : "New policy");
     const form = new PolicyForm(route.key, policy, signal);
     guard(() => form.hasChanges());
@@ -40,18 +40,18 @@ function showList({ view, route, title, shortcut }, all) {
   const policies = all.list;
   title(route.key.length ? `Policies for ${prefixName(route.key)}` : "Policies");
   const create = () => navigate(link("policies", route.key, { do: "new" }));
-  if (isRoot()) shortcut("n", "new policy", create);
+  if (managesPolicies()) shortcut("n", "new policy", create);
   const rows = table("Policies", ["Prefix", "Rules", "Size with history"]);
   rows.show(policies.map((policy) => ({ id: toBase64(policy.prefix), cells: () => [policyLink(policy), tags(policy, all), size(policy.usedBytes)], signature: "" })));
   const snippets = { curl: curl("GET", `/v1/policies?under=${pathOf(route.key)}`), kvstore: command("policy list", [], route.key) };
-  const button = isRoot() ? h("button.primary", { type: "button", on: { click: create } }, "New policy") : null;
+  const button = managesPolicies() ? h("button.primary", { type: "button", on: { click: create } }, "New policy") : null;
   const about = "A policy validates the values under a prefix, requires messages, keeps history or masks secrets.";
   fill(
     view,
     h("div.toolbar", {}, h("p.quiet", {}, `${plural(policies.length, "policy", "policies")}. A nested policy adds to the rules of enclosing ones.`), h("div.end", {}, button, copyAs(snippets))),
     rows.element,
     policies.length ? null : emptyState(h("p", {}, `No policies. ${about}`)),
-    whyReadOnly(),
+    managesPolicies() ? null : whyReadOnly(),
   );
 }
 
@@ -61,8 +61,9 @@ function tags(policy, policies) {
 }
 
 function whyReadOnly() {
-  if (isRoot()) return null;
-  return session.current.read_only ? readOnly() : h("p.quiet", {}, "Only users with the root role can change policies.");
+  if (session.current.read_only) return readOnly();
+  const reason = managesPolicies() ? "Only root can change this policy. You can add rules with a policy on a longer prefix of your own." : "Only root and a prefix's admins can change policies.";
+  return h("p.quiet", {}, reason);
 }
 
 function showPolicy({ view, signal, title, shortcut }, policy, policies) {
@@ -70,8 +71,9 @@ function showPolicy({ view, signal, title, shortcut }, policy, policies) {
   title(`Policy of ${prefixName(prefix)}`);
   const failure = h("div");
   const edit = () => navigate(link("policies", prefix, { do: "edit" }));
-  if (isRoot()) shortcut("e", "edit the policy", edit);
-  const button = (kind, text, click) => (isRoot() ? h(`button.${kind}`, { type: "button", on: { click } }, text) : null);
+  const mayChange = canChangePolicy(policy);
+  if (mayChange) shortcut("e", "edit the policy", edit);
+  const button = (kind, text, click) => (mayChange ? h(`button.${kind}`, { type: "button", on: { click } }, text) : null);
   fill(
     view,
     h("p", {}, tags(policy, policies)),
@@ -83,7 +85,7 @@ function showPolicy({ view, signal, title, shortcut }, policy, policies) {
       copyAs({ curl: curl("GET", `/v1/policies/${pathOf(prefix)}`), kvstore: command("policy get", [], prefix) }),
       button("danger", "Delete", () => attempt(failure, () => remove(policy, signal))),
     ),
-    whyReadOnly(),
+    mayChange ? null : whyReadOnly(),
     failure,
     schema ? [h("h2", {}, "Schema"), showValue(bytesOf(schema), { format: "json", label: "Schema" })] : null,
   );

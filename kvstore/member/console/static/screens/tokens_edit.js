@@ -5,9 +5,10 @@ import { h } from "../lib/dom.js";
 import { formatTime } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
 import { ROOT, auth } from "../lib/permissions.js";
+import { isRoot, teams } from "../lib/session.js";
 import { confirmAction } from "../parts/consequences.js";
 import { copyButton } from "../parts/copy_as.js";
-import { confirm, showMessage } from "../parts/dialog.js";
+import { confirm, showDialog, showMessage } from "../parts/dialog.js";
 import { notify } from "../parts/notice.js";
 
 const HOUR = 3600;
@@ -23,28 +24,47 @@ const OVERLAPS = [
 const choice = (name, options, chosen) => h("select", { name }, options.map(([value, text]) => h("option", { value, selected: value === chosen }, text)));
 
 export async function createToken() {
+  const access = isRoot() ? await roleFields() : prefixFields();
+  const name = h("input", { name: "token", required: true, autofocus: true, value: teams()[0] ?? "", maxLength: 128, pattern: "[^ :\\/]+", title: "No spaces, colons or slashes" });
+  const ttl = choice("ttl", [...LIFETIMES, [0, "never"]], 90 * DAY);
+  const content = [h("label", {}, "Name", name), access.element, h("label", {}, "Expires", ttl)];
+  const run = () => fetchJson("POST", "/v1/tokens", { json: { name: name.value, ...access.value(), ttl: Number(ttl.value) } });
+  const created = await showDialog("Create a token", content, [{ text: "Create", run }]);
+  if (created) await showSecret(created);
+}
+
+async function roleFields() {
   const { roles = [] } = await auth("role/list", {}, { reads: true });
-  const name = h("input", { name: "token", required: true, autofocus: true, maxLength: 128, pattern: "[^ :\\/]+", title: "No spaces, colons or slashes" });
   // The root role can be granted without being created.
   const boxes = [...new Set([...roles, ROOT])].map((role) => h("input", { type: "checkbox", value: role }));
   const chosen = () => boxes.filter((box) => box.checked).map((box) => box.value);
   const validate = () => boxes[0].setCustomValidity(chosen().length ? "" : "Choose at least one role.");
   validate();
-  const ttl = choice("ttl", [...LIFETIMES, [0, "never"]], 90 * DAY);
-  const content = [
-    h("label", {}, "Name", name),
-    h("fieldset.framed", { on: { change: validate } }, h("legend", {}, "Roles"), boxes.map((box) => h("label.inline", {}, box, printable(box.value)))),
-    h("label", {}, "Expires", ttl),
-  ];
-  if (!(await confirm("Create a token", content, "Create"))) return;
-  await showSecret(await fetchJson("POST", "/v1/tokens", { json: { name: name.value, roles: chosen(), ttl: Number(ttl.value) } }));
+  return {
+    element: h("fieldset.framed", { on: { change: validate } }, h("legend", {}, "Roles"), boxes.map((box) => h("label.inline", {}, box, printable(box.value)))),
+    value: () => ({ roles: chosen() }),
+  };
+}
+
+/** A team cannot grant roles, so its token gets a private one. */
+function prefixFields() {
+  const [team] = teams();
+  const read = h("textarea", { name: "read", rows: 3, placeholder: `config/base/\nconfig/${team}web/\nsecrets/${team}web/` });
+  const write = h("textarea", { name: "write", rows: 2, placeholder: `services/${team}web/` });
+  const lines = (area) => area.value.split("\n").map((line) => line.trim()).filter(Boolean);
+  const validate = () => read.setCustomValidity(lines(read).length || lines(write).length ? "" : "Enter at least one prefix.");
+  validate();
+  return {
+    element: h("fieldset.framed", { on: { input: validate } }, h("legend", {}, "Prefixes, one per line"), h("label", {}, "Read only", read), h("label", {}, "Read and write", write)),
+    value: () => ({ read: lines(read), write: lines(write) }),
+  };
 }
 
 export async function rotateToken({ name, expires }) {
   const overlap = choice("overlap", OVERLAPS, DAY);
   const ttl = choice("ttl", [[0, expires ? "after the same lifetime" : "never"], ...LIFETIMES], 0);
   const content = [
-    h("p", {}, "The token keeps its name and roles, and gets a new secret."),
+    h("p", {}, "The token keeps its name and access, and gets a new secret."),
     h("label", {}, "The old secret works", overlap),
     h("label", {}, "The new secret expires", ttl),
   ];

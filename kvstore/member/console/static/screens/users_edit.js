@@ -137,9 +137,9 @@ function passwordField(label, required) {
 
 function permissionFields() {
   const option = (value, text) => h("option", { value }, text);
-  const type = h("select", { name: "type" }, option("READWRITE", "read and write"), option("READ", "read"), option("WRITE", "write"));
+  const type = h("select", { name: "type" }, option("READWRITE", "read and write"), option("READ", "read"), option("WRITE", "write"), option("ADMIN", "administer"));
   const scope = h("select", { name: "scope" }, option("prefix", "keys with prefix"), option("key", "the key"), option("all", "all keys"));
-  const keys = h("input.mono", { name: "keys", required: true, placeholder: "app/" });
+  const keys = h("input.mono", { name: "keys", required: true, placeholder: "config/shop/" });
   const field = h("label", {}, h("span.spoken", {}, "Key or prefix"), keys);
   scope.addEventListener("change", () => {
     field.hidden = scope.value === "all";
@@ -149,7 +149,8 @@ function permissionFields() {
     element: h("div.permission", {}, h("label", {}, h("span.spoken", {}, "Access"), type), h("label", {}, h("span.spoken", {}, "Scope"), scope), field),
     value: () => {
       const { key, end } = rangeOf(scope.value === "all" ? "" : keys.value, scope.value !== "key");
-      return { permType: type.value, key: toBase64(key), range_end: toBase64(end) };
+      const kind = type.value === "ADMIN" ? { permType: "READWRITE", admin: true } : { permType: type.value };
+      return { ...kind, key: toBase64(key), range_end: toBase64(end) };
     },
   };
 }

@@ -1,0 +1,20 @@
+// The dialog that lists who may read a key.
+
+import { printable, toBase64 } from "../lib/bytes.js";
+import { h } from "../lib/dom.js";
+import { auth } from "../lib/permissions.js";
+import { showMessage } from "../parts/dialog.js";
+import { table } from "../parts/table.js";
+
+export async function showAccess(key, signal) {
+  const { holders = [] } = await auth("access", { key: toBase64(key) }, { signal, reads: true });
+  const list = table("Who may read the key", ["Kind", "Name", "Access", "Roles"]);
+  list.show(
+    holders.map(({ kind, name, conditions = [], access, roles = [] }, index) => ({
+      id: String(index),
+      signature: "",
+      cells: () => [kind, printable([name, ...conditions].join(" ")), access, printable(roles.join(", "))],
+    })),
+  );
+  await showMessage(`Who may read ${printable(key)}`, list.element);
+}
