@@ -47,6 +47,7 @@ nav:
           - docs/guides/settings.md
           - docs/guides/gitops.md
           - docs/guides/secrets.md
+          - docs/guides/teams.md
           - docs/guides/python-client.md
           - docs/guides/proxies.md
           - docs/guides/console.md

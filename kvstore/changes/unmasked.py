@@ -25,7 +25,8 @@ def unmasked_warnings(keys: Iterable[bytes], evidence: str, policies: Policies) 
 
 def masking_advice(key: bytes) -> str:
     """Give the command that makes a key secret."""
-    return f"to mask it, run as root: kvstore policy set {shlex.quote(escape_bytes(key))} --secret"
+    command = f"kvstore policy set {shlex.quote(escape_bytes(key))} --secret"
+    return f"to mask it, run as root or its admin: {command}"
 
 
 def describe_neighbors(

@@ -20,8 +20,11 @@ from kvstore.types import calls
 from kvstore.types.teams import admin_permission, admin_prefixes, team_prefixes
 from kvstore.util.quoting import escape_bytes, escape_text
 
-QUOTA_BYTES: Final = 100_000_000
-"""The default quota of a team's configuration, and of its secrets."""
+QUOTA_BYTES: Final = 10_000_000
+"""The default quota of a team's configuration, and of its secrets.
+
+It is well below the 100 MB that ``init`` recommends for all of ``config/``, which teams share.
+"""
 GROUPS_CLAIM: Final = "groups"
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")

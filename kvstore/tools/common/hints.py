@@ -16,8 +16,8 @@ HINTS: Final = {
     ErrorKind.TOKEN_NOT_FOUND.message: "'kvstore token list' shows the tokens",
     ErrorKind.ISSUER_NOT_FOUND.message: "'kvstore issuer list' shows the issuers",
     ErrorKind.PERMISSION_DENIED.message: (
-        "as root, check the user's permissions with 'kvstore user get NAME --detail', "
-        "or a token's roles with 'kvstore token list'"
+        "'kvstore whoami' shows your permissions; root can add one with "
+        "'kvstore role grant-permission'"
     ),
     ErrorKind.ROOT_USER_NOT_EXIST.message: (
         "first run 'kvstore user add root', 'role add root', 'user grant-role root root'"

@@ -18,7 +18,7 @@ timeout() {
 
 PRINTED: Final = {
     "Find the command for another task": r"^Related commands:\n  kvstore endpoint log-level ",
-    "See who I am logged in as (whoami)": r"^Authentication Status: false\n",
+    "See who I am logged in as": r"^Authentication is off",
     "Write and read a key": r"^OK\ndemo/greeting\nhello$",
     "Get one value in a script, and fail if it is missing": r"^hello$",
     "Check whether a key exists": r"^exists$",
@@ -59,6 +59,8 @@ PRINTED: Final = {
     "Add a gateway route": r"routes/api created",
     "Deregister an instance": r"will register again.*deregistered services/web/web-1",
     "Retire a service": r"routes/api deleted",
+    "Let a team manage its own services (onboard, delegate)": r"Team shop created",
+    "List who may read a key": r"KIND .* ACCESS",
     "Create a read-only token": r"kvs_\w{52}\n",
     "Check the cluster's health": r"^http://127.0.0.1:2379, .*(leader|follower), term",
     "Diagnose problems, or see when the certificates expire": (

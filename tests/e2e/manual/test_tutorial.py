@@ -1,4 +1,4 @@
-"""The tutorial and the README work as printed, in order, in an empty folder."""
+"""The tutorial, the teams guide and the README work as printed, in order, in an empty folder."""
 
 import os
 import re
@@ -30,7 +30,8 @@ STARTED: Final = {
     "kvstore cluster": "grep -q 'Ctrl-C stops all nodes' $log",
     "kvstore serve": f"grep -q '{READY_LINE.decode()}' $log",
     "kvstore run": "kvstore rollout status config/ | grep applied",
-    "kvstore gateway": "curl -sf http://127.0.0.1:8080/shop/health",
+    "kvstore gateway\n": "curl -sf http://127.0.0.1:8080/shop/health",
+    "client.yaml gateway\n": "kvstore --config prod/admin.yaml get --prefix gateway/ | grep .",
     "curl -N": "grep -q ^data: $log",
 }
 """The commands that keep their own terminal, and what the reader waits for."""
@@ -43,7 +44,7 @@ export CURL_HOME=$PWD/..
 echo no-progress-meter >../.curlrc
 terminals=
 in_new_terminal() {
-    env -u KVSTORE_CONFIG bash -ec "$1" >$log 2>&1 &
+    env -u KVSTORE_CONFIG -u KVSTORE_USER -u KVSTORE_PASSWORD bash -ec "$1" >$log 2>&1 &
     terminals="$! $terminals"
     terminal_log=$log
     until eval "$2"; do kill -0 $!; sleep 1; done
@@ -79,14 +80,19 @@ def step(commands: str, shown: str) -> str:
 
 @pytest.mark.timeout(SECONDS + 30)
 @pytest.mark.parametrize(
-    "page", [pytest.param("docs/guides/tutorial.md", marks=needs("nginx")), "README.md"]
+    ("page", "outcome"),
+    [
+        pytest.param("docs/guides/tutorial.md", "rolled back", marks=needs("nginx")),
+        ("docs/guides/teams.md", "committed"),
+        ("README.md", "rolled back"),
+    ],
 )
-def test_steps_work_in_order_in_an_empty_folder(page: str, tmp_path: Path) -> None:
+def test_steps_work_in_order_in_an_empty_folder(page: str, outcome: str, tmp_path: Path) -> None:
     if subprocess.run([*ISOLATED, "true"], capture_output=True, check=False).returncode:
         pytest.skip("needs a network namespace, because the pages use fixed ports")
     text = (ROOT / page).read_text("utf-8")
     blocks = [block for block in BLOCK.findall(text) if not block[0].startswith("make run")]
-    assert any("rolled back" in shown for _, shown in blocks)
+    assert any(outcome in shown for _, shown in blocks)
     steps = [f"log=../{number:02}.log; {step(*block)}" for number, block in enumerate(blocks)]
     (tmp_path / "empty").mkdir()
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
@@ -102,5 +108,6 @@ def test_steps_work_in_order_in_an_empty_folder(page: str, tmp_path: Path) -> No
     outputs = [log.read_text() for log in sorted(tmp_path.glob("*.log"))]
     assert done.returncode == 0, "\n".join(outputs)
     for (_, shown), output in zip(blocks, outputs, strict=True):
+        assert "cannot check" not in output
         pattern = ".*".join(re.escape(part.strip()) for part in shown.split("…"))
         assert re.search(pattern, output, re.DOTALL), output

@@ -231,3 +231,22 @@ def test_lead_manages_policies_and_tokens(site: Site) -> None:
 def test_losing_only_admin_is_reported(site: Site) -> None:
     line = "role grant-permission team-shop readwrite --prefix config/shop."
     assert "user ann loses the permission to administer" in site.run("root", line).err
+
+
+def test_lead_manages_and_inspects_routes_and_consumers(site: Site) -> None:
+    site.run("root", "put services/blog.web/a 10.0.0.9:80")
+    site.run("root", "gateway consumer add blog.reader")
+    site.run("ann", "put services/shop.cart/a 10.0.0.7:80")
+    site.run("ann", "gateway consumer add shop.web --group shop.callers")
+    key = site.run("ann", "gateway consumer add-key shop.web").out.strip()
+    route = "host: cart.test\nservice: shop.cart\nallow: {groups: [shop.callers]}\n"
+    Path("shop.cart.yaml").write_text(route)
+    site.run("ann", "gateway apply -f shop.cart.yaml --wait")
+    assert site.run("ann", "gateway get").out == "routes/shop.cart\nconsumers/shop.web\n"
+    explained = site.run("ann", f"gateway explain GET http://cart.test/ -H 'X-API-Key: {key}'")
+    assert "10.0.0.7:80" in explained.out
+    assert "only what you may read" in explained.err
+    status = site.run("ann", "gateway status").out
+    assert "shop.cart" in status
+    assert "blog.web" not in status
+    site.run("ann", "gateway delete consumers/shop.web --force")

@@ -88,7 +88,7 @@ def test_search_with_or_without_results_names_the_recipes(task, run):
         ("wait for a key", "until kvstore get"),
         ("wait healthy service", "until kvstore service list"),
         ("external database", "kvstore put services/"),
-        ("whoami", "kvstore auth status"),
+        ("logged in", "kvstore whoami"),
         ("install systemd", "kvstore init"),
     ],
 )

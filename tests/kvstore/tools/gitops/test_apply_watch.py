@@ -173,7 +173,7 @@ def test_store_error_is_logged_once_and_retried(git, db, log, monkeypatch):
         watch.poll()
         watch.poll()
     assert len(log.messages) == 1
-    assert "permission denied (as root, check the user's permissions" in log.messages[0]
+    assert "permission denied ('kvstore whoami' shows your permissions" in log.messages[0]
     watch.poll()
     assert stored(db)["port"] == "8080"
 
