@@ -6,13 +6,13 @@ from contextlib import contextmanager
 
 from kvstore.changes.permissions import DENIED, check_writable
 from kvstore.cli.common.param_types import encoded
-from kvstore.client import Client, Item, KvError, Store
-from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.cli.common.readable import readable_ranges
+from kvstore.client import Item, KvError, Store
+from kvstore.client.lowlevel import run
 from kvstore.client.models import Pages, range_of
 from kvstore.errors import ErrorKind
 from kvstore.gateway.config.document_types import READERS
 from kvstore.gateway.config.route_parser import ROUTES
-from kvstore.store.auth.ranges import Coverage
 from kvstore.types.health_rule import SERVICES
 from kvstore.util.quoting import escape_text
 
@@ -41,27 +41,6 @@ def writing(store: Store, keys: Collection[str]) -> Iterator[None]:
             run(check_writable(store.transport.invoke, map(encoded, keys)))
             read_documents(store, keys)
         raise
-
-
-def readable_ranges(store: Store, prefix: str) -> list[tuple[bytes, bytes]]:
-    """Return the ranges under a prefix that the user may read."""
-    whole = range_of(prefix)
-    client = Client.of(store.transport)
-    try:
-        client.get(*whole, count_only=True)
-    except KvError as error:
-        if error != DENIED:
-            raise
-    else:
-        return [whole]
-    try:
-        grants = client.whoami().grants
-    except KvError as error:
-        if not is_unknown_call(error):
-            raise
-        return []
-    readable = Coverage((it.key, it.range_end) for it in grants if it.access != "write")
-    return [(start, end or whole[1]) for start, end in readable.within(whole)]
 
 
 def read_prefixes(

@@ -12,7 +12,8 @@ import msgspec
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.gateway.permissions import read_prefixes, readable_ranges, reading
+from kvstore.cli.common.readable import readable_ranges
+from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.cli.services.health import Verdict, read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.lowlevel import KeyOperations, run

@@ -370,8 +370,8 @@ def _permitted_instances(client: Client) -> tuple[list[Item], int]:
     except KvError as error:
         if error != DENIED:
             raise
-        # Imported lazily, because the gateway's parsers are slow to import.
-        from kvstore.cli.gateway.permissions import readable_ranges
+        # Imported lazily, so that `service register` does not load the store's code.
+        from kvstore.cli.common.readable import readable_ranges
 
         if not (parts := readable_ranges(Store(client.transport), SERVICES)):
             raise
