@@ -149,8 +149,8 @@ SECTIONS: Final = {
 COMMANDS: Final = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 EVERYDAY: Final = (
-    "cluster", "put", "get", "del", "tree", "edit", "apply", "history", "undo", "revert",
-    "run", "rollout", "service", "status", "doctor",
+    "cluster", "put", "get", "del", "tree", "edit", "apply", "history", "undo", "run",
+    "rollout", "service", "status", "doctor",
 )  # fmt: skip
 """The commands that ``--help`` describes. It lists the others by name."""
 

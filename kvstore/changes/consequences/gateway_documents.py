@@ -171,11 +171,14 @@ async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
 
 
 async def is_registered(reader: Reader, service: str) -> bool:
-    """Return whether a service has instances, or may have some that the caller cannot read."""
+    """Return whether a service has instances, even kept ones, or the caller cannot read them."""
     prefix = b"%b%b/" % (SERVICES, service.encode())
     request = t.RangeRequest(prefix, prefix_end(prefix), count_only=True)
     try:
-        return (await reader.read(request, t.RangeResponse)).count > 0
+        if (await reader.read(request, t.RangeResponse)).count > 0:
+            return True
+        gone = await reader.read_extension(t.ExpiriesRequest(prefix), t.ExpiriesResponse)
+        return bool(gone.kept)
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
             return True
