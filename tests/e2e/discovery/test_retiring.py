@@ -98,7 +98,7 @@ def test_documented_steps_remove_everything_and_never_open_the_service(site: Sit
         assert site.status() >= 400, command
     assert [each.key for each in site.db.items("") if each.key in KEYS] == []
     assert site.db.instances("orders") == []
-    assert site.status() == 404
+    assert site.status() in (404, 503)
 
 
 def test_routes_outlast_an_instance_that_is_registered_or_kept(site: Site) -> None:

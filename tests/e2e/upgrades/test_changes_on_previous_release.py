@@ -43,3 +43,11 @@ def test_changes_and_reverts_work_on_the_previous_release(tmp_path: Path) -> Non
         output = run(member, "history", "shop/port", f"--restore={first}")
         assert port() == "80", output
         assert db.get("shop-admin/port") is not None
+
+        db.put("shop/port", "83")
+        output = run(member, "undo", "shop/")
+        assert port() == "80", output
+        output = run(member, "promote", "shop-admin/", "shop/", "--yes")
+        assert port() == "90", output
+        with pytest.raises(KvError, match="lacks the call"):
+            db.undo("shop/")
