@@ -36,11 +36,11 @@ class RouteOwnership:
         """The names of the routes that have each host or wildcard."""
         known = set(services)
         for name, route in routes.items():
-            is_valid = isinstance(route, GatewayRoute)
-            for each in (route.conditions,) if is_valid else route.scopes:
+            for each in (route.conditions,) if isinstance(route, GatewayRoute) else route.scopes:
                 for host in each.hosts:
                     self._by_host.setdefault(host, []).append(name)
-            known.update(route.services if is_valid else ())
+            if isinstance(route, GatewayRoute):
+                known |= route.services
         self._services: dict[str, list[str]] = {}
         """The services by their host."""
         for service in sorted(known):

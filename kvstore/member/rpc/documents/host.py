@@ -19,7 +19,7 @@ from kvstore.member.rpc.batches import check_count, operations_max
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.worker import on_loop
-from kvstore.member.rpc.ownership.guard import may_be_guarded, writes_routes
+from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
@@ -147,7 +147,7 @@ class MemberHost:
 
     async def check_ownership(self, writes: KeyChanges) -> None:
         """Raise the error with which this member would reject the writes of a team."""
-        operations = [*writes.puts, *writes.deletes]
+        operations: list[Operation] = [*writes.puts, *writes.deletes]
         if any(map(may_be_guarded, operations)):
             check = self._rpc.handlers.kv.ownership.check
             await on_loop(partial(check, operations, self._caller, self._identity))

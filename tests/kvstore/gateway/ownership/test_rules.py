@@ -38,7 +38,7 @@ OWNERSHIP = RouteOwnership(
 
 
 def objection(name: str, text: str | None, user: Writer = SHOP) -> str:
-    return OWNERSHIP.objection(user, name, (text and read_route(name, text.encode())) or None)
+    return OWNERSHIP.objection(user, name, read_route(name, text.encode()) if text else None)
 
 
 @pytest.mark.parametrize(

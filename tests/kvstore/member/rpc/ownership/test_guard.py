@@ -114,7 +114,8 @@ async def test_address_is_free_once_its_last_instance_is_gone(cluster: Cluster) 
             await host.put(INSTANCE, ADDRESS, caller=shop)
         await asyncio.sleep(10)
         if is_compacted:
-            revision = (await host.put(b"other", b"", caller=root)).header.revision
+            await host.put(b"other", b"", caller=root)
+            revision = host.machine.store.revision
             await host.call("compact", t.CompactionRequest(revision, physical=True), root)
         await host.put(INSTANCE, ADDRESS, caller=shop)
         await host.call("delete_range", t.DeleteRangeRequest(INSTANCE), shop)
