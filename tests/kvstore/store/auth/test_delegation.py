@@ -22,7 +22,6 @@ from kvstore.store.commands import Body, ServiceToken, TokenRotation
 from kvstore.types.prefixes import prefix_end
 from kvstore.types.teams import admin_permission, team_of, team_prefixes
 from tests.kvstore.store.apply.policy_rig import PolicyRig
-from tests.kvstore.store.apply.snapshot_rows import rows_of
 from tests.kvstore.store.apply.support import KINDS, captured
 
 READ, WRITE, READWRITE = t.PermissionType
@@ -47,7 +46,8 @@ def rotation(name: str) -> TokenRotation:
 
 
 def policy(prefix: bytes = b"shop/cart/", **fields: Any) -> t.PolicySetRequest:
-    return t.PolicySetRequest(t.Policy(prefix, **{"delegated": True} | fields))
+    fields.setdefault("delegated", True)
+    return t.PolicySetRequest(t.Policy(prefix, **fields))
 
 
 class TeamRig(PolicyRig):
@@ -118,7 +118,7 @@ def test_golden_bytes_of_a_snapshot() -> None:
     rig.write(ServiceToken("t", b"d", [], 1, 0, "u", [], [on(READ, b"a")], "t", ["r"]))
     rig.write(policy(b"a"))
     data = b"".join(captured(rig.machine))
-    assert rows_of([data])[0][:2] == [0, 9]
+    assert data.startswith(bytes.fromhex("9e0009"))
     for golden in (
         "92069192a172929402c40161c40162c39300c40162c40163",
         "930aa8706f6c6963696573919dc40161a00000c2c200a0c2c2c200c3",

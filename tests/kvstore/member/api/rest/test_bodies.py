@@ -60,7 +60,7 @@ def parse(data, kind):
             ["changes[0]: needs", "changes[1].key", "changes[1].value", "`bake`"],
         ),
         ("PUT policies/a/", {"schema": {}, "secret": "yes", "keep": 1}, ["secret: ", "`keep`"]),
-        ("POST tokens", {"role": "a", "ttl": "1d"}, ["`name`", "`roles`", "ttl: ", "`role`"]),
+        ("POST tokens", {"role": "a", "ttl": "1d"}, ["`name`", "ttl: ", "`role`"]),
     ],
 )
 async def test_all_problems_are_reported_together(target, body, expected):

@@ -70,7 +70,8 @@ def test_admin_waits_for_finalizing() -> None:
             error = await error_of(host, method, request, root)
             assert ErrorKind.UPGRADE_REQUIRED.matches(error)
             assert "run 'kvstore upgrade finalize'" in error.message
-        assert not (await set_policy(host, t.Policy(b"a/", delegated=True), root)).policy.delegated
+        changed = await set_policy(host, t.Policy(b"a/", delegated=True), root)
+        assert changed.policy == t.Policy(b"a/")
         assert formats(cluster) == {8}
         await host.call("upgrade", t.UpgradeRequest(finalize=True), root)
         assert (await cluster[2].call("role_grant_permission", admin, root)).admin

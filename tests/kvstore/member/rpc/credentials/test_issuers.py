@@ -71,7 +71,8 @@ async def test_jwt_is_checked_by_every_member_and_ends_with_its_mapping(cluster:
         assert (await stream.wait_responses(2))[1].events
     assert_ended(brief_streams)
     await assert_rejected(cluster, brief, INVALID)
-    assert await error_of(host, "token_list", t.TokenListRequest(), ada) == DENIED
+    assert await error_of(host, "issuer_list", t.IssuerListRequest(), ada) == DENIED
+    assert (await host.call("token_list", t.TokenListRequest(), ada)).tokens == []
 
     await trust(host, root, t.RoleMapping("bob", [], ["app"]))
     await assert_rejected(cluster, ada, DENIED)

@@ -52,7 +52,7 @@ async def test_token_works_on_every_member_within_its_roles_until_revoked(cluste
         other = t.AuthenticateRequest(name, login.password)
         assert await error_of(cluster[0], "authenticate", other, ANONYMOUS_CALLER) == FAILED
     await assert_rejected(cluster, web, DENIED, b"other")
-    assert await error_of(cluster[0], "token_list", t.TokenListRequest(), web) == DENIED
+    assert (await cluster[0].call("token_list", t.TokenListRequest(), web)).tokens == []
 
     streams = await open_watches(cluster, web)
     await cluster[0].call("user_add", t.AuthUserAddRequest("unrelated", "pw"), root)
