@@ -65,7 +65,7 @@ def _is_rejection(error: KvError) -> bool:
 
 
 def _check_request(request: t.ChangeRequest) -> None:
-    sources = [request.document, request.keys, request.batch]
+    sources: list[object] = [request.document, request.keys, request.batch]
     sources += [request.revert, request.copy, request.promote]
     problem = ""
     if sum(source is not None for source in sources) != 1:
