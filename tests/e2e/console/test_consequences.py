@@ -127,7 +127,7 @@ def test_confirming_before_a_warning_arrives_does_not_count(page: Page, db: Stor
 
 @pytest.fixture
 def secured(new_cluster) -> str:
-    """Return the URL of a node with authentication, where ann may read and write one route."""
+    """Return the URL of a secured node, where ann may write one route and its service."""
     cluster: Cluster = new_cluster(size=1, flags=["--bcrypt-cost=4"])
     client: Client
     with cluster.client() as client:
@@ -136,6 +136,9 @@ def secured(new_cluster) -> str:
             client.role_add(name)
             client.user_grant_role(name, name)
         client.role_grant_permission("ann", PermissionType.READWRITE, ROUTE)
+        client.role_grant_permission(
+            "ann", PermissionType.READWRITE, "services/billing/", "services/billing0"
+        )
         client.token_create("web", ["ann"])
         client.put(ROUTE, PROTECTED)
         client.auth_enable()
