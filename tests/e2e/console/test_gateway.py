@@ -54,7 +54,7 @@ def test_link_restores_the_explanation(page: Page, db: Store) -> None:
     show(page, "?method=POST&url=http%3A%2F%2Fshop.test%2Fapi%2Fx&consumer=ada")
     expect(page.locator(".verdict")).to_contain_text("Routed to shop")
     expect(page.get_by_label("Method")).to_have_value("POST")
-    page.get_by_label("Consumer").fill(MARKUP)
+    page.get_by_label("Consumer", exact=True).fill(MARKUP)
     page.get_by_role("button", name="Explain").click()
     expect(page.get_by_role("alert")).to_contain_text(f"consumer {MARKUP} not found")
 

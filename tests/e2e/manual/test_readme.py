@@ -253,6 +253,7 @@ def test_how_do_i_commands_run_in_order(network: Network, tmp_path: Path) -> Non
         ((block, _),) = BLOCK.findall(section)
         printed[section.partition("\n")[0]] = network.run(f"cd {tmp_path}{how_do_i.SETUP}{block}")
     network.run("kvstore policy delete config/shop/; kvstore policy delete secrets/ --force")
+    network.run("kvstore policy delete config/shop.; kvstore policy delete secrets/shop. --force")
     network.run("kvstore token revoke shop; kvstore role list | xargs -rn1 kvstore role delete")
     assert printed.keys() == how_do_i.PRINTED.keys()
     for task, pattern in how_do_i.PRINTED.items():

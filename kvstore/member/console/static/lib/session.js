@@ -37,7 +37,10 @@ export function can(what, key, end = null) {
   return !authentication || root || permitted(what).some((range) => covers(range, key, end));
 }
 
-/** Return the ranges granted by the user's roles, ignoring root. `end` is null for a single key. */
+/**
+ * Return the ranges granted by the user's roles, ignoring root.
+ * @returns {Array<{first: Uint8Array, end: Uint8Array | null}>} `end` is null for a single key
+ */
 export function permitted(what) {
   const { permissions, read_only: readOnly } = session.current;
   if (what === "write" && readOnly) return [];

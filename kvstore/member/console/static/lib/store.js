@@ -23,6 +23,8 @@ export function kvPath(key, parameters = {}) {
 
 /**
  * Get a key, optionally at a past revision; null if it does not exist.
+ * @param {Uint8Array} key
+ * @param {{revision?: number, signal?: AbortSignal}} [options]
  * @returns {Promise<{key, value, createRevision, modRevision, version, lease, revision}>} `lease` is a decimal string,
  *     "0" for none; `revision` is the store revision
  */

@@ -5,7 +5,7 @@ import { attempt, notify } from "./notice.js";
 
 /**
  * Show a dialog and wait until it closes.
- * @param {Array<{text, value, run, danger, plain}>} buttons the first is the default; `run` computes the value, and if
+ * @param {Array<{text, value?, run?, danger?, plain?}>} buttons the first is the default; `run` computes the value, and if
  *     it fails, the dialog stays open and shows the error
  * @param {string} close the label of the dismiss button
  * @param {Promise<boolean>} warned resolves to whether a pending check added a warning to the content

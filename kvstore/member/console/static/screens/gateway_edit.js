@@ -18,17 +18,27 @@ import { confirmWrite } from "../parts/write_dialog.js";
 export const ROUTES = "gateway/routes/";
 export const CONSUMERS = "gateway/consumers/";
 
+/** @param {HTMLInputElement} input */
 const listOf = (input) => input.value.split(/[\s,]+/).filter(Boolean);
+/**
+ * @param {string} label
+ * @param {Element} input
+ */
 const field = (label, input, hint = "") => h("label", {}, label, hint ? h("span.quiet", {}, ` (${hint})`) : null, input);
 
-/** Return the start of the names that the user may write under a folder, such as a team's "shop."; "" if any will do. */
+/**
+ * Return the start of the names that the user may write under a folder, such as a team's "shop."; "" if any will do.
+ * @param {string} folder
+ */
 function ownPrefix(folder) {
   const own = permitted("write").find(({ first, end }) => end && startsWith(first, bytesOf(folder)));
   return own ? (textOf(own.first)?.slice(folder.length) ?? "") : "";
 }
 
+/** @param {string} folder */
 const nameField = (folder) => h("input", { name: "name", required: true, autofocus: true, value: ownPrefix(folder), pattern: "[^\\s\\/]*[^\\s\\/.]", title: "A name without spaces or slashes" });
 
+/** @param {AbortSignal} signal */
 export async function createRoute(signal) {
   const name = nameField(ROUTES);
   const service = h("input", { name: "service", required: true, value: ownPrefix("services/") });
@@ -53,6 +63,7 @@ export async function createRoute(signal) {
   if (entry && (await store(entry, null, signal))) notify(`Route ${name.value} created`);
 }
 
+/** @param {AbortSignal} signal */
 export async function createConsumer(signal) {
   const name = nameField(CONSUMERS);
   const groups = h("input", { name: "groups", placeholder: `${ownPrefix(CONSUMERS)}staff` });
@@ -65,7 +76,10 @@ export async function createConsumer(signal) {
   if (created && (await store(created.entry, null, signal, created.key))) await showKey(name.value, created.key);
 }
 
-/** @param {Uint8Array} consumer the consumer's key in the store */
+/**
+ * @param {Uint8Array} consumer the consumer's key in the store
+ * @param {AbortSignal} signal
+ */
 export async function addKey(consumer, signal) {
   const name = printable(consumer).slice(CONSUMERS.length);
   const details = keyFields();
@@ -84,9 +98,18 @@ function keyFields() {
   return { element: [field("Note", note, "optional"), field("The key expires", expires, "optional")], value: () => ({ note: note.value, expires: expires.value }) };
 }
 
+/**
+ * @param {object} json
+ * @param {AbortSignal} signal
+ */
 const withNewKey = (json, signal) => fetchJson("POST", "/ui/convert/consumer-key", { json, signal, reads: true });
 
-/** Return the entry that creates a document. A mistake is thrown, so that the form stays open with its input. */
+/**
+ * Return the entry that creates a document. A mistake is thrown, so that the form stays open with its input.
+ * @param {string} name
+ * @param {string} text
+ * @param {AbortSignal} signal
+ */
 async function newDocument(name, text, signal) {
   const entry = replacing(bytesOf(name), bytesOf(text), null);
   const { rejection } = await planChange(batchOf([entry]), signal);
@@ -95,18 +118,28 @@ async function newDocument(name, text, signal) {
   return entry;
 }
 
-/** Confirm and write a document, and return whether it was written. A rollout writes it later, so `apiKey` is shown then too. */
+/**
+ * Confirm and write a document, and return whether it was written.
+ * @param {ReturnType<typeof replacing>} entry
+ * @param {Uint8Array | null} before
+ * @param {AbortSignal} signal
+ * @param {string} apiKey is shown if the user starts a rollout instead, which writes the document later
+ */
 async function store(entry, before, signal, apiKey = "") {
   const policies = await readPolicies(entry.key, signal);
   const message = messageField(policies.requiresMessage(entry.key));
   const onRollout = () => apiKey && notify(`Store this API key now. It works once the rollout commits: ${apiKey}`, { sticky: true });
-  const direct = await confirmWrite([entry], { title: `Save ${printable(entry.key)}?`, content: valueDiff(before, entry.after.value), label: "Save", message, policies, signal, onRollout });
+  const direct = await confirmWrite([entry], { title: `Save ${printable(entry.key)}?`, content: valueDiff(before, entry.after?.value), label: "Save", message, policies, signal, onRollout });
   if (!direct) return false;
   const { isDone } = await replace(entry, { signal, ...direct });
   if (!isDone) throw new ApiError(409, { title: "Nothing was written", detail: "Another client changed the document. Try again." });
   return true;
 }
 
+/**
+ * @param {string} name
+ * @param {string} key
+ */
 function showKey(name, key) {
   return showMessage(`API key of ${name}`, [
     h("p", {}, "Store this key now: it cannot be shown again. Clients send it in the X-API-Key header."),
