@@ -168,7 +168,7 @@ def short(line):
 def test_messages_match_the_proto_files():
     """The files define etcd 3.7's API, so our own messages and fields need not appear."""
     ours = {
-        re.sub(r"(, )?\w+ (isReplica|identify|caller) = 100.*", "", short(line))
+        re.sub(r"(, )?\w+ (isReplica|identify|caller|admin) = 100.*", "", short(line))
         for name in oracle.DESCRIPTORS.files
         for line in described(oracle.POOL.FindFileByName(name))
     }
