@@ -4,6 +4,8 @@ Prints as JSON which files in a cluster's folder a machine could not use, and th
 addresses. It changes nothing, and prints no secret. Ansible's own Python runs it, which may be 3.9.
 """
 
+from __future__ import annotations
+
 import json
 import os
 import re
@@ -51,7 +53,7 @@ def read_settings(path: Path) -> dict[str, Any]:
     """Return a YAML file's settings, or none if it has another form."""
     try:
         settings = yaml.safe_load(read_text(path))
-    except OSError, ValueError, yaml.YAMLError:
+    except (OSError, ValueError, yaml.YAMLError):
         return {}
     # SOPS keeps a file's structure, and encrypts its values.
     return settings if isinstance(settings, dict) and "sops" not in settings else {}
