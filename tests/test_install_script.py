@@ -13,7 +13,7 @@ import pytest
 SCRIPT = Path(__file__).resolve().parents[1] / "deploy/systemd/install.sh"
 PROGRAMS = {
     "python3": "false",
-    "python3.14": '[ "$1" != -c ] || echo "$0"; [ "$1" = -m ] || exit 0;'
+    "python3.15": '[ "$1" != -c ] || echo "$0"; [ "$1" = -m ] || exit 0;'
     'mkdir -p "$4/bin" && cp "${0%/*}/pip" "$4/bin/"',
     "pip": '[ "$2" = -r ] || install "${5%[[]*}/program" "$(dirname "$0")/kvstore"',
     "systemctl": 'echo "$*" >>"$DESTDIR/systemctl.log"',
@@ -83,7 +83,7 @@ def test_rollback_needs_no_installation(root: Path) -> None:
     outputs = [shell(root, f"deploy/systemd/install.sh {each}") for each in ("v2 backup", "v3")]
     assert installed(root) == ["3", "unit 3", "unit 3"]
     assert (root / "opt/kvstore/bin/kvstore").resolve().parents[1].name.endswith("-backup")
-    (root / "python3.14").write_text("#!/bin/sh\nfalse\n")
+    (root / "python3.15").write_text("#!/bin/sh\nfalse\n")
     for version in ("2", "1"):
         shell(root, outputs.pop().partition("To roll back: ")[2])
         assert installed(root) == [version, f"unit {version}", f"unit {version}"]
@@ -110,21 +110,10 @@ def test_release_can_be_named_by_its_path(root: Path) -> None:
 
 
 def test_chosen_python_is_checked_and_used(root: Path) -> None:
-    assert "requires Python 3.11" in shell(root, "! PYTHON=python3 deploy/systemd/install.sh v2")
-    (root / "python3.14").rename(root / "own-python")
+    assert "requires Python 3.15" in shell(root, "! PYTHON=python3 deploy/systemd/install.sh v2")
+    (root / "python3.15").rename(root / "own-python")
     shell(root, "PYTHON=own-python deploy/systemd/install.sh v2")
     assert installed(root)[0] == "2"
-
-
-def test_python_without_all_wheels_is_the_last_choice(root: Path) -> None:
-    # An installation with it fails, because it has no pip beside it.
-    (root / "newest").mkdir(0o755)
-    shutil.copy(root / "python3.14", root / "newest/python3.15")
-    (root / "python3.14").rename(root / "python3.11")
-    install = f"PATH={root}/newest:$PATH deploy/systemd/install.sh"
-    shell(root, f"{install} v2")
-    shell(root, f"mv ../pip ../newest; rm ../python3.11; {install} v3")
-    assert installed(root)[0] == "3"
 
 
 def test_script_tries_the_same_pythons_as_the_makefile() -> None:
@@ -138,10 +127,10 @@ def test_script_tries_the_same_pythons_as_the_makefile() -> None:
 def test_python_that_the_services_cannot_run_is_skipped(root: Path, folder: str, mode: int) -> None:
     (root / folder).mkdir(mode, parents=True)
     # Only the public one has a pip beside it.
-    shutil.copy(root / "python3.14", root / "python3.13")
-    (root / "python3.14").rename(root / folder / "python3.14")
+    shutil.copy(root / "python3.15", root / "python3")
+    (root / "python3.15").rename(root / folder / "python3.15")
     install = f"PATH={root / folder}:$PATH deploy/systemd/install.sh v2"
-    assert "outside home directories" in shell(root, f"! PYTHON=python3.14 {install}")
+    assert "outside home directories" in shell(root, f"! PYTHON=python3.15 {install}")
     shell(root, install)
     assert installed(root)[0] == "2"
 

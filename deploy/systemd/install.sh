@@ -128,15 +128,14 @@ judge_python() {
     echo "$executable"
 }
 
-# Prints the interpreter, by the Makefile's rule: the newest one that has wheels for every library,
-# preferring an optimized build.
+# Prints the interpreter, by the Makefile's rule, which prefers an optimized build.
 find_python() {
   if [ -n "${PYTHON:-}" ]; then
     judge_python "$PYTHON" any
     return
   fi
   for wanted in profiled any; do
-    for version in 3.14 3.13 3.12 3.11 3.15 3 ""; do
+    for version in 3.15 3 ""; do
       for python in "python$version" "/usr/bin/python$version"; do
         if judge_python "$python" "$wanted" 2>/dev/null; then
           return
@@ -154,7 +153,7 @@ add_from_clone() {
   release=$home/releases/$commit${extras:+-$extras}
   [ ! -d "$release/systemd" ] || return 0
   python=$(find_python) ||
-    fail "kvstore requires Python 3.11 or newer, with venv, accessible to all users and outside" \
+    fail "kvstore requires Python 3.15 or newer, with venv, accessible to all users and outside" \
       "home directories; install it, or set PYTHON to its path"
   source=$(mktemp -d)
   trap 'rm -rf "$source"' EXIT
