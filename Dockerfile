@@ -1,9 +1,9 @@
 # The build stages have pip, a C compiler and the sources; the runtime image has none of them.
-FROM python:3.13-slim AS environment
+FROM python:3.15-slim AS environment
 
-# The folder gets Debian's Python, which is statically linked, and which scanners know as a package.
+# The folder gets this stage's libraries, so they need Debian's latest fixes.
 RUN apt-get update && apt-get upgrade -y && apt-get install -y --no-install-recommends \
-    gcc libc6-dev libpython3-dev patchelf python3-venv
+    gcc libc6-dev patchelf
 
 # With SOURCE_DATE_EPOCH, bytecode is checked by hash. A copy may not keep the times of the files.
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore \
@@ -12,7 +12,7 @@ WORKDIR /src
 
 # Dependencies change less often than the code, so they get their own cached layer.
 COPY requirements.lock .
-RUN /usr/bin/python3 -m venv /opt/kvstore \
+RUN python -m venv /opt/kvstore \
     && /opt/kvstore/bin/pip install --only-binary=:all: -r requirements.lock
 
 COPY pyproject.toml LICENSE ./
@@ -35,7 +35,7 @@ RUN /opt/kvstore/bin/pip install --only-binary=:all: -r archive.lock
 COPY deploy/systemd deploy/systemd
 COPY release/image release/image
 RUN version=$(/opt/kvstore/bin/python -Ic 'import kvstore; print(kvstore.__version__)') \
-    && /usr/bin/python3 -m release.image.self_contained /opt/kvstore \
+    && python -m release.image.self_contained /opt/kvstore \
         "/opt/kvstore/releases/$version-$(date -u +%Y%m%d%H%M%S)"
 
 
@@ -43,10 +43,10 @@ RUN version=$(/opt/kvstore/bin/python -Ic 'import kvstore; print(kvstore.__versi
 FROM environment AS builder
 
 COPY release/image release/image
-RUN /usr/bin/python3 -m release.image.self_contained /opt/kvstore
+RUN python -m release.image.self_contained /opt/kvstore
 
 
-FROM python:3.13-slim
+FROM python:3.15-slim
 
 LABEL org.opencontainers.image.title="kvstore" \
       org.opencontainers.image.description="A Raft-based, etcd-compatible key-value store" \

@@ -1,12 +1,14 @@
-"""Records the Debian packages that the self-contained folder has files from, and their licenses.
+"""Records the origins and licenses of the self-contained folder's interpreter and libraries.
 
-The records have the layout of distroless images, which vulnerability scanners read.
+The records of Debian's packages have the layout of distroless images, which vulnerability scanners
+read. Python is not such a package: scanners recognize its binary.
 """
 
 import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -15,11 +17,12 @@ COMMON_LICENSES: Final = Path("/usr/share/common-licenses")
 
 
 def write(folder: Path, libraries: Iterable[Path]) -> None:
-    """Record the packages of this interpreter and of the copied libraries."""
+    """Record the packages of the copied libraries, and add their licenses and Python's."""
     records = folder / "var/lib/dpkg/status.d"
     records.mkdir(parents=True)
     licenses = folder / "python/licenses"
     shutil.copytree(COMMON_LICENSES, licenses / COMMON_LICENSES.name)
+    shutil.copy(Path(sysconfig.get_path("stdlib"), "LICENSE.txt"), licenses / "python")
     for package in _packages(libraries):
         (records / package).write_text(_query("--status", package), encoding="utf-8")
         shutil.copy(Path("/usr/share/doc", package, "copyright"), licenses / package)
@@ -30,10 +33,10 @@ def write(folder: Path, libraries: Iterable[Path]) -> None:
 
 
 def _packages(libraries: Iterable[Path]) -> set[str]:
-    owners = _query("--search", *(f"*/{library.resolve().name}" for library in libraries))
-    python = f"python{sys.version_info.major}.{sys.version_info.minor}"
-    interpreter = {f"{python}-minimal", f"lib{python}-minimal", f"lib{python}-stdlib"}
-    return interpreter.union(re.findall(r"^([^\s:]+):", owners, re.MULTILINE))
+    """Return the packages that own the libraries, except for Python's own, such as libpython."""
+    paths = (library.resolve() for library in libraries)
+    patterns = (f"*/{path.name}" for path in paths if not path.is_relative_to(sys.base_prefix))
+    return set(re.findall(r"^([^\s:]+):", _query("--search", *patterns), re.MULTILINE))
 
 
 def _query(*arguments: str) -> str:

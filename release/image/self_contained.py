@@ -1,11 +1,11 @@
 """Makes a virtual environment independent of its image: ``self_contained FOLDER [FINAL_PATH]``.
 
-Debian's interpreter runs this, with binutils and patchelf installed. It adds to the folder::
+The image's interpreter runs this, with binutils and patchelf installed. It adds to the folder::
 
     python/bin/python    the interpreter, which names the loader and the libraries below
     python/lib/          the standard library, the dynamic loader, and every shared library
-    python/licenses/     the copyright files of those libraries, and the licenses that they cite
-    var/lib/dpkg/, etc/  their Debian packages and release, for vulnerability scanners
+    python/licenses/     Python's license, those libraries' copyright files, and the licenses cited
+    var/lib/dpkg/, etc/  the Debian packages and release, for vulnerability scanners
     bin/kvstore          launcher.py
     libexec/kvstore      pip's script, which obeys PYTHONPATH and Python's other variables
 """
@@ -22,9 +22,9 @@ from typing import Final
 from release.image import inventory
 
 UNUSED: Final = (
-    *("site-packages", "sitecustomize.py", "EXTERNALLY-MANAGED", "config-3*", "__pycache__"),
+    *("site-packages", "ensurepip", "config-3*", "__pycache__"),
     *("test", "_test*", "idlelib", "tkinter", "_tkinter*", "turtle*", "pydoc_data", "_*dbm*"),
-    "readline.*.so",
+    *("readline.*.so", "*curses*"),
 )
 """The parts of the standard library that are omitted."""
 LOADED_BY_NAME: Final = ("libresolv.so.2", "libgcc_s.so.1")
@@ -80,7 +80,7 @@ def bind_libraries(folder: Path, python: Path, libraries: Path) -> None:
     to indirect dependencies, except to those of a library that has a RUNPATH (ld.so(8)).
     """
     loader = libraries / Path(output_of("patchelf", "--print-interpreter", python)).name
-    # In the other order, or in one call, patchelf 0.18 corrupts Debian's interpreter.
+    # In the other order, or in one call, patchelf 0.18 can corrupt an interpreter.
     output_of("patchelf", "--force-rpath", "--set-rpath", libraries, python)
     output_of("patchelf", "--set-interpreter", loader, python)
     for library in (*folder.rglob("*.so"), *folder.rglob("*.so.*")):

@@ -18,20 +18,43 @@ STORAGE: Final = Path(
     os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvstore-test-images"
 )
 """Keeps the base images and the build cache for all clones. It is safe to delete."""
-BASE_IMAGE: Final = "python:3.13-slim"
+BASE_IMAGE: Final = "python:3.15-slim"
+BUILDERS: Final = ("micromamba", "mmdebstrap")
+"""The programs that build the base images."""
 BUILD_SECONDS: Final = 900.0
 INPUTS_LABEL: Final = "kvstore.test.inputs"
 """Holds the digest of everything that a base image was made from."""
 
 _PATH: Final = "ENV PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin"
+CREATE_PYTHON: Final = "micromamba create --quiet --yes --channel=conda-forge python=3.15"
+"""Installs Python with its own libraries, because Debian 13 has only Python 3.13."""
+_ADD_PYTHON: Final = f"""
+set -e
+cd "$1"
+{CREATE_PYTHON} --prefix="$1/conda" --relocate-prefix=/usr/local
+# Debian provides the other libraries. The official image has libmpdec inside `_decimal`.
+cp -a conda/lib/python3.15 conda/lib/libmpdec.so.* usr/local/lib
+cp -a conda/include/python3.15 usr/local/include
+cp -a conda/bin/python3.15 usr/local/bin
+rm -r conda
+ln -s python3.15 usr/local/bin/python3
+ln -s python3 usr/local/bin/python
+chroot . ldconfig
+echo force-unsafe-io >etc/dpkg/dpkg.cfg.d/docker-apt-speedup
+"""
 
 
 @dataclass(frozen=True)
 class Debian:
-    """A minimal Debian system with some comma-separated packages."""
+    """A minimal Debian system with some comma-separated packages.
+
+    Attributes:
+        script: Shell commands that change the system, whose root directory is ``$1``.
+    """
 
     suite: str
     packages: str
+    script: str = ""
 
     @property
     def label(self) -> str:
@@ -50,16 +73,25 @@ class Debian:
         return [f"--change={_PATH}", f"--change=LABEL {self.label}", str(archive), name]
 
     def _options(self) -> tuple[str, ...]:
-        return ("--quiet", "--variant=apt", f"--include={self.packages}", self.suite)
+        hooks = [f"--customize-hook={self.script}"] if self.script else []
+        return ("--quiet", "--variant=apt", f"--include={self.packages}", *hooks, self.suite)
 
     def _digest(self) -> str:
         return digest(self._options(), _machine_authorities(), _PATH)
 
 
 SUBSTITUTE: Final = Debian(
+    "trixie",
+    "ca-certificates,netbase,passwd,tzdata,"
+    "libexpat1,libffi8,libncurses6,libncursesw6,libsqlite3-0,libssl3t64,libuuid1",
+    _ADD_PYTHON,
+)
+"""Like the official base image: Debian 13 without a compiler, and Python in ``/usr/local``."""
+FORMER_BASE_IMAGE: Final = "python:3.13-slim"
+FORMER_SUBSTITUTE: Final = Debian(
     "trixie", "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase,passwd"
 )
-"""Like the official base image: Debian 13 with Python and no compiler."""
+"""For the Dockerfiles of 0.13.0 and earlier, which use Debian's Python."""
 
 
 @contextmanager

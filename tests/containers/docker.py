@@ -15,10 +15,19 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from tests.containers.base_image import BASE_IMAGE, ROOT, STORAGE, SUBSTITUTE, call, digest, locked
+from tests.containers.base_image import (
+    BASE_IMAGE,
+    BUILDERS,
+    ROOT,
+    STORAGE,
+    SUBSTITUTE,
+    call,
+    digest,
+    locked,
+)
 from tests.e2e.processes import wait_for
 
-PROGRAMS: Final = ("ip", "iptables", "mmdebstrap", "nsenter", "tini-static", "unshare")
+PROGRAMS: Final = (*BUILDERS, "ip", "iptables", "nsenter", "tini-static", "unshare")
 
 _INSTALLATION: Final = ROOT / ".make" / "docker" / "usr"
 _DIRECTORY: Final = STORAGE / "docker"

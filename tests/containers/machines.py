@@ -14,6 +14,7 @@ from typing import Final
 
 import pytest
 
+from tests.containers.base_image import CREATE_PYTHON, Debian, call
 from tests.containers.podman import BUILD_OPTIONS, BUILD_SECONDS, ROOT, Podman
 from tests.containers.project import WAIT_SECONDS, Project
 from tests.e2e.processes import wait_for
@@ -39,8 +40,9 @@ RUN useradd --system --user-group --home-dir /var/lib/kvstore --shell /usr/sbin/
         >/etc/default/kvstore
 """
 _ANSIBLE_INSTALLATION: Final = """
-RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
-RUN python3 -m venv /opt/ansible && /opt/ansible/bin/pip install {packages} \\
+RUN apt-get update && apt-get install -y --no-install-recommends python3
+COPY python /opt/ansible
+RUN /opt/ansible/bin/python -m pip install {packages} \\
     && ln -s /opt/ansible/bin/ansible-playbook /opt/ansible/bin/ansible-vault /usr/local/bin
 """
 _ANSIBLE_PACKAGES: Final = (
@@ -71,11 +73,16 @@ def current_archive(podman: Podman, temporary: pytest.TempPathFactory) -> Path:
 
 def build_bare_image(podman: Podman) -> None:
     """Build a machine without kvstore or Python."""
-    podman.add_debian(BARE, "bookworm", _PACKAGES)
+    podman.add_debian(BARE, Debian("bookworm", _PACKAGES))
 
 
 def build_image_with_ansible(podman: Podman, context: Path) -> None:
-    """Build a machine with Python, and with ansible-core but none of its collections."""
+    """Build a machine with Python, and with ansible-core but none of its collections.
+
+    Ansible has its own Python, because it requires a newer one than the machines that it manages.
+    """
+    prefixes = (f"--prefix={context}/python", "--relocate-prefix=/opt/ansible")
+    call(*CREATE_PYTHON.split(), "pip", *prefixes)
     pins = (ROOT / "requirements/ansible.lock").read_text("utf-8").splitlines()
     packages = " ".join(pin for pin in pins if pin.partition("==")[0] in _ANSIBLE_PACKAGES)
     podman.add_derived(WITH_ANSIBLE, BARE, _ANSIBLE_INSTALLATION.format(packages=packages), context)

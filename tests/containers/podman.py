@@ -15,6 +15,7 @@ from typing import Final
 from tests.containers.base_image import (
     BASE_IMAGE,
     BUILD_SECONDS,
+    BUILDERS,
     INPUTS_LABEL,
     ROOT,
     STORAGE,
@@ -29,7 +30,7 @@ __all__ = ["BUILD_OPTIONS", "BUILD_SECONDS", "PROGRAMS", "ROOT", "Podman", "prob
 
 REGISTRY_VARIABLE: Final = "BASE_IMAGE_REGISTRY"
 """Names a registry and namespace that has the official base image."""
-PROGRAMS: Final = ("podman", "podman-compose", "catatonit", "mmdebstrap", "nft", "ip", "nsenter")
+PROGRAMS: Final = (*BUILDERS, "podman", "podman-compose", "catatonit", "nft", "ip", "nsenter")
 BUILD_OPTIONS: Final = ("--format=docker", "--network=host")
 """Only builds use the machine's network."""
 
@@ -137,9 +138,10 @@ class Podman:
             finally:
                 self.stop()
 
-    def add_debian(self, name: str, suite: str, packages: str) -> None:
-        """Build a minimal Debian image with these packages, unless the cache has it."""
-        self._import(name, Debian(suite, packages))
+    def add_debian(self, name: str, system: Debian) -> None:
+        """Build a minimal Debian image, unless the cache has it."""
+        if not self._has_image(name, system.label):
+            self._call("podman", "import", "--quiet", *system.import_arguments(name))
 
     def add_derived(self, name: str, base: str, steps: str, context: Path) -> None:
         """Build an image, unless the cache has it. The name must identify the context's files."""
@@ -166,10 +168,6 @@ class Podman:
             self._call(*self.on_host, "podman", "volume", "prune", "--force")
             self._call(*self.on_host, "podman", "network", "prune", "--force")
             self._call("ip", "netns", "delete", self._namespace)
-
-    def _import(self, name: str, system: Debian) -> None:
-        if not self._has_image(name, system.label):
-            self._call("podman", "import", "--quiet", *system.import_arguments(name))
 
     def _has_image(self, name: str, label: str) -> bool:
         listing = ("podman", "images", "--format={{.Repository}}:{{.Tag}}")
@@ -206,7 +204,7 @@ class Podman:
             self._call("podman", "pull", f"{registry}/{BASE_IMAGE}")
             self._call("podman", "tag", f"{registry}/{BASE_IMAGE}", name)
         else:
-            self._import(name, SUBSTITUTE)
+            self.add_debian(name, SUBSTITUTE)
 
     def _call(self, *command: str) -> str:
         return call(*command, variables=self.variables)

@@ -102,8 +102,9 @@ def test_sbom_lists_the_bundled_libraries(archive: Path) -> None:
     (sbom,) = archive.parent.glob("*.spdx.json")
     packages = {each["name"]: each for each in json.loads(sbom.read_bytes())["packages"]}
     assert {"kvstore", "aiohttp", "s3fs", "opentelemetry-sdk"} <= packages.keys()
-    for name in ("libc6", "libssl3t64", "python3.13-minimal"):
+    for name in ("libc6", "libssl3t64"):
         assert "distro=debian-13" in str(packages[name]["externalRefs"])
+    assert packages["python"]["versionInfo"].startswith("3.15.")
 
 
 def install_cluster(machines: Machines) -> None:
@@ -153,6 +154,7 @@ class TestInstalledCluster:
     def test_release_has_extras_licenses_and_monitoring_files(self, cluster: Machines) -> None:
         cluster.run(f"{PYTHON} -c 'import s3fs, uvloop, opentelemetry.exporter.otlp.proto.http'")
         cluster.run("test -s /opt/kvstore/releases/*/python/licenses/common-licenses/LGPL-2.1")
+        cluster.run("grep -q 'Python Software' /opt/kvstore/releases/*/python/licenses/python")
         page = (podman.ROOT / "docs/runbooks/README.md").read_text()
         table = page.partition("| File in `deploy/`")[2].partition("\n\n")[0]
         names = set(re.findall(r"`(\S+)`", table))

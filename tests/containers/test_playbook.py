@@ -13,6 +13,7 @@ import yaml
 
 from kvstore.version import PREVIOUS_VERSION
 from tests.containers import podman
+from tests.containers.base_image import FORMER_BASE_IMAGE, FORMER_SUBSTITUTE
 from tests.containers.machines import (
     MEMBERS,
     WITH_ANSIBLE,
@@ -584,6 +585,7 @@ class TestOldestAnsible:
 def install_by_hand(engine: podman.Podman, operator: Operator, commit: str, folder: Path) -> str:
     """Install a cluster of another release, unpack this one, and return the latter's name."""
     machines = operator.machines
+    engine.add_debian(f"localhost/{FORMER_BASE_IMAGE}", FORMER_SUBSTITUTE)
     former = build_archive(engine, folder / "kvstore", source_of(commit, folder / "source"))
     operator.type(INSTALLATION[0])
     release = operator.rebuild("29990101000000")
