@@ -26,6 +26,7 @@ _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _SURROGATE_PAIR: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
 _LIBYAML_REJECTS: Final = re.compile(r"\\u[dD][89abAB]|:[,?\[\]{}]|^%|^ +\t")
 """Valid lines: with a surrogate pair, ``{a:}``, a directive, or a block that starts with a tab."""
+_TOO_DEEP: Final = f"nested more than {DEPTH_MAX} levels deep"
 _USE_SPACES: Final = "use spaces instead of tabs"
 _HINTS: Final = {
     "'\\t' that cannot start any token": _USE_SPACES,
@@ -199,6 +200,9 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, *, is_secret: bool) ->
     token_start = error.context_mark if isinstance(error, yaml.scanner.ScannerError) else None
     mark = token_start or error.problem_mark
     line, column = (mark.line + 1, mark.column + 1) if mark else (1, 1)
+    if problem == "exceeded maximum nesting depth":
+        # libyaml reads ahead, so it may reach its own, higher limit first.
+        return YamlError(_TOO_DEEP, line, column)
     hint = space_hint(text, line) or next((h for part, h in _HINTS.items() if part in problem), "")
     if mark and text[mark.index : mark.index + 1] == "\t":
         # libyaml does not name the character.
@@ -260,7 +264,7 @@ class _Composer:
 
     def _reach(self, event: Any, depth: int) -> None:
         if depth > DEPTH_MAX:
-            raise _error(event, f"nested more than {DEPTH_MAX} levels deep")
+            raise _error(event, _TOO_DEEP)
         self._deepest = max(self._deepest, depth)
 
     def _alias(self, event: Any, depth: int) -> Node:
