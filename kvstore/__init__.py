@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 
 from kvstore.version import KVSTORE_VERSION
 
-if TYPE_CHECKING:
-    from kvstore.client import aconnect, connect, op
+# The server does not need the client.
+lazy from kvstore.client import aconnect, connect, op
 
 __all__ = ["aconnect", "connect", "op"]
 __version__ = KVSTORE_VERSION
@@ -31,10 +31,5 @@ sys.meta_path.append(_GuessFinder())
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
-        """Import the client lazily, because the server does not need it."""
-        if name in __all__:
-            import kvstore.client
-
-            return getattr(kvstore.client, name)
         advice = f"; {_ADVICE}" if name in _GUESSES else ""
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}{advice}")

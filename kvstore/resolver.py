@@ -21,8 +21,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
-
-from kvstore._lazy import futures, is_ssl_error, ssl
+lazy import ssl
+lazy from concurrent import futures
 
 REFRESH_SECONDS: Final = 5.0
 """The age at which addresses are refreshed in the background."""
@@ -207,10 +207,7 @@ class Resolver:
                 needs_thread = self._threads < THREADS_MAX
                 self._threads += needs_thread
             lookup = name.lookup
-        if needs_thread and sys.is_finalizing():
-            # Python 3.11 would wait forever for the thread to start.
-            self._work()
-        elif needs_thread:
+        if needs_thread:
             try:
                 threading.Thread(target=self._work, name="dns", daemon=True).start()
             except RuntimeError:
@@ -380,6 +377,11 @@ def open_socket(
             sock.settimeout(seconds)
             return sock, address
     raise _take_most_relevant(errors)
+
+
+def is_ssl_error(error: object) -> bool:
+    """Check an error's type without an import, which fails at exit or without a file descriptor."""
+    return sys.modules.get("ssl") is not None and isinstance(error, ssl.SSLError)
 
 
 def _take_most_relevant(errors: list[OSError]) -> OSError:

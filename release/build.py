@@ -32,7 +32,6 @@ CLIENT_FILES: Final = (
     "kvstore/file_advice.py",
     "kvstore/py.typed",
     "kvstore/resolver.py",
-    "kvstore/_lazy.py",
     "kvstore/testing/__init__.py",
     "kvstore/types",
     "kvstore/util/__init__.py",

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, overload
+from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 from kvstore.client.browse import (
     AsyncChildren,
@@ -40,12 +40,7 @@ from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.changes import AsyncChanges
 from kvstore.client.watch.status import OnStatus
 from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
-
-if TYPE_CHECKING:
-    from typing import Unpack
-
-    from kvstore.client.transport.aio import AsyncTransport
-
+lazy from kvstore.client.transport.aio import AsyncTransport
 
 type OnLost = Callable[[], object] | None
 

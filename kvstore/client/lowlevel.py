@@ -9,9 +9,6 @@ A coroutine that takes a ``Failover`` transport works with both clients: await i
     run(count(db.transport, b"greeting"))
 """
 
-from typing import TYPE_CHECKING
-
-from kvstore.client.lazy_exports import load_export
 from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import has_message, is_emergency
 from kvstore.client.transport.base import Failover
@@ -24,22 +21,11 @@ from kvstore.client.transport.sync_bridge import run
 from kvstore.client.transport.token import Bearer
 from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.client.watch.status import FollowStatus
-
-if TYPE_CHECKING:
-    from kvstore.client.factory import async_store_factory
-    from kvstore.client.kv import KeyOperations
-    from kvstore.client.recipes.registry import Lookup
-    from kvstore.client.reloading import SettingsFiles
-    from kvstore.client.watch.follower import RangeFollower
-else:
-    _SOURCES = ("factory", "kv", "recipes.registry", "reloading", "watch.follower")
-
-    def __getattr__(name: str) -> object:
-        return load_export(__name__, name, _SOURCES)
-
-    def __dir__() -> list[str]:
-        return list({*globals(), *__all__})
-
+lazy from kvstore.client.factory import async_store_factory
+lazy from kvstore.client.kv import KeyOperations
+lazy from kvstore.client.recipes.registry import Lookup
+lazy from kvstore.client.reloading import SettingsFiles
+lazy from kvstore.client.watch.follower import RangeFollower
 
 __all__ = [
     "BACKOFF_MAX",

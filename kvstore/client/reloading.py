@@ -5,8 +5,8 @@ import stat
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
+lazy import logging
 
-from kvstore._lazy import logging
 from kvstore.client import config
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import ENDPOINT_DEFAULT

@@ -5,7 +5,7 @@ import logging
 import math
 import re
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict
+from typing import Annotated, Any, Final, Self, TypedDict, Unpack
 
 import msgspec
 
@@ -48,9 +48,6 @@ from kvstore.types.service_drain import draining, mark_draining
 from kvstore.types.service_health import KEPT, PASSING, registered_status, select_passing
 from kvstore.types.service_instance import MARK, normalized, parse_instance
 from kvstore.types.service_instance import TCP as TCP
-
-if TYPE_CHECKING:
-    from typing import Unpack
 
 log = logging.getLogger("kvstore.client")
 

@@ -128,5 +128,5 @@ class ExitHooks:
     def _exiting(self) -> None:
         pid, when, failure = self._last_failure
         if pid != os.getpid() or time.monotonic() - when > _UNWIND_SECONDS:
-            failure = failure_of(getattr(sys, "last_value", None))
+            failure = failure_of(getattr(sys, "last_exc", None))
         self._on_exit(failure)

@@ -3,8 +3,8 @@
 import os
 from collections.abc import Sequence
 from typing import Self
+lazy import ssl
 
-from kvstore._lazy import ssl
 from kvstore.client.base import ClientMethods
 from kvstore.client.browse import BrowsingMethods
 from kvstore.client.rpc.auth import AuthMethods

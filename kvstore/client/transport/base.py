@@ -24,10 +24,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Any, ClassVar, Final, Protocol
+lazy import logging
 
 import msgspec
 
-from kvstore._lazy import logging
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
 from kvstore.client.transport.background import is_background

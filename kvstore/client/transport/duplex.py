@@ -7,8 +7,7 @@ import threading
 import time
 from collections import deque
 from typing import Final
-
-from kvstore._lazy import ssl
+lazy import ssl
 
 CHUNK_BYTES: Final = 64 * 1024
 

@@ -2,8 +2,9 @@
 
 import re
 from typing import Any, Final
+lazy import ssl
 
-from kvstore._lazy import is_ssl_error, ssl
+from kvstore.resolver import is_ssl_error
 
 _NOT_TRUSTED: Final = "server certificate is not trusted"
 _TLS_ERROR: Final = "TLS error"

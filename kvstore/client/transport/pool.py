@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kvstore._lazy import ssl
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.background import is_background
 from kvstore.client.transport.dials import (
@@ -21,7 +20,7 @@ from kvstore.client.transport.error_text import is_certificate_alert
 from kvstore.client.transport.http1 import CHUNK_BYTES, HttpConnection
 from kvstore.client.transport.liveness import CHECK_INTERVAL_SECONDS
 from kvstore.client.transport.sync_bridge import forbids_threads
-from kvstore.client.transport.tls import TlsOption
+from kvstore.client.transport.tls import TlsOption, is_encrypted, is_waiting_for_data
 from kvstore.resolver import RESOLVER, open_socket
 
 TLS_ALERT_SECONDS: Final = 0.1
@@ -71,7 +70,7 @@ class BlockingConnection(HttpConnection):
 
     def tls_alert(self) -> Exception | None:
         """Return the TLS alert that explains a failed send, if there is one."""
-        if isinstance(self.socket, ssl.SSLSocket):
+        if is_encrypted(self.socket):
             self.socket.settimeout(TLS_ALERT_SECONDS)
             try:
                 self.socket.recv(1)
@@ -86,13 +85,13 @@ class BlockingConnection(HttpConnection):
             return False
         if is_idle(self.socket):
             return True
-        if isinstance(self.socket, ssl.SSLSocket):
+        if is_encrypted(self.socket):
             # TLS 1.3 sends session tickets after the handshake, so an unused socket is readable.
             self.socket.settimeout(0)
             try:
                 self.socket.recv(1)
             except OSError as error:
-                return isinstance(error, ssl.SSLWantReadError)
+                return is_waiting_for_data(error)
         return False
 
     def close(self) -> None:

@@ -15,8 +15,8 @@ import contextlib
 import ipaddress
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
+lazy import logging
 
-from kvstore._lazy import logging
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.json_codec import decode, path_of
 from kvstore.errors import KvError

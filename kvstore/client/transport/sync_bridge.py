@@ -9,8 +9,8 @@ import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from typing import Any, Self
+lazy import logging
 
-from kvstore._lazy import logging
 from kvstore.client.transport.background import as_caller
 
 
@@ -30,7 +30,7 @@ def run_callback(function: Callable[..., object], *values: Any) -> None:
     try:
         with as_caller():
             function(*values)
-    except Exception:  # noqa: BLE001 - user code may raise anything
+    except Exception:
         logging.getLogger("kvstore.client").exception("%r failed", function)
 
 
@@ -103,11 +103,10 @@ class AsyncIteratorBase[T](Producer[T]):
 
 
 def forbids_threads() -> bool:
-    """Return whether starting a thread could hang this process or its children.
+    """Return whether starting a thread would fail, or could hang this process's children.
 
-    A thread never starts once the interpreter is exiting, and Python 3.11 waits for it forever. A
-    uWSGI master forks without holding the interpreter lock, so a worker hangs forever if another
-    thread held that lock at the fork.
+    No thread can start once the interpreter is exiting. A uWSGI master forks without holding the
+    interpreter lock, so a worker hangs forever if another thread held that lock at the fork.
     """
     if sys.is_finalizing():
         return True

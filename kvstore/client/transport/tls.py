@@ -1,10 +1,10 @@
 """Client TLS settings."""
 
 from pathlib import Path
+lazy import ssl
 
 import msgspec
 
-from kvstore._lazy import ssl
 from kvstore.file_advice import why_unreadable
 
 
@@ -78,7 +78,7 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
             raise TlsError(f"the files {self.cert_file} and {self.key_file} {problem}") from error
 
 
-type TlsOption = "Tls | ssl.SSLContext"
+type TlsOption = Tls | ssl.SSLContext
 
 
 def context_of(tls: TlsOption | None) -> ssl.SSLContext:
@@ -93,3 +93,17 @@ def _check_readable(label: str, path: str) -> None:
             pass
     except OSError as error:
         raise TlsError(f"cannot read {label} {path}: {why_unreadable(error)}") from error
+
+
+# A lazy import is resolved per module, and cannot be resolved at exit. These checks are here so
+# that a finalizer can use them: every TLS connection has passed through ``context_of``.
+
+
+def is_encrypted(connection: object) -> bool:
+    """Return whether a socket uses TLS."""
+    return isinstance(connection, ssl.SSLSocket)
+
+
+def is_waiting_for_data(error: OSError) -> bool:
+    """Return whether a nonblocking TLS read failed only because no data has arrived."""
+    return isinstance(error, ssl.SSLWantReadError)

@@ -4,8 +4,8 @@ import math
 import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
+lazy import ssl
 
-from kvstore._lazy import ssl
 from kvstore.client.transport.order import jittered
 from kvstore.client.transport.replacements import ListMembers, Replacements
 from kvstore.client.transport.tls import TlsOption
@@ -21,6 +21,10 @@ FIRST_MEMBERS_SECONDS: Final = 2.0
 """A script that ends sooner never requests it."""
 
 
+type _Context = ssl.SSLContext
+"""An alias, so that reading the annotation does not load the module."""
+
+
 class ConnectionSettings(NamedTuple):
     """The settings that can change while a client runs.
 
@@ -32,7 +36,7 @@ class ConnectionSettings(NamedTuple):
 
     urls: tuple[str, ...]
     tls: TlsOption | None
-    context: ssl.SSLContext | None
+    context: _Context | None
     login: Login | None
     is_random: bool
 

@@ -3,8 +3,8 @@
 import inspect
 from collections.abc import Callable
 from typing import Final
+lazy import logging
 
-from kvstore._lazy import logging
 from kvstore.client.transport.sync_bridge import run_callback
 from kvstore.errors import KvError
 

@@ -110,20 +110,20 @@ def test_finalizer_reads_after_the_pooled_socket_was_finalized(shared_cluster: C
 def test_finalizer_uses_a_lazy_module_at_exit() -> None:
     """A TLS connection needs ``ssl`` to decide whether it can be reused."""
     source = """
-from kvstore._lazy import ssl
+from kvstore.client.transport.tls import context_of, is_encrypted, is_waiting_for_data
 
 class Reader:
-    def __del__(self, ssl=ssl):
-        print(ssl.SSLSocket.__name__)
+    def __del__(self):
+        print(is_encrypted(self), is_waiting_for_data(OSError()))
 
-ssl.SSLSocket
+context_of(None)
 reader = Reader()
 """
     done = subprocess.run(
         [sys.executable, "-c", source], capture_output=True, text=True, timeout=60, check=True
     )
     assert done.stderr == ""
-    assert done.stdout == "SSLSocket\n"
+    assert done.stdout == "False False\n"
 
 
 def test_signal_handler_does_not_wait_for_the_dial_that_it_interrupted(
