@@ -1,6 +1,6 @@
 """Messages for the usage report behind ``kvstore top``."""
 
-# Since Python 3.14, a field named `bytes` hides the type from the annotations of its class.
+# A field named `bytes` hides the type from the annotations of its class.
 import builtins
 
 from kvstore.types.base import Int64, Record, ResponseHeader

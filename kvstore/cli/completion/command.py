@@ -75,14 +75,9 @@ def completion(ctx: click.Context, shell: str) -> None:
     if shell in scripts:
         print(scripts[shell], end="")
         return
-    from click.shell_completion import get_completion_class
+    from click.shell_completion import PowerShellComplete  # Cannot complete keys.
 
-    completer = get_completion_class(shell)  # Cannot complete keys.
-    if completer is None:
-        raise click.ClickException(
-            "PowerShell completion needs a newer click: pip install -U click"
-        )
-    print(completer(ctx.find_root().command, {}, "kvstore", "_KVSTORE_COMPLETE").source())
+    print(PowerShellComplete(ctx.find_root().command, {}, "kvstore", "_KVSTORE_COMPLETE").source())
 
 
 @click.command("__complete", cls=FlagsCommand, plain_after=1, hidden=True)

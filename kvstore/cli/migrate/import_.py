@@ -163,17 +163,16 @@ class _Worker(threading.Thread):
     """
 
     def __init__(self, live: LiveImport) -> None:
-        super().__init__(name="import", daemon=True)
+        # The context holds the message for the writes.
+        super().__init__(name="import", daemon=True, context=contextvars.copy_context())
         self._live = live
-        # Holds the message for the writes. Since Python 3.14, `_context` belongs to `Thread`.
-        self._caller_context = contextvars.copy_context()
         self.ended = threading.Event()
         self.error: Exception | None = None
 
     def run(self) -> None:
         """Run the import until it fails."""
         try:
-            self._caller_context.run(self._live.run)
+            self._live.run()
         except Exception as error:  # noqa: BLE001 # the main thread raises it
             self.error = error
         finally:

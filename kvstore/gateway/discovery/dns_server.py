@@ -37,8 +37,6 @@ WAITING_MAX: Final = 256
 """The limit on UDP queries per worker that wait for such addresses."""
 _ZONE: Final = re.compile(r"(?!.{201})[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*")
 """The length leaves room for service names, since a whole name has at most 253 characters."""
-_IP_PKTINFO: Final = 8
-"""Linux's value. The ``socket`` module has this constant only since Python 3.12."""
 _ANCILLARY_BYTES: Final = 64
 
 log = logging.getLogger("kvstore.gateway")
@@ -124,7 +122,7 @@ def _bind(udp: socket.socket, address: tuple[str, int]) -> None:
         if sys.platform == "linux":
             udp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
     elif sys.platform == "linux":
-        udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        udp.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
     udp.setblocking(False)
     udp.bind(address)
 

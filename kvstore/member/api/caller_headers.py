@@ -58,7 +58,7 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
     if token is None and timeout is None and has_leader is None and not any(attribution):
         return CallContext(is_checked=True) if is_checked else ANONYMOUS_CALLER
     caller = CallContext(
-        # An empty token is invalid, not absent. Older aiohttp versions keep trailing whitespace.
+        # An empty token is invalid, not absent.
         None if token is None else token.removeprefix(BEARER).rstrip(" \t"),
         None if timeout is None else _seconds_left(timeout, waited_seconds),
         has_leader == "true",

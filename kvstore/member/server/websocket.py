@@ -10,8 +10,7 @@ frame.
 import asyncio
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from inspect import signature
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
@@ -36,10 +35,6 @@ _WAITING_MAX: Final = 16
 """Maximum queued client messages before backpressure applies."""
 
 _DATA: Final = (WSMsgType.TEXT, WSMsgType.BINARY)
-_UNDECODED: Final[dict[str, Any]] = (
-    {"decode_text": False} if "decode_text" in signature(web.WebSocketResponse).parameters else {}
-)
-"""Receives text messages as bytes, which aiohttp supports since 3.14."""
 
 
 def wants_websocket(headers: MultiMapping[str]) -> bool:
@@ -127,7 +122,7 @@ class Websockets:
             # aiohttp's bound is exclusive.
             max_msg_size=self._limits.json_body_bytes_max + 1,
             timeout=self._limits.linger_seconds,
-            **_UNDECODED,
+            decode_text=False,
         )
         await socket.prepare(request)
         exchange = SocketExchange(socket, is_stream=request.path in self._streams)
@@ -211,7 +206,7 @@ class SocketExchange:
         is_stream: Whether several requests are allowed. If not, later ones are dropped.
     """
 
-    def __init__(self, socket: web.WebSocketResponse[bool], *, is_stream: bool) -> None:
+    def __init__(self, socket: web.WebSocketResponse[Literal[False]], *, is_stream: bool) -> None:
         self._socket = socket
         self._is_stream = is_stream
         self._requests: asyncio.Queue[bytes] = asyncio.Queue(_WAITING_MAX)
@@ -234,8 +229,7 @@ class SocketExchange:
         while (message := await self._socket.receive()).type in _DATA:
             if self._is_stream or not has_request:
                 has_request = True
-                data = message.data.encode() if isinstance(message.data, str) else message.data
-                await self._requests.put(data + b"\n")
+                await self._requests.put(message.data + b"\n")
 
     async def receive(self) -> bytes:
         """Return the next message."""

@@ -15,7 +15,6 @@ SALT_BYTES: Final = 16
 _BASE64_ALPHABET: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 _BCRYPT_ALPHABET: Final = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
 _SALT_DIGITS: Final = 22
-_HASH_CHARACTERS: Final = 60
 
 
 def check_password_length(password: str) -> None:
@@ -45,8 +44,6 @@ def hash_password(password: str, salt: bytes, cost: int) -> str:
 
 def check_password(password: str, hashed: str) -> bool:
     """Return whether a password matches a hash. A malformed hash matches nothing."""
-    if len(hashed) != _HASH_CHARACTERS or not hashed.isascii() or hashed.rfind("$") > len("$2b$04"):
-        return False  # bcrypt 4 panics on a short salt.
     try:
         return bcrypt.checkpw(_bytes(password)[:PASSWORD_BYTES_MAX], hashed.encode())
     except ValueError:

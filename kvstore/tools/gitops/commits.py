@@ -66,7 +66,7 @@ class Commit(NamedTuple):
         """
         if branch.startswith("-"):
             raise GitError(f"invalid branch name {branch}")
-        resolved = _real(location)
+        resolved = location.resolve()
         folder = next(path for path in (resolved, *resolved.parents) if os.path.isdir(path))
         repository = Repository.containing(folder)
         name = f"{branch}^{{commit}}"
@@ -76,8 +76,8 @@ class Commit(NamedTuple):
         # Follow the links that lead to the repository. Links inside it belong to the commit.
         path = resolved
         for parent in reversed(location.absolute().parents):
-            if _real(parent).is_relative_to(repository.top):
-                path = _real(parent) / location.absolute().relative_to(parent)
+            if parent.resolve().is_relative_to(repository.top):
+                path = parent.resolve() / location.absolute().relative_to(parent)
                 break
         top = repository.top
         return cls(repository, commit.strip(), path.relative_to(top), resolved.relative_to(top))
@@ -115,16 +115,18 @@ class Commit(NamedTuple):
                 f"cannot check out commit {self.id[:12]}: {error}; set TMPDIR to a writable folder"
             ) from error
         with temporary as name:
-            writer = _Writer(_real(Path(name)), only_ignore_rules=only_ignore_rules)
+            writer = _Writer(Path(name).resolve(), only_ignore_rules=only_ignore_rules)
             copy, entries = writer.start(self.repository, self.id, writer.top)
             # An untracked link exists only in the user's work tree.
-            for target in (_real(writer.top / path) for path in (self.path, self.resolved_path)):
+            for target in (
+                (writer.top / path).resolve() for path in (self.path, self.resolved_path)
+            ):
                 if target.is_relative_to(writer.top) and any(
                     _covers(copy, e, target) for e in entries
                 ):
                     writer.fill(self.repository, copy, entries, target)
                     # In a submodule, the path may be a link that was written just now.
-                    if _real(target).is_relative_to(writer.top):
+                    if target.resolve().is_relative_to(writer.top):
                         yield Checkout(target, writer.repositories)
                         return
             raise ConfigError(
@@ -178,7 +180,7 @@ class _Writer:
     ) -> None:
         top = parent_copy.top / entry.path
         source = _find_submodule(parent, parent_copy, entry)
-        if source is not None and _real(top) == top:
+        if source is not None and top.resolve() == top:
             self.fill(source, *self.start(source, entry.object_id, top), target)
         elif target.is_relative_to(top) or is_key_file(top.relative_to(target).as_posix()):
             raise ConfigError(
@@ -236,8 +238,3 @@ def _clones(parent: Repository, copy: Repository, path: str) -> Iterator[Reposit
             for git_dir in (Path(f"{base}/modules/{name}") for base in (parent.git_dir, common)):
                 if (git_dir / "HEAD").exists():
                     yield Repository(git_dir, git_dir)
-
-
-def _real(path: Path) -> Path:
-    """Resolve links. ``Path.resolve`` raises on a loop before Python 3.13."""
-    return Path(os.path.realpath(path))

@@ -447,7 +447,6 @@ class World:
         }
         if self._has_gateway:
             query = dns.message.make_query("web.internal", "SRV")
-            # On Python 3.11, dnspython's own timeout can swallow the cancellation by an outer one.
             async with asyncio.timeout(30):
                 records = (await dns.asyncquery.udp(query, "127.0.0.1", port=self._dns_port)).answer
             views["DNS"] = {record.port for each in records for record in each}

@@ -28,9 +28,7 @@ DEPTH_MAX: Final = 400
 """Maximum nesting depth. A transaction of 128 nested operations needs 384."""
 
 _SYNTAX_DEPTH_MAX: Final = 10_000
-"""Go's nesting limit, which also covers unknown fields. Python's parser gives up earlier before
-3.14; from 3.14 on, only the stack size limits it.
-"""
+"""Go's nesting limit, which also covers unknown fields. Only the stack limits Python's parser."""
 
 _RANGES: Final = {
     FieldKind.INT64: (-(1 << 63), (1 << 63) - 1),

@@ -65,9 +65,7 @@ class _InvalidNameFilter:
         self._previous = previous
 
     def __call__(self, args: sys.UnraisableHookArgs) -> None:
-        # Python 3.14 reports the name in the message instead of as the object.
         if not (
-            args.exc_type is UnicodeDecodeError
-            and (isinstance(args.object, bytes) or "servername callback" in (args.err_msg or ""))
+            args.exc_type is UnicodeDecodeError and "servername callback" in (args.err_msg or "")
         ):
             self._previous(args)

@@ -6,7 +6,7 @@ import ssl
 def verifying_context() -> ssl.SSLContext:
     """Create a client context that trusts no CA yet.
 
-    Since Python 3.13, ``ssl.create_default_context`` rejects many private CAs, such as those that
+    ``ssl.create_default_context`` rejects many private CAs, such as those that
     ``openssl req -x509`` creates without a key usage.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

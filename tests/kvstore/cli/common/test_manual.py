@@ -10,7 +10,7 @@ from kvstore.cli.common import manual
 ROOT = Path(__file__).parents[4]
 
 
-@pytest.mark.parametrize("packages", ["lib/python3.11/site-packages", "Lib/site-packages", "."])
+@pytest.mark.parametrize("packages", ["lib/python3.15/site-packages", "Lib/site-packages", "."])
 def test_installation_has_every_page_for_users(tmp_path, monkeypatch, packages):
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     for directory, [pattern] in settings["tool"]["setuptools"]["data-files"].items():

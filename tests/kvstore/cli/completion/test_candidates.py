@@ -1,7 +1,6 @@
 """Tab completion of commands, options, values and names from the store."""
 
 import pytest
-from click.shell_completion import get_completion_class
 
 from kvstore.cli.completion.store_lookup import NAMES_MAX
 from kvstore.client import UnreachableError, op
@@ -9,7 +8,6 @@ from kvstore.errors import Code
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
-needs_powershell = pytest.mark.skipif(not get_completion_class("powershell"), reason="old click")
 
 BREAKS = " \t\n\"'><=;|&(:"
 
@@ -113,7 +111,6 @@ def test_no_candidates_without_a_store_or_a_password(tab, fake, monkeypatch):
     assert tab("get a") == []
 
 
-@needs_powershell
 def test_powershell_script_uses_the_native_completer_signature(run):
     """Register-ArgumentCompleter passes three values by position to a -Native completer."""
     script = run("completion", "powershell")[1].decode()
@@ -121,7 +118,6 @@ def test_powershell_script_uses_the_native_completer_signature(run):
     assert "param($wordToComplete, $commandAst, $cursorPosition)" in script
 
 
-@needs_powershell
 def test_powershell_gets_three_lines_per_candidate(run, monkeypatch, capfdbinary):
     for name, value in (
         ("_KVSTORE_COMPLETE", "powershell_complete"),

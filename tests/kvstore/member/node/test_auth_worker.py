@@ -26,20 +26,13 @@ def test_failed_login_costs_the_same_for_unknown_users(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     rounds: list[str] = []
-    running: list[str] = []
 
     def count(name: str) -> None:
         real = getattr(bcrypt, name)
 
         def counted(*args: bytes) -> Any:
-            # In bcrypt 4.0, checkpw calls hashpw, which is still one round.
-            if not running:
-                rounds.append(name)
-            running.append(name)
-            try:
-                return real(*args)
-            finally:
-                running.pop()
+            rounds.append(name)
+            return real(*args)
 
         monkeypatch.setattr(bcrypt, name, counted)
 
