@@ -106,8 +106,10 @@ async def test_collection_is_skipped_on_a_slow_machine(fraction: float, skipped:
 
 
 @pytest.mark.parametrize("container", [tuple, frozenset, OrderedDict.fromkeys])
-async def test_items_of_every_container_count(container: Callable[[range], object]) -> None:
-    collector, large = collector_for(0.01), container(range(110_000))
+async def test_items_of_every_container_count(container: Callable[..., object]) -> None:
+    collector = collector_for(0.01)
+    # Python does not track an immutable container that holds only numbers.
+    large = container([collector, *range(110_000)])
     await collector.collect()
     assert gc.is_tracked(large)
     assert collector.skipped_total == 1
