@@ -14,7 +14,7 @@ from kvstore.store.apply import CommandOutcome, RunOutcome
 if TYPE_CHECKING:
     from kvstore.member.node.replication.latency_trace import EntryTimes
     from kvstore.store.apply import Applied, StateMachine
-    from kvstore.util.time_slicing import Budget, Sliced, T
+    from kvstore.util.time_slicing import Budget, Sliced
     from raft.types import Entry
 
 log = logging.getLogger("kvstore.server")
@@ -39,7 +39,7 @@ SHARE_SECONDS_MAX = 0.02
 """The time limit for a huge command in one loop iteration, a fifth of a heartbeat interval."""
 
 
-def with_equal_share(
+def with_equal_share[T](
     work: Sliced[T], budget: Budget, clock: Callable[[], float], until: float = 0.0
 ) -> Sliced[T]:
     """Run slices in each loop iteration for as long as the rest of the iteration took.
