@@ -13,16 +13,16 @@
 #include <unistd.h>
 
 #define NEXT(name) \
-    static __typeof__(name) *next; \
+    static typeof(name) *next; \
     if (!next) next = dlsym(RTLD_NEXT, #name)
 
 static const int64_t none = 0;
 static const volatile int64_t *offset = &none;
 
-__attribute__((constructor)) static void map_offset(void) {
+[[gnu::constructor]] static void map_offset() {
     const char *path = getenv("CLOCK_OFFSET_FILE");
     int file = path ? open(path, O_RDONLY) : -1;
-    void *memory = mmap(NULL, sizeof none, PROT_READ, MAP_SHARED, file, 0);
+    void *memory = mmap(nullptr, sizeof none, PROT_READ, MAP_SHARED, file, 0);
     if (memory == MAP_FAILED) abort();
     offset = memory;
     close(file);
@@ -67,7 +67,7 @@ int sem_timedwait(sem_t *semaphore, const struct timespec *at) {
 
 int pthread_cond_timedwait(pthread_cond_t *cond, pthread_mutex_t *mutex, const struct timespec *at) {
     /* On x86-64, dlsym may return an older, incompatible version. */
-    static __typeof__(pthread_cond_timedwait) *next;
+    static typeof(pthread_cond_timedwait) *next;
     if (!next) next = dlvsym(RTLD_NEXT, "pthread_cond_timedwait", "GLIBC_2.3.2");
     if (!next) next = dlsym(RTLD_NEXT, "pthread_cond_timedwait");
     struct timespec deadline = real(at);

@@ -15,7 +15,8 @@ def build(directory: Path) -> dict[str, str]:
     """Compile the library, and return the environment variables that load it."""
     library, offset = directory / "clock.so", directory / "clock.offset"
     source = Path(__file__).with_suffix(".c")
-    subprocess.run(["cc", "-shared", "-fPIC", "-O", "-o", library, source, "-ldl"], check=True)
+    options = ("-std=c23", "-shared", "-fPIC", "-O")
+    subprocess.run(["cc", *options, "-o", library, source, "-ldl"], check=True)
     offset.write_bytes(_OFFSET.pack(0))
     return {"LD_PRELOAD": str(library), "CLOCK_OFFSET_FILE": str(offset)}
 

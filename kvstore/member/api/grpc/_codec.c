@@ -4,15 +4,14 @@
    otherwise, leaving it to decode.py to report errors, merge messages and skip unknown fields.
    Its input comes from the network, so every length is checked. */
 
-#define PY_SSIZE_T_CLEAN
 #include <Python.h>
 #include <stdint.h>
 
-#define FIELDS_MAX 40 /* Per record. */
-#define NUMBER_MAX 127
-#define DEPTH_MAX 100
-#define APART_BYTES 512 /* A value this large becomes its own chunk. */
-#define MESSAGE_WORK 128 /* Minimum cost of encoding a message, in bytes copied. */
+constexpr int FIELDS_MAX = 40; /* Per record. */
+constexpr int NUMBER_MAX = 127;
+constexpr int DEPTH_MAX = 100;
+constexpr int APART_BYTES = 512; /* A value this large becomes its own chunk. */
+constexpr int MESSAGE_WORK = 128; /* Minimum cost of encoding a message, in bytes copied. */
 
 /* In the order of FieldKind. */
 enum { BYTES, STRING, BOOL, INT64, UINT64, UINT32, ENUM, MESSAGE };
@@ -34,7 +33,7 @@ typedef struct {
 struct Plan {
     PyObject *record;
     Py_ssize_t count;
-    int is_broken; /* Its fields could not be read. */
+    bool is_broken; /* Its fields could not be read. */
     Field fields[FIELDS_MAX];
     uint8_t places[NUMBER_MAX + 1]; /* Field number to field index plus one. */
 };
@@ -57,15 +56,15 @@ static int fill_field(Field *field, PyObject *row) {
     }
     Py_INCREF(field->name);
     Py_INCREF(field->blank);
-    if (message != Py_None && (field->message = plan_of(message)) == NULL) return -1;
+    if (message != Py_None && (field->message = plan_of(message)) == nullptr) return -1;
     return 0;
 }
 
 static int fill_plan(Plan *plan) {
     PyObject *made = PyObject_CallOneArg(rows_of, plan->record);
-    PyObject *rows = made ? PySequence_Tuple(made) : NULL;
+    PyObject *rows = made ? PySequence_Tuple(made) : nullptr;
     Py_XDECREF(made);
-    if (rows == NULL) return -1;
+    if (rows == nullptr) return -1;
     Py_ssize_t count = PyTuple_GET_SIZE(rows);
     int status = count <= FIELDS_MAX ? 0 : -1;
     if (status) PyErr_Format(PyExc_ValueError, "%R has too many fields", plan->record);
@@ -80,23 +79,23 @@ static int fill_plan(Plan *plan) {
 
 static Plan *plan_of(PyObject *record) {
     PyObject *capsule = PyDict_GetItemWithError(plans, record);
-    if (capsule != NULL) {
-        Plan *known = PyCapsule_GetPointer(capsule, NULL);
+    if (capsule != nullptr) {
+        Plan *known = PyCapsule_GetPointer(capsule, nullptr);
         if (!known->is_broken) return known;
         PyErr_Format(PyExc_TypeError, "unsupported record type %R", record);
-        return NULL;
+        return nullptr;
     }
-    if (PyErr_Occurred()) return NULL;
+    if (PyErr_Occurred()) return nullptr;
     Plan *plan = PyMem_Calloc(1, sizeof(Plan));
-    capsule = plan ? PyCapsule_New(plan, NULL, NULL) : PyErr_NoMemory();
-    if (capsule == NULL) return NULL;
+    capsule = plan ? PyCapsule_New(plan, nullptr, nullptr) : PyErr_NoMemory();
+    if (capsule == nullptr) return nullptr;
     plan->record = Py_NewRef(record);
     /* Register the plan before filling it in, because messages can be recursive. */
     int status = PyDict_SetItem(plans, record, capsule);
     Py_DECREF(capsule);
     if (status < 0 || fill_plan(plan) < 0) {
-        plan->is_broken = 1;
-        return NULL;
+        plan->is_broken = true;
+        return nullptr;
     }
     return plan;
 }
@@ -123,7 +122,7 @@ static int make_room(Writer *writer, size_t needed) {
     }
     size_t size = 2 * (used + needed);
     uint8_t *memory = PyMem_Malloc(size);
-    if (memory == NULL) {
+    if (memory == nullptr) {
         PyErr_NoMemory();
         return -1;
     }
@@ -175,7 +174,7 @@ static PyObject *take_bytes(Writer *writer) {
 }
 
 static int add_chunk(Writer *writer, PyObject *chunk) {
-    if (chunk == NULL || PyList_Append(writer->chunks, chunk) < 0) return -1;
+    if (chunk == nullptr || PyList_Append(writer->chunks, chunk) < 0) return -1;
     writer->chunks_bytes += (size_t)PyBytes_GET_SIZE(chunk);
     return 0;
 }
@@ -188,7 +187,7 @@ static int put_apart(Writer *writer, PyObject *value) {
         Py_XDECREF(behind);
         if (status < 0) return -1;
     }
-    return value == NULL ? 0 : add_chunk(writer, value);
+    return value == nullptr ? 0 : add_chunk(writer, value);
 }
 
 static int put_number(Writer *writer, PyObject *value) {
@@ -202,7 +201,7 @@ static int put_message(Writer *writer, const Plan *plan, PyObject *message);
 /* Write one value and its tag. */
 static int put_value(Writer *writer, const Field *field, PyObject *value) {
     size_t before = written(writer);
-    if (field->kind == BYTES && writer->chunks != NULL && PyBytes_CheckExact(value) &&
+    if (field->kind == BYTES && writer->chunks != nullptr && PyBytes_CheckExact(value) &&
         PyBytes_GET_SIZE(value) >= APART_BYTES) {
         if (put_apart(writer, value) < 0) return -1;
     } else if (field->kind == BYTES) {
@@ -214,7 +213,7 @@ static int put_value(Writer *writer, const Field *field, PyObject *value) {
     } else if (field->kind == STRING) {
         Py_ssize_t size;
         const char *text = PyUnicode_AsUTF8AndSize(value, &size);
-        if (text == NULL || put_bytes(writer, text, (size_t)size) < 0) return -1;
+        if (text == nullptr || put_bytes(writer, text, (size_t)size) < 0) return -1;
     } else if (field->kind == MESSAGE) {
         if (put_message(writer, field->message, value) < 0) return -1;
     } else {
@@ -225,8 +224,8 @@ static int put_value(Writer *writer, const Field *field, PyObject *value) {
 
 static int put_items(Writer *writer, const Field *field, PyObject *value) {
     PyObject *items = PySequence_Fast(value, "expected a list or a tuple");
-    if (items == NULL) return -1;
-    int is_packed = field->kind != BYTES && field->kind != STRING && field->kind != MESSAGE;
+    if (items == nullptr) return -1;
+    bool is_packed = field->kind != BYTES && field->kind != STRING && field->kind != MESSAGE;
     size_t before = written(writer);
     int status = 0;
     for (Py_ssize_t place = PySequence_Fast_GET_SIZE(items); !status && place-- > 0;) {
@@ -250,11 +249,11 @@ static int put_message(Writer *writer, const Plan *plan, PyObject *message) {
     for (Py_ssize_t place = plan->count; !status && place-- > 0;) {
         const Field *field = &plan->fields[place];
         PyObject *value = PyObject_GetAttr(message, field->name);
-        if (value == NULL) {
+        if (value == nullptr) {
             status = -1;
             break;
         }
-        int counts = value != Py_None && (field->is_optional || PyObject_IsTrue(value));
+        bool counts = value != Py_None && (field->is_optional || PyObject_IsTrue(value));
         if (counts)
             status = field->repeated == SINGLE ? put_value(writer, field, value)
                                                : put_items(writer, field, value);
@@ -268,46 +267,47 @@ static void start_writing(Writer *writer, Py_ssize_t work_max) {
     writer->memory = writer->first;
     writer->size = writer->at = sizeof(writer->first);
     writer->work_left = work_max;
-    writer->chunks = NULL;
+    writer->chunks = nullptr;
     writer->chunks_bytes = 0;
 }
 
 static int put_any(Writer *writer, PyObject *message) {
     Plan *plan = plan_of((PyObject *)Py_TYPE(message));
-    return plan == NULL ? -1 : put_message(writer, plan, message);
+    return plan == nullptr ? -1 : put_message(writer, plan, message);
 }
 
 static void stop_writing(Writer *writer) {
     if (writer->memory != writer->first) PyMem_Free(writer->memory);
 }
 
-static PyObject *encode(PyObject *Py_UNUSED(module), PyObject *message) {
+static PyObject *encode(PyObject *, PyObject *message) {
     Writer writer;
     start_writing(&writer, PY_SSIZE_T_MAX);
-    PyObject *made = put_any(&writer, message) < 0 ? NULL : take_bytes(&writer);
+    PyObject *made = put_any(&writer, message) < 0 ? nullptr : take_bytes(&writer);
     stop_writing(&writer);
     return made;
 }
 
-static PyObject *encode_short(PyObject *Py_UNUSED(module), PyObject *args) {
+static PyObject *encode_short(PyObject *, PyObject *args) {
     PyObject *message;
     Py_ssize_t work_max;
-    if (!PyArg_ParseTuple(args, "On", &message, &work_max)) return NULL;
+    if (!PyArg_ParseTuple(args, "On", &message, &work_max)) return nullptr;
     Writer writer;
     start_writing(&writer, work_max);
-    PyObject *made = put_any(&writer, message) < 0 ? NULL : take_bytes(&writer);
+    PyObject *made = put_any(&writer, message) < 0 ? nullptr : take_bytes(&writer);
     stop_writing(&writer);
     /* NULL without an exception means that the work limit was exceeded. */
-    if (made == NULL && !PyErr_Occurred()) Py_RETURN_NONE;
+    if (made == nullptr && !PyErr_Occurred()) Py_RETURN_NONE;
     return made;
 }
 
-static PyObject *encode_pieces(PyObject *Py_UNUSED(module), PyObject *message) {
+static PyObject *encode_pieces(PyObject *, PyObject *message) {
     Writer writer;
     start_writing(&writer, PY_SSIZE_T_MAX);
     writer.chunks = PyList_New(0);
-    if (writer.chunks != NULL && (put_any(&writer, message) < 0 || put_apart(&writer, NULL) < 0 ||
-                                  PyList_Reverse(writer.chunks) < 0))
+    if (writer.chunks != nullptr &&
+        (put_any(&writer, message) < 0 || put_apart(&writer, nullptr) < 0 ||
+         PyList_Reverse(writer.chunks) < 0))
         Py_CLEAR(writer.chunks);
     stop_writing(&writer);
     return writer.chunks;
@@ -324,16 +324,16 @@ typedef struct {
     int depth;
 } Work;
 
-/* Read a varint of at most bytes_max bytes. Return 0 if it is longer, truncated or over 64 bits. */
-static int read_varint(Span *span, int bytes_max, uint64_t *number) {
+/* Read a varint of at most bytes_max bytes. Fail if it is longer, truncated or over 64 bits. */
+static bool read_varint(Span *span, int bytes_max, uint64_t *number) {
     *number = 0;
     for (int shift = 0; shift < 7 * bytes_max && span->at < span->end; shift += 7) {
         uint8_t byte = *span->at++;
-        if (shift == 63 && byte > 1) return 0;
+        if (shift == 63 && byte > 1) return false;
         *number |= (uint64_t)(byte & 127) << shift;
-        if (byte < 128) return 1;
+        if (byte < 128) return true;
     }
-    return 0;
+    return false;
 }
 
 static PyObject *read_message(const Plan *plan, Span span, Work *work);
@@ -341,18 +341,18 @@ static PyObject *read_message(const Plan *plan, Span span, Work *work);
 /* Read the value after a tag. NULL without an exception means: fall back to Python. */
 static PyObject *read_value(const Field *field, unsigned wire, Span *span, Work *work) {
     uint64_t number;
-    int has_length = field->kind == BYTES || field->kind == STRING || field->kind == MESSAGE;
-    if (wire != (has_length ? LENGTH : VARINT)) return NULL;
-    if (!read_varint(span, has_length ? 4 : 10, &number)) return NULL;
+    bool has_length = field->kind == BYTES || field->kind == STRING || field->kind == MESSAGE;
+    if (wire != (has_length ? LENGTH : VARINT)) return nullptr;
+    if (!read_varint(span, has_length ? 4 : 10, &number)) return nullptr;
     if (has_length) {
-        if (number > (uint64_t)(span->end - span->at)) return NULL;
+        if (number > (uint64_t)(span->end - span->at)) return nullptr;
         Span content = {span->at, span->at + number};
         span->at = content.end;
         if (field->kind == MESSAGE) return read_message(field->message, content, work);
         if (field->kind == BYTES)
             return PyBytes_FromStringAndSize((const char *)content.at, (Py_ssize_t)number);
-        PyObject *text = PyUnicode_DecodeUTF8((const char *)content.at, (Py_ssize_t)number, NULL);
-        if (text == NULL && PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) PyErr_Clear();
+        PyObject *text = PyUnicode_FromStringAndSize((const char *)content.at, (Py_ssize_t)number);
+        if (text == nullptr && PyErr_ExceptionMatches(PyExc_UnicodeDecodeError)) PyErr_Clear();
         return text;
     }
     switch (field->kind) {
@@ -364,45 +364,45 @@ static PyObject *read_value(const Field *field, unsigned wire, Span *span, Work 
     }
 }
 
-/* Store a value, stealing the reference. Return 0 to fall back to Python. */
-static int keep_value(const Plan *plan, const Field *field, PyObject **values, PyObject *value) {
+/* Store a value, stealing the reference. Return false to fall back to Python. */
+static bool keep_value(const Plan *plan, const Field *field, PyObject **values, PyObject *value) {
     PyObject **place = &values[field - plan->fields];
     if (field->repeated != SINGLE) {
-        if (*place == NULL) *place = PyList_New(0);
+        if (*place == nullptr) *place = PyList_New(0);
         int status = *place ? PyList_Append(*place, value) : -1;
         Py_DECREF(value);
         return status == 0;
     }
-    int is_plain = *place == NULL || field->kind != MESSAGE;
+    bool is_plain = *place == nullptr || field->kind != MESSAGE;
     for (Py_ssize_t other = 0; field->is_of_oneof && other < plan->count; other++)
-        if (&values[other] != place && values[other] != NULL && plan->fields[other].is_of_oneof)
-            is_plain = 0;
+        if (&values[other] != place && values[other] != nullptr && plan->fields[other].is_of_oneof)
+            is_plain = false;
     if (!is_plain) {
         Py_DECREF(value);
-        return 0;
+        return false;
     }
     Py_XSETREF(*place, value);
-    return 1;
+    return true;
 }
 
 /* Fill in defaults for absent fields, and convert lists to tuples where declared. */
-static int complete(const Plan *plan, PyObject **values) {
+static bool complete(const Plan *plan, PyObject **values) {
     for (Py_ssize_t place = 0; place < plan->count; place++) {
         const Field *field = &plan->fields[place];
-        if (values[place] == NULL)
+        if (values[place] == nullptr)
             values[place] = field->repeated == LIST ? PyList_New(0) : Py_NewRef(field->blank);
         else if (field->repeated == TUPLE)
             Py_SETREF(values[place], PyList_AsTuple(values[place]));
-        if (values[place] == NULL) return 0;
+        if (values[place] == nullptr) return false;
     }
-    return 1;
+    return true;
 }
 
 /* Read a record. NULL without an exception means: fall back to Python. */
 static PyObject *read_message(const Plan *plan, Span span, Work *work) {
-    PyObject *values[FIELDS_MAX] = {NULL};
-    PyObject *made = NULL;
-    if (++work->depth > DEPTH_MAX) return NULL;
+    PyObject *values[FIELDS_MAX] = {};
+    PyObject *made = nullptr;
+    if (++work->depth > DEPTH_MAX) return nullptr;
     while (span.at < span.end) {
         uint64_t tag;
         if (!read_varint(&span, 2, &tag) || tag >> 3 > NUMBER_MAX || work->fields_left-- <= 0)
@@ -411,33 +411,33 @@ static PyObject *read_message(const Plan *plan, Span span, Work *work) {
         if (!place) goto done;
         const Field *field = &plan->fields[place - 1];
         PyObject *value = read_value(field, tag & 7, &span, work);
-        if (value == NULL || !keep_value(plan, field, values, value)) goto done;
+        if (value == nullptr || !keep_value(plan, field, values, value)) goto done;
     }
     if (complete(plan, values))
-        made = PyObject_Vectorcall(plan->record, values, (size_t)plan->count, NULL);
+        made = PyObject_Vectorcall(plan->record, values, (size_t)plan->count, nullptr);
 done:
     work->depth--;
     for (Py_ssize_t place = 0; place < plan->count; place++) Py_XDECREF(values[place]);
     return made;
 }
 
-static PyObject *decode(PyObject *Py_UNUSED(module), PyObject *args) {
+static PyObject *decode(PyObject *, PyObject *args) {
     PyObject *record;
     const char *data;
     Py_ssize_t size;
     Work work = {0, 0};
-    if (!PyArg_ParseTuple(args, "Oy#n", &record, &data, &size, &work.fields_left)) return NULL;
+    if (!PyArg_ParseTuple(args, "Oy#n", &record, &data, &size, &work.fields_left)) return nullptr;
     Plan *plan = plan_of(record);
-    if (plan == NULL) return NULL;
+    if (plan == nullptr) return nullptr;
     Span span = {(const uint8_t *)data, (const uint8_t *)data + size};
     PyObject *made = read_message(plan, span, &work);
-    if (made == NULL && !PyErr_Occurred()) Py_RETURN_NONE;
+    if (made == nullptr && !PyErr_Occurred()) Py_RETURN_NONE;
     return made;
 }
 
 /* --- The module -------------------------------------------------------------------------------- */
 
-static PyObject *use_rows(PyObject *Py_UNUSED(module), PyObject *function) {
+static PyObject *use_rows(PyObject *, PyObject *function) {
     Py_XSETREF(rows_of, Py_NewRef(function));
     PyDict_Clear(plans);
     Py_RETURN_NONE;
@@ -449,17 +449,21 @@ static PyMethodDef methods[] = {
     {"encode_pieces", encode_pieces, METH_O, "Encode as chunks without copying large values."},
     {"decode", decode, METH_VARARGS, "Decode a message, or return None if it is unusual."},
     {"use_rows", use_rows, METH_O, "Set the callback that describes a record's fields."},
-    {NULL},
+    {},
 };
 
-static int fill_module(PyObject *Py_UNUSED(module)) {
-    if (plans == NULL) plans = PyDict_New();
+static int fill_module(PyObject *) {
+    if (plans == nullptr) plans = PyDict_New();
     return plans ? 0 : -1;
 }
 
-static PyModuleDef_Slot module_slots[] = {{Py_mod_exec, fill_module}, {0, NULL}};
+static PyModuleDef_Slot module_slots[] = {{Py_mod_exec, fill_module}, {}};
 static struct PyModuleDef definition = {
-    PyModuleDef_HEAD_INIT, "_codec", "The protobuf codec.", 0, methods, module_slots,
+    .m_base = PyModuleDef_HEAD_INIT,
+    .m_name = "_codec",
+    .m_doc = "The protobuf codec.",
+    .m_methods = methods,
+    .m_slots = module_slots,
 };
 
-PyMODINIT_FUNC PyInit__codec(void) { return PyModuleDef_Init(&definition); }
+PyMODINIT_FUNC PyInit__codec() { return PyModuleDef_Init(&definition); }

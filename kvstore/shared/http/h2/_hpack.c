@@ -3,12 +3,11 @@
    Tests compare both versions with the hpack library. All input comes from the network, so every
    index is bounds-checked. */
 
-#define PY_SSIZE_T_CLEAN
 #include <Python.h>
 #include <stdint.h>
 
-#define FIELD_BYTES 32 /* The overhead of a table entry (section 4.1). */
-#define SHIFT_MAX 28
+constexpr int FIELD_BYTES = 32; /* The overhead of a table entry (section 4.1). */
+constexpr int SHIFT_MAX = 28;
 
 /* One step of the Huffman decoder reads four bits. The table comes from hpack/huffman_table.py. */
 typedef struct {
@@ -54,9 +53,9 @@ static int read_number(Block *block, unsigned prefix, uint64_t *number) {
 
 static PyObject *unpack(const uint8_t *at, size_t size) {
     /* The shortest symbol has five bits. */
-    PyObject *text = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)(size * 8 / 5 + 1));
-    if (text == NULL) return NULL;
-    char *to = PyBytes_AS_STRING(text);
+    PyBytesWriter *text = PyBytesWriter_Create((Py_ssize_t)(size * 8 / 5 + 1));
+    if (text == nullptr) return nullptr;
+    char *to = PyBytesWriter_GetData(text);
     Step step = {0, COMPLETE, 0};
     for (const uint8_t *end = at + size; at < end; at++) {
         for (int shift = 4; shift >= 0; shift -= 4) {
@@ -66,12 +65,11 @@ static PyObject *unpack(const uint8_t *at, size_t size) {
         }
     }
     if (!(step.flags & COMPLETE)) goto bad;
-    _PyBytes_Resize(&text, to - PyBytes_AS_STRING(text));
-    return text;
+    return PyBytesWriter_FinishWithPointer(text, to);
 bad:
-    Py_DECREF(text);
+    PyBytesWriter_Discard(text);
     bad_block();
-    return NULL;
+    return nullptr;
 }
 
 /* Read a string (section 5.2). */
@@ -79,13 +77,13 @@ static PyObject *read_string(Block *block) {
     uint64_t size;
     if (block->at == block->end) {
         bad_block();
-        return NULL;
+        return nullptr;
     }
-    int is_huffman = *block->at & 0x80;
-    if (read_number(block, 0x7F, &size) < 0) return NULL;
+    bool is_huffman = *block->at & 0x80;
+    if (read_number(block, 0x7F, &size) < 0) return nullptr;
     if (size > (uint64_t)(block->end - block->at)) {
         bad_block();
-        return NULL;
+        return nullptr;
     }
     const uint8_t *start = block->at;
     block->at += size;
@@ -107,7 +105,7 @@ static PyObject *field_at(FieldDecoder *self, uint64_t index) {
         return self->dynamic[(self->newest + age) % self->capacity];
     }
     bad_block();
-    return NULL;
+    return nullptr;
 }
 
 /* Drop the oldest fields until `needed` bytes are free (section 4.4). */
@@ -132,27 +130,27 @@ static void add(FieldDecoder *self, PyObject *field) {
 
 /* Read a literal field, with indexing (section 6.2.1) or without (section 6.2.2). */
 static PyObject *read_literal(FieldDecoder *self, Block *block) {
-    int is_added = *block->at & 0x40;
+    bool is_added = *block->at & 0x40;
     uint64_t index;
-    if (read_number(block, is_added ? 0x3F : 0x0F, &index) < 0) return NULL;
+    if (read_number(block, is_added ? 0x3F : 0x0F, &index) < 0) return nullptr;
     PyObject *name;
     if (index) {
         PyObject *known = field_at(self, index);
-        if (known == NULL) return NULL;
+        if (known == nullptr) return nullptr;
         name = Py_NewRef(PyTuple_GET_ITEM(known, 0));
     } else {
         name = read_string(block);
-        if (name == NULL) return NULL;
+        if (name == nullptr) return nullptr;
     }
     PyObject *value = read_string(block);
-    if (value == NULL) {
+    if (value == nullptr) {
         Py_DECREF(name);
-        return NULL;
+        return nullptr;
     }
     PyObject *field = PyTuple_Pack(2, name, value);
     Py_DECREF(name);
     Py_DECREF(value);
-    if (field != NULL && is_added) add(self, field);
+    if (field != nullptr && is_added) add(self, field);
     return field;
 }
 
@@ -160,7 +158,7 @@ static PyObject *read_field(FieldDecoder *self, Block *block) {
     if (*block->at & 0x80) {
         /* An indexed field (section 6.1). */
         uint64_t index;
-        if (read_number(block, 0x7F, &index) < 0) return NULL;
+        if (read_number(block, 0x7F, &index) < 0) return nullptr;
         return Py_XNewRef(field_at(self, index));
     }
     return read_literal(self, block);
@@ -180,20 +178,20 @@ static int resize(FieldDecoder *self, Block *block) {
 static PyObject *decode(FieldDecoder *self, PyObject *data) {
     if (!PyBytes_Check(data)) {
         PyErr_SetString(PyExc_TypeError, "a header block must be bytes");
-        return NULL;
+        return nullptr;
     }
     const uint8_t *start = (const uint8_t *)PyBytes_AS_STRING(data);
     Block block = {start, start + PyBytes_GET_SIZE(data)};
     PyObject *fields = PyList_New(0);
     size_t size = 0;
-    while (fields != NULL && block.at < block.end) {
+    while (fields != nullptr && block.at < block.end) {
         if ((*block.at & 0xE0) == 0x20) {
             /* Section 4.2: only the beginning of a block may change the size of the table. */
             if (PyList_GET_SIZE(fields) ? bad_block() : resize(self, &block)) Py_CLEAR(fields);
             continue;
         }
         PyObject *field = read_field(self, &block);
-        if (field == NULL || PyList_Append(fields, field) < 0) {
+        if (field == nullptr || PyList_Append(fields, field) < 0) {
             Py_XDECREF(field);
             Py_CLEAR(fields);
             break;
@@ -211,15 +209,15 @@ static PyObject *decode(FieldDecoder *self, PyObject *data) {
 /* --- The type --------------------------------------------------------------------------------- */
 
 static PyObject *new_decoder(PyTypeObject *type, PyObject *args, PyObject *kwargs) {
-    static char *names[] = {"fixed", "table_bytes_max", "list_bytes_max", NULL};
+    static char *names[] = {"fixed", "table_bytes_max", "list_bytes_max", nullptr};
     PyObject *fixed;
     Py_ssize_t table_bytes_max, list_bytes_max;
     if (!PyArg_ParseTupleAndKeywords(args, kwargs, "O!nn", names, &PyTuple_Type, &fixed,
                                      &table_bytes_max, &list_bytes_max))
-        return NULL;
+        return nullptr;
     if (table_bytes_max < FIELD_BYTES || list_bytes_max < 0) {
         PyErr_SetString(PyExc_ValueError, "the table must fit at least one field");
-        return NULL;
+        return nullptr;
     }
     for (Py_ssize_t place = 0; place < PyTuple_GET_SIZE(fixed); place++) {
         PyObject *field = PyTuple_GET_ITEM(fixed, place);
@@ -227,14 +225,14 @@ static PyObject *new_decoder(PyTypeObject *type, PyObject *args, PyObject *kwarg
             !PyBytes_Check(PyTuple_GET_ITEM(field, 0)) ||
             !PyBytes_Check(PyTuple_GET_ITEM(field, 1))) {
             PyErr_SetString(PyExc_TypeError, "a field must be a pair of bytes");
-            return NULL;
+            return nullptr;
         }
     }
     FieldDecoder *self = (FieldDecoder *)type->tp_alloc(type, 0);
-    if (self == NULL) return NULL;
+    if (self == nullptr) return nullptr;
     self->capacity = table_bytes_max / FIELD_BYTES;
     self->dynamic = PyMem_Calloc((size_t)self->capacity, sizeof(PyObject *));
-    if (self->dynamic == NULL) {
+    if (self->dynamic == nullptr) {
         Py_DECREF(self);
         return PyErr_NoMemory();
     }
@@ -246,7 +244,7 @@ static PyObject *new_decoder(PyTypeObject *type, PyObject *args, PyObject *kwarg
 
 static void dealloc(FieldDecoder *self) {
     PyTypeObject *type = Py_TYPE(self);
-    if (self->dynamic != NULL)
+    if (self->dynamic != nullptr)
         for (Py_ssize_t place = 0; place < self->capacity; place++) Py_XDECREF(self->dynamic[place]);
     PyMem_Free(self->dynamic);
     Py_XDECREF(self->fixed);
@@ -254,13 +252,13 @@ static void dealloc(FieldDecoder *self) {
     Py_DECREF(type);
 }
 
-static PyObject *table_changes(FieldDecoder *self, void *Py_UNUSED(closure)) {
+static PyObject *table_changes(FieldDecoder *self, void *) {
     return PyLong_FromUnsignedLongLong(self->changes);
 }
 
-static PyObject *dynamic_table(FieldDecoder *self, void *Py_UNUSED(closure)) {
+static PyObject *dynamic_table(FieldDecoder *self, void *) {
     PyObject *fields = PyList_New(self->count);
-    for (Py_ssize_t age = 0; fields != NULL && age < self->count; age++)
+    for (Py_ssize_t age = 0; fields != nullptr && age < self->count; age++)
         PyList_SET_ITEM(fields, age,
                         Py_NewRef(self->dynamic[(self->newest + age) % self->capacity]));
     return fields;
@@ -268,12 +266,12 @@ static PyObject *dynamic_table(FieldDecoder *self, void *Py_UNUSED(closure)) {
 
 static PyMethodDef methods[] = {
     {"decode", (PyCFunction)decode, METH_O, "Decode a complete header block."},
-    {NULL},
+    {},
 };
 static PyGetSetDef attributes[] = {
-    {"table_changes", (getter)table_changes, NULL, "How often the dynamic table changed.", NULL},
-    {"dynamic_table", (getter)dynamic_table, NULL, "The dynamic table, newest field first.", NULL},
-    {NULL},
+    {"table_changes", (getter)table_changes, .doc = "How often the dynamic table changed."},
+    {"dynamic_table", (getter)dynamic_table, .doc = "The dynamic table, newest field first."},
+    {},
 };
 static PyType_Slot slots[] = {
     {Py_tp_doc, "The decoder of one connection."},
@@ -281,7 +279,7 @@ static PyType_Slot slots[] = {
     {Py_tp_dealloc, dealloc},
     {Py_tp_methods, methods},
     {Py_tp_getset, attributes},
-    {0, NULL},
+    {},
 };
 static PyType_Spec spec = {
     "kvstore.shared.http.h2._hpack.FieldDecoder", sizeof(FieldDecoder), 0, Py_TPFLAGS_DEFAULT, slots,
@@ -289,11 +287,10 @@ static PyType_Spec spec = {
 
 /* --- The module ------------------------------------------------------------------------------- */
 
-static int load_steps(void) {
-    PyObject *module = PyImport_ImportModule("hpack.huffman_table");
-    PyObject *rows = module ? PyObject_GetAttrString(module, "HUFFMAN_TABLE") : NULL;
+static int load_steps() {
+    PyObject *rows = PyImport_ImportModuleAttrString("hpack.huffman_table", "HUFFMAN_TABLE");
     int status = -1;
-    if (rows != NULL && PyList_Check(rows) && PyList_GET_SIZE(rows) == 256 * 16) {
+    if (rows != nullptr && PyList_Check(rows) && PyList_GET_SIZE(rows) == 256 * 16) {
         status = 0;
         for (Py_ssize_t place = 0; !status && place < 256 * 16; place++) {
             Step *step = &steps[place];
@@ -305,21 +302,20 @@ static int load_steps(void) {
     if (status && !PyErr_Occurred())
         PyErr_SetString(PyExc_ImportError, "unexpected layout of hpack's Huffman table");
     Py_XDECREF(rows);
-    Py_XDECREF(module);
     return status;
 }
 
 static int fill_module(PyObject *module) {
     if (load_steps() < 0) return -1;
-    PyObject *type = PyType_FromSpec(&spec);
-    int status = type ? PyModule_AddObjectRef(module, "FieldDecoder", type) : -1;
-    Py_XDECREF(type);
-    return status;
+    return PyModule_Add(module, "FieldDecoder", PyType_FromSpec(&spec));
 }
 
-static PyModuleDef_Slot module_slots[] = {{Py_mod_exec, fill_module}, {0, NULL}};
+static PyModuleDef_Slot module_slots[] = {{Py_mod_exec, fill_module}, {}};
 static struct PyModuleDef definition = {
-    PyModuleDef_HEAD_INIT, "_hpack", "Decodes the fields of header blocks.", 0, NULL, module_slots,
+    .m_base = PyModuleDef_HEAD_INIT,
+    .m_name = "_hpack",
+    .m_doc = "Decodes the fields of header blocks.",
+    .m_slots = module_slots,
 };
 
-PyMODINIT_FUNC PyInit__hpack(void) { return PyModuleDef_Init(&definition); }
+PyMODINIT_FUNC PyInit__hpack() { return PyModuleDef_Init(&definition); }
