@@ -31,20 +31,39 @@ jobs:
           || '["test-release", "test-searches", "sim sim-mutants", "chaos client-chaos gateway-chaos", "fuzz etcdctl"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    # The tests need Debian's packages (Ubuntu's Chromium is a snap), root to install them, and Go.
+    # The tests need Debian's packages (Ubuntu's Chromium is a snap), and root to install them.
     container:
-      image: golang:1.26-bookworm
+      image: python:3.15-bookworm
       # The tests create network and mount namespaces, leave orphans to be reaped, and use ::1.
       options: --privileged --init --shm-size=1g --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests run earlier versions.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
+          cache-dependency-path: "**/go.sum"
+      - uses: actions/setup-java@v6
+        with:
+          distribution: temurin
+          java-version: "25"
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-node@v7
+        with:
+          node-version: "26"
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      # Debian 12's compiler lacks C23.
+      - name: Install GCC
+        run: |
+          micromamba create -q -y -p "$RUNNER_TEMP/gcc" -c conda-forge gcc=16
+          echo "$RUNNER_TEMP/gcc/bin" >>"$GITHUB_PATH"
       # Git rejects a repository that belongs to another user, here the runner's.
       - name: Trust the checkout
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
@@ -57,7 +76,7 @@ jobs:
           .ci/run "${targets[@]}"
       - name: Keep the test durations
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: durations-${{ strategy.job-index }}
           path: .make/durations
@@ -68,9 +87,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - name: Build the image
         run: docker build --tag kvstore:ci .
       - name: Start a node and an agent, and write through both

@@ -25,18 +25,23 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       REGISTRY: ${{ vars.IMAGE_REGISTRY }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - name: Build and check the files
-        run: make release TAG="$GITHUB_REF_NAME"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - name: Build the archive
+      - name: Install GCC and Syft
         run: |
-          micromamba create -q -y -p "$RUNNER_TEMP/syft" -c conda-forge syft=1.44
-          make archive SYFT="$RUNNER_TEMP/syft/bin/syft"
+          micromamba create -q -y -p "$RUNNER_TEMP/tools" -c conda-forge gcc=16 syft=1.44
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
+      - name: Build and check the files
+        run: make release TAG="$GITHUB_REF_NAME"
+      - name: Build the archive
+        run: make archive
       - name: Push the image
         run: |
           image="${REGISTRY:?set the repository variable IMAGE_REGISTRY}/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
