@@ -71,10 +71,11 @@ def nats(base_dir: Path) -> contextlib.AbstractContextManager[Cluster]:
 def _zookeeper_jars() -> Path:
     maven, jars = shutil.which("mvn"), go.PROGRAMS / "zookeeper"
     if maven is None:
-        raise BenchError("ZooKeeper is installed with Maven: apt-get install maven")
+        raise BenchError("cannot install ZooKeeper: install Maven 3.10 and Java 25, or newer")
     # Jars of an earlier version must not stay on the class path.
     shutil.rmtree(jars, ignore_errors=True)
-    command = [maven, "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
+    goals = ("validate", "dependency:copy-dependencies")
+    command = [maven, "-q", "-B", *goals, f"-DoutputDirectory={jars}"]
     result = subprocess.run(command, cwd=SOURCES, capture_output=True, text=True, check=False)
     if result.returncode != 0:
         raise BenchError(f"cannot install ZooKeeper: {result.stdout.strip()}")

@@ -1,7 +1,7 @@
 // A service that follows and confirms its configuration, and registers itself, through `kvstore agent`.
 // KVSTORE_ENDPOINTS is the agent's URL. Without KVSTORE_TOKEN, the agent uses its default token.
 //
-//   node examples/typescript/service.ts shop-1 127.0.0.1:8080    # serves config/shop/greeting; Node.js 22.18
+//   node examples/typescript/service.ts shop-1 127.0.0.1:8080    # serves config/shop/greeting; needs Node.js 26
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 

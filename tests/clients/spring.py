@@ -6,9 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-import pytest
-
-from tests.support.tools import require_java
+from tests.support.tools import require_maven
 
 PROJECT: Final = Path(__file__).with_name("consul") / "spring"
 JAR: Final = PROJECT / "target" / "shop.jar"
@@ -16,17 +14,17 @@ JAR: Final = PROJECT / "target" / "shop.jar"
 
 def _is_current() -> bool:
     # Maven renames the plain jar to ".original" when it adds the libraries.
-    if not (JAR.exists() and JAR.with_suffix(".jar.original").exists()):
+    # Only that one has the time of the build: the other's is fixed, to be reproducible.
+    original = JAR.with_suffix(".jar.original")
+    if not (JAR.exists() and original.exists()):
         return False
     sources = [PROJECT / "pom.xml", *(PROJECT / "src").rglob("*")]
-    return all(source.stat().st_mtime <= JAR.stat().st_mtime for source in sources)
+    return all(source.stat().st_mtime <= original.stat().st_mtime for source in sources)
 
 
 def spring_jar(directory: Path) -> Path:
     """Copy the service's jar to a directory, building it first if its sources have changed."""
-    require_java()
-    if shutil.which("mvn") is None:
-        pytest.skip("needs Maven")
+    require_maven()
     # Tests in other processes share the build directory.
     with (PROJECT / "pom.xml").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from kvstore import connect
 from kvstore.documents.output import encode_document
-from tests.clients.typescript_client import MODULES, OPTIONS, node
+from tests.clients.typescript_client import COMPILER, MODULES, OPTIONS, node
 from tests.e2e.agent import Agent
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore
@@ -39,16 +39,14 @@ const text = require("fs").readFileSync(0, "utf8");
 console.log(JSON.stringify(require("yaml").parse(text, { version: process.argv[1] })));
 """
 READ_PROPERTIES = """
-class Read {
-    static String hex(Object text) throws Exception {
-        return java.util.HexFormat.of().formatHex(text.toString().getBytes("UTF-8"));
-    }
-    public static void main(String[] arguments) throws Exception {
-        var properties = new java.util.Properties();
-        properties.load(System.in);
-        for (var each : properties.entrySet())
-            System.out.println(hex(each.getKey()) + "=" + hex(each.getValue()));
-    }
+String hex(Object text) {
+    return HexFormat.of().formatHex(text.toString().getBytes(StandardCharsets.UTF_8));
+}
+
+void main() throws IOException {
+    var properties = new Properties();
+    properties.load(System.in);
+    properties.forEach((name, value) -> IO.println(hex(name) + "=" + hex(value)));
 }
 """
 
@@ -145,10 +143,10 @@ def build(language: str, directory: Path) -> list[str]:
         require_go(EXAMPLES / "go")
         output_of(["go", "build", "-o", "service", EXAMPLES / "go/main.go"], directory)
         return [str(directory / "service")]
-    require_node("typescript")
+    require_node("typescript-latest")
     types = ("--typeRoots", MODULES / "@types", "--types", "node", "--skipLibCheck")
     source = EXAMPLES / "typescript/service.ts"
-    node(directory, MODULES / ".bin/tsc", *OPTIONS, *types, "--outDir", ".", source)
+    node(directory, COMPILER, *OPTIONS, *types, "--outDir", ".", source)
     return ["node", str(directory / "service.js")]
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.typescript_client import MODULES, OPTIONS, SOURCE, node
+from tests.clients.typescript_client import COMPILER, MODULES, OPTIONS, SOURCE, node
 from tests.e2e.cluster import Cluster
 from tests.support.tools import require_node
 
@@ -17,7 +17,7 @@ MAIN = "import { run } from './client.js'; console.log(JSON.stringify(await run(
 
 
 def test_generated_client_compiles_and_works(tmp_path: Path) -> None:
-    require_node("typescript")
+    require_node("typescript-latest")
     for name in ("client.ts", "package.json"):
         shutil.copy(SOURCE / name, tmp_path)
     (tmp_path / "node_modules").symlink_to(MODULES)
@@ -29,7 +29,7 @@ def test_generated_client_compiles_and_works(tmp_path: Path) -> None:
         with opener.open(f"{url}/openapi.json", timeout=30) as response:
             (tmp_path / "openapi.json").write_bytes(response.read())
         node(tmp_path, MODULES / ".bin/openapi-typescript", "openapi.json", "-o", "schema.ts")
-        node(tmp_path, MODULES / ".bin/tsc", *OPTIONS, "client.ts")
+        node(tmp_path, COMPILER, *OPTIONS, "client.ts")
         output = node(tmp_path, "--input-type=module", "--eval", MAIN, url)
     finally:
         cluster.close()

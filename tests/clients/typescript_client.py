@@ -5,7 +5,9 @@ from pathlib import Path
 
 SOURCE = Path(__file__).with_name("typescript")
 MODULES = SOURCE / "node_modules"
-OPTIONS = ("--strict", "--target", "es2022", "--module", "nodenext")
+# openapi-typescript needs TypeScript 5 as a library, so `.bin/tsc` could be either version.
+COMPILER = MODULES / "typescript-latest/bin/tsc"
+OPTIONS = ("--strict", "--target", "esnext", "--module", "nodenext")
 
 
 def node(directory: Path, *arguments: str | Path) -> str:

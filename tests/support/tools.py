@@ -10,8 +10,9 @@ from typing import Final
 import pytest
 
 NODE_MODULES: Final = Path(__file__).parents[1] / "clients" / "typescript" / "node_modules"
-NODE_MIN: Final = "22"
-JAVA_MIN: Final = "17"
+NODE_MIN: Final = "26"
+JAVA_MIN: Final = "25"
+MAVEN_MIN: Final = "3.10"
 
 
 def _numbers(text: str) -> tuple[int, ...]:
@@ -43,7 +44,7 @@ def go_problem(module: Path) -> str:
     """Return why the installed Go cannot build a module, or "" if it can."""
     directive = re.search(r"^go (\S+)", (module / "go.mod").read_text(), re.MULTILINE)
     assert directive is not None, f"{module}/go.mod has no go directive"
-    # Inside a module, Go 1.21 and newer report the toolchain that they would switch to.
+    # Inside a module, Go reports the toolchain that it would switch to.
     return _problem(("go", "version"), directive.group(1), module)
 
 
@@ -56,6 +57,13 @@ def require_go(module: Path) -> None:
 def require_java() -> None:
     """Skip the test without a JDK."""
     if problem := _problem(("javac", "-version"), JAVA_MIN):
+        pytest.skip(problem)
+
+
+def require_maven() -> None:
+    """Skip the test without Maven and a JDK."""
+    require_java()
+    if problem := _problem(("mvn", "--batch-mode", "--version"), MAVEN_MIN):
         pytest.skip(problem)
 
 

@@ -194,7 +194,7 @@ def _example_followers(stack: ExitStack, directory: Path, agent: str) -> Iterato
     subprocess.run(["go", "build", "-o", "go", examples / "go/main.go"], cwd=directory, check=True)
     commands = {
         "go": [str(directory / "go")],
-        "typescript": ["node", "--experimental-strip-types", f"{examples}/typescript/service.ts"],
+        "typescript": ["node", f"{examples}/typescript/service.ts"],
     }
     for (name, command), port in zip(commands.items(), free_ports(2), strict=True):
         variables = ("env", f"KVSTORE_ENDPOINTS={agent}", "KVSTORE_TOKEN=")

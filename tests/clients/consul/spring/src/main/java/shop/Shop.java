@@ -24,7 +24,7 @@ public class Shop {
     this.discovery = discovery;
   }
 
-  public static void main(String[] arguments) {
+  static void main(String[] arguments) {
     SpringApplication.run(Shop.class, arguments);
   }
 
