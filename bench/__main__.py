@@ -59,7 +59,7 @@ QUICK_SECONDS: Final = 1
 
 @click.command(
     epilog="Running all parts takes an hour or more, or a few minutes with --quick. "
-    "Requires wrk, h2load, Go and Maven (see .ci/packages.txt). "
+    "Requires wrk, h2load, Go 1.27, Java 25 and Maven 3.10. "
     "The REST parts use the consul in PATH, or install it with micromamba or conda."
 )
 @click.argument("parts", nargs=-1, metavar="[PART]...")

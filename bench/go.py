@@ -28,9 +28,7 @@ def build(sources: Path, package: str, program: Path) -> None:
     """
     go = shutil.which("go")
     if go is None:
-        raise BenchError(
-            "etcd and the load generators are built with Go: apt-get install golang-go"
-        )
+        raise BenchError("cannot build etcd and the load generators: install Go 1.27 or newer")
     program.parent.mkdir(parents=True, exist_ok=True)
     try:
         response = subprocess.run(

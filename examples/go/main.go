@@ -1,7 +1,7 @@
 // A service that follows and confirms its configuration, and registers itself, through `kvstore agent`.
 // KVSTORE_ENDPOINTS is the agent's URL. Without KVSTORE_TOKEN, the agent uses its default token.
 //
-//	go run examples/go/main.go shop-1 127.0.0.1:8080    # serves config/shop/greeting; needs Go 1.22
+//	go run examples/go/main.go shop-1 127.0.0.1:8080    # serves config/shop/greeting; needs Go 1.27
 package main
 
 import (
