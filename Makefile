@@ -47,7 +47,7 @@ INSTALL_FLAGS := --quiet --disable-pip-version-check --no-input
 # The first installation can take minutes, so pip reports each package.
 PIP_INSTALL := $(BIN)/python -m pip install $(filter-out --quiet,$(INSTALL_FLAGS))
 
-# Optional C extensions. Without a C compiler, the pure Python versions are used.
+# Optional C extensions. Without a C23 compiler, the pure Python versions are used.
 C_SOURCES := $(wildcard kvstore/*/*/_*.c kvstore/*/*/*/_*.c)
 C_MODULES = $(subst /,.,$(basename $(C_SOURCES)))
 define install_self
@@ -55,8 +55,8 @@ define install_self
 	@$(1) -m pip install --quiet --disable-pip-version-check --no-input \
 		--no-deps --no-build-isolation --editable .
 	@for module in $(C_MODULES); do $(1) -c "import $$module" 2>/dev/null || { \
-		echo 'No C compiler or Python.h found: nodes will use up to 25% more CPU over gRPC.'; \
-		echo 'On Debian or Ubuntu: apt-get install gcc python3-dev, then make clean.'; break; }; done
+		echo 'No C23 compiler or Python.h found: nodes will use up to 25% more CPU over gRPC.'; \
+		echo "Install GCC 14 or newer and Python's headers, then run make clean."; break; }; done
 endef
 
 ##@ Start here
