@@ -57,7 +57,7 @@ def websocket_caller(headers: MultiMapping[str], caller: CallContext) -> CallCon
     return caller if token is None else msgspec.structs.replace(caller, token=token)
 
 
-class _Socket(web.WebSocketResponse):
+class _Socket(web.WebSocketResponse[Literal[False]]):
     """A WebSocket that records an oversized message, which aiohttp handles by closing."""
 
     is_too_large = False
