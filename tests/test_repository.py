@@ -196,7 +196,7 @@ def test_docs_mention_only_existing_make_targets() -> None:
 
 def test_make_help_describes_every_public_target() -> None:
     described = set(re.findall(r"^([a-z-]+):.*## \w", _text(ROOT / "Makefile"), re.MULTILINE))
-    assert _make_targets() - described == {"pytest"}
+    assert _make_targets() == described
 
 
 LOCKS = (

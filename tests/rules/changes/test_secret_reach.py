@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from kvstore import types as t
+from tests.rules.changes.secret_steps import mask, uploads
 from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
-from tests.rules.changes.test_secrets import mask, uploads
 
 USERS = '[{"name": "a", "pin": "hunter2"}, {"name": "b", "pin": ""}]'
 
