@@ -52,7 +52,11 @@ def copy_python(home: Path) -> Path:
     library = Path(sysconfig.get_path("stdlib"))
     shutil.copytree(library, home / "lib" / library.name, ignore=shutil.ignore_patterns(*UNUSED))
     (home / "bin").mkdir()
-    return Path(shutil.copy(sys.executable, home / "bin" / "python"))
+    # Scanners recognize Python only if the name of its file has the version.
+    shutil.copy(sys.executable, home / "bin" / library.name)
+    python = home / "bin" / "python"
+    python.symlink_to(library.name)
+    return python
 
 
 def system_libraries(folder: Path) -> set[Path]:
