@@ -363,7 +363,9 @@ def open_socket(
         limit = seconds if address == addresses[-1] else min(seconds / 2, ADDRESS_SECONDS)
         try:
             with contextlib.ExitStack() as cleanup:
-                sock = cleanup.enter_context(socket.create_connection((address, port), limit))
+                sock = socket.create_connection((address, port), limit)
+                # Not enter_context, which imports a module and therefore fails at exit.
+                cleanup.callback(sock.close)
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if context is not None:
                     if on_handshake is not None:
