@@ -11,7 +11,8 @@ from kvstore.client.transport.retry import UnreachableError, is_transient
 from kvstore.client.transport.tls import Tls, TlsError
 
 # The command line starts faster without the high-level API, which loads on first use.
-lazy from kvstore.client import config, op  # noqa: F401 - config is reachable as an attribute
+lazy from kvstore.client import config as _config  # noqa: F401 - makes the submodule an attribute
+lazy from kvstore.client import op
 lazy from kvstore.client.async_store import AsyncStore
 lazy from kvstore.client.errors import (
     Code,
