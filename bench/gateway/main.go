@@ -11,7 +11,7 @@ import (
 	"log"
 	"math/rand"
 	"os"
-	"sort"
+	"slices"
 	"sync"
 	"time"
 )
@@ -53,9 +53,7 @@ func (p *plan) round(idle chan caller, duration time.Duration) result {
 	var workers sync.WaitGroup
 	start := time.Now()
 	for i := 0; i < p.InFlight; i++ {
-		workers.Add(1)
-		go func() {
-			defer workers.Done()
+		workers.Go(func() {
 			for time.Since(start) < duration {
 				c := <-idle
 				began := time.Now()
@@ -73,14 +71,14 @@ func (p *plan) round(idle chan caller, duration time.Duration) result {
 				}
 				lock.Unlock()
 			}
-		}()
+		})
 	}
 	workers.Wait()
 	total.Duration, total.Requests = time.Since(start).Microseconds(), len(latencies)
 	if total.Requests == total.Rejected {
 		log.Fatalf("no request succeeded: %+v", total)
 	}
-	sort.Slice(latencies, func(a, b int) bool { return latencies[a] < latencies[b] })
+	slices.Sort(latencies)
 	total.P50, total.P99 = latencies[len(latencies)/2], latencies[len(latencies)*99/100]
 	return total
 }

@@ -34,10 +34,7 @@ func (c *chunks) ended() bool { return c.state == atEnd }
 func (c *chunks) next(data []byte) (payload, rest []byte, err error) {
 	for len(data) > 0 && c.state != atEnd {
 		if c.state == inData {
-			count := c.size
-			if count > len(data) {
-				count = len(data)
-			}
+			count := min(c.size, len(data))
 			c.size -= count
 			if c.size == 0 {
 				c.state = afterData

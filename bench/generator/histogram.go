@@ -32,10 +32,7 @@ func bucket(us int64) int {
 	if us < 0 {
 		us = 0
 	}
-	shift := bits.Len64(uint64(us)) - subBits - 1
-	if shift < 0 {
-		shift = 0
-	}
+	shift := max(bits.Len64(uint64(us))-subBits-1, 0)
 	got := shift<<subBits + int(us>>shift)
 	if got >= buckets {
 		return buckets - 1
@@ -45,10 +42,7 @@ func bucket(us int64) int {
 
 // upper returns a bucket's largest value in microseconds, so percentiles are never understated.
 func upper(bucket int) int64 {
-	shift := bucket>>subBits - 1
-	if shift < 0 {
-		shift = 0
-	}
+	shift := max(bucket>>subBits-1, 0)
 	return (int64(bucket-shift<<subBits)+1)<<shift - 1
 }
 

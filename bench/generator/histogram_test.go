@@ -7,7 +7,7 @@ import (
 
 func TestBucketsAreContiguousAndNarrow(t *testing.T) {
 	last := -1
-	for us := int64(0); us < 1<<20; us++ {
+	for us := range int64(1 << 20) {
 		at := bucket(us)
 		if at != last && at != last+1 {
 			t.Fatalf("%d us: bucket %d after %d", us, at, last)
