@@ -11,3 +11,5 @@ while (words.length) {
   // The reference says to read the keys again.
   source.addEventListener("compacted", async () => console.log(name, await (await fetch(url.replace(/.watch$/, ""))).text()));
 }
+// The package's reconnection timer does not keep Node.js running, as a service's listener would.
+setInterval(() => {}, 60_000);
