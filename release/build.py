@@ -41,6 +41,7 @@ CLIENT_FILES: Final = (
     "kvstore/util/private_keys.py",
     "kvstore/util/quoting.py",
     "kvstore/util/text_encoding.py",
+    "kvstore/util/waiting.py",
     "kvstore/util/yaml_reader.py",
     "kvstore/version.py",
 )

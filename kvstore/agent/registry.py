@@ -35,6 +35,7 @@ from kvstore.client.lowlevel import jittered, keep_alive
 from kvstore.client.recipes.drain import deregister, last_version, revoke
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import KeyValue, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, calls
+from kvstore.util.waiting import wait_done
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -396,7 +397,7 @@ class Registry:
             return
         saving = asyncio.create_task(asyncio.to_thread(self._directory.save, record))
         try:
-            while not (await asyncio.wait([saving], timeout=RENEWAL_SECONDS))[0]:
+            while not (await wait_done([saving], seconds=RENEWAL_SECONDS))[0]:
                 log.warning("still saving service %r; check the disk", service.definition.ID)
                 with contextlib.suppress(KvError, AgentError):
                     await self._publish(service, RENEWAL_SECONDS)

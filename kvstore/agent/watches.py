@@ -13,6 +13,7 @@ from kvstore.agent.cluster import Cluster, Range
 from kvstore.client import AsyncStore, Change, Resynced
 from kvstore.client.lowlevel import FollowStatus, RangeFollower, jittered
 from kvstore.errors import KvError
+from kvstore.util.waiting import wait_done
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -120,4 +121,4 @@ class Watches:
         tasks = [self._sweeper, *(watch.task for watch in self._watches.values())]
         for task in tasks:
             task.cancel()
-        await asyncio.wait(tasks)
+        await wait_done(tasks)

@@ -67,6 +67,7 @@ from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
 from kvstore.shared.tracing.spans import Span, encoded
 from kvstore.util.time_slicing import ClockBudget
+from kvstore.util.waiting import wait_done
 from raft.errors import RaftError
 from wal.disk import OsDisk
 from wal.errors import WalError, disk_error, error_message
@@ -324,11 +325,11 @@ async def _open(
     """Open the node, or return None if ``stop`` is set first."""
     opened = asyncio.ensure_future(opener.open(failure))
     stopping = asyncio.ensure_future(stop.wait())
-    await asyncio.wait({opened, stopping}, return_when=asyncio.FIRST_COMPLETED)
+    await wait_done({opened, stopping}, return_when=asyncio.FIRST_COMPLETED)
     stopping.cancel()
     if not opened.done():
         opened.cancel()
-        await asyncio.wait({opened})
+        await wait_done({opened})
     return None if opened.cancelled() else opened.result()
 
 
@@ -435,7 +436,7 @@ async def _serve(
         make_plans()
         readiness = asyncio.ensure_future(wait_started(node))
         ends: set[asyncio.Future[Any]] = {stopping, node.failed}
-        await asyncio.wait({readiness, *ends}, return_when=asyncio.FIRST_COMPLETED)
+        await wait_done({readiness, *ends}, return_when=asyncio.FIRST_COMPLETED)
         if readiness.done():
             log.info(
                 "ready to serve client requests: member %x (%s) of cluster %x at %s",
@@ -446,7 +447,7 @@ async def _serve(
             )
             on_ready(node)
         readiness.cancel()
-        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        await wait_done(ends, return_when=asyncio.FIRST_COMPLETED)
         log.info("stopping")
     except (NetworkError, OSError) as error:
         log.critical("cannot start: %s", error_message(error))

@@ -7,6 +7,7 @@ from typing import Any, Final
 from kvstore.member.node.node import Node
 from kvstore.member.server.server import ClientServer
 from kvstore.shared.runtime.sd_notify import STOPPING, notify
+from kvstore.util.waiting import wait_done
 
 CHECK_SECONDS: Final = 0.25
 """The pause between checks of the other members, which may begin to stop a moment later."""
@@ -34,7 +35,7 @@ async def leave(node: Node, server: ClientServer, hurry: asyncio.Event) -> None:
     ends = (server.send_clients_away(), _wait_until_alone(node), hurry.wait())
     tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(each) for each in ends]
     try:
-        await asyncio.wait({*tasks, node.failed}, return_when=asyncio.FIRST_COMPLETED)
+        await wait_done({*tasks, node.failed}, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in tasks:
             task.cancel()

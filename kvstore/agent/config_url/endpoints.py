@@ -32,6 +32,7 @@ from kvstore.client.lowlevel import jittered
 from kvstore.errors import Code
 from kvstore.types.event_stream import position_event
 from kvstore.util.durations import nanoseconds
+from kvstore.util.waiting import wait_done
 
 REPORTS_PATH: Final = "/v1/instances/"
 SERVICES_PATH: Final = "/v1/services"
@@ -104,7 +105,7 @@ class ConfigEndpoints:
     async def _get(self, read: Read) -> web.Response:
         fetch = asyncio.create_task(self._keeper.fetch(read, read.upstream))
         try:
-            await asyncio.wait([fetch], timeout=FALLBACK_SECONDS)
+            await wait_done([fetch], seconds=FALLBACK_SECONDS)
             # A stopping agent cannot reach the members, which may well have a newer document.
             if not _has_reply(fetch) and not self._members.is_closed:
                 copy = await self._keeper.load(read)

@@ -26,6 +26,7 @@ from kvstore.agent.config_url.position import read_position
 from kvstore.agent.config_url.read import Read, refresh_request
 from kvstore.agent.default_token import DefaultToken
 from kvstore.agent.last_known import LastKnown
+from kvstore.util.waiting import wait_done
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -358,7 +359,7 @@ class CopyKeeper:
         reply = await self._send(request, None)
         if reply.status in (401, 403):
             denied = subject if reply.status == 403 else None
-            await asyncio.wait([self._check_rejection(subject.token, denied)])
+            await wait_done([self._check_rejection(subject.token, denied)])
         await self._keep(source, reply, sent_at, is_refresh=True)
 
     async def _sources(self, token: str) -> list[Source]:
@@ -383,7 +384,7 @@ class CopyKeeper:
 
     @staticmethod
     async def _wait_for(task: asyncio.Task[None]) -> None:
-        await asyncio.wait([task], timeout=REJECTION_SECONDS)
+        await wait_done([task], seconds=REJECTION_SECONDS)
 
     async def _with_copies[T](self, work: Callable[[Copies], T]) -> T | None:
         """Run work on the disk thread, even if the caller leaves. A failure is only logged."""

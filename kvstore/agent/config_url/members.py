@@ -24,6 +24,7 @@ from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.tls.contexts import reason
 from kvstore.types import MemberListResponse
+from kvstore.util.waiting import wait_done
 
 HEDGE_SECONDS: Final = 0.5
 """How long a member may be late before the next one is tried as well."""
@@ -273,8 +274,8 @@ class Members:
                     sent, seconds = wait or (request, 0.0)
                     attempts[asyncio.create_task(self._attempt(url, sent, seconds))] = url
                     wait, timeout = None, seconds + self._hedge_seconds(url)
-                done, _ = await asyncio.wait(
-                    attempts, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
+                done, _ = await wait_done(
+                    attempts, seconds=timeout, return_when=asyncio.FIRST_COMPLETED
                 )
                 was_late |= not done
                 for attempt in done:

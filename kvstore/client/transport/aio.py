@@ -31,6 +31,7 @@ from kvstore.client.transport.token import Login
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.resolver import RESOLVER, connect_any
 from kvstore.util.cycles import copy_of, drop_frames
+from kvstore.util.waiting import wait_done
 
 
 class AsyncConnection(HttpConnection):
@@ -219,7 +220,7 @@ class AsyncPool:
         dial = asyncio.create_task(self._dial(transport, endpoint, CONNECT_SECONDS))
         is_in_time = False
         try:
-            await asyncio.wait([dial], timeout=seconds)
+            await wait_done([dial], seconds=seconds)
             is_in_time = dial.done()
         finally:
             if not is_in_time:

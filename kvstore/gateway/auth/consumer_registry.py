@@ -23,6 +23,7 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks_cache import Fetch, IssuerKeys
 from kvstore.util.password_gate import WINDOW_SECONDS, PasswordGate
+from kvstore.util.waiting import wait_done
 
 CHECKS_MAX: Final = 64
 """The limit on queued password checks. One thread needs several seconds for this many."""
@@ -213,7 +214,7 @@ class ConsumerRegistry:
                 return False
             task = self._checks[check] = asyncio.create_task(self._run(check))
         # Clients open many connections concurrently, and all of them share one check.
-        await asyncio.wait([task])
+        await wait_done([task])
         return True
 
     async def _run(self, check: PasswordCheck) -> None:

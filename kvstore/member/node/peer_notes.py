@@ -34,6 +34,7 @@ from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
+from kvstore.util.waiting import wait_done
 
 log = logging.getLogger("kvstore.peers")
 
@@ -125,7 +126,7 @@ class PeerNotes:
         for source in list(self._sources.values()):
             seconds = source.first_pull_ends - self._view.now()
             if seconds > 0 and source.pull is not None and not source.pull.done():
-                await asyncio.wait([source.pull], timeout=seconds)
+                await wait_done([source.pull], seconds=seconds)
 
     async def hand_over(self) -> None:
         """Let the peers copy this member's last notes."""

@@ -33,6 +33,7 @@ from kvstore.member.rpc.watch import WatchHandlers
 from kvstore.member.rpc.watch_reader import WatchReader
 from kvstore.store.commands import Kind
 from kvstore.util.cycles import copy_of
+from kvstore.util.waiting import wait_done
 
 WAITING_MAX: Final = 10_000
 LEASE_SECONDS: Final = 60
@@ -441,5 +442,5 @@ class LockWaiters:
             wait.end(ErrorKind.STOPPED.error())
         tasks = list(self._tasks)
         if tasks and not self._failed.done():
-            await asyncio.wait(tasks, timeout=STOP_SECONDS)
+            await wait_done(tasks, seconds=STOP_SECONDS)
         self.closed = True

@@ -13,6 +13,7 @@ from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.types import Record
 from kvstore.util.cycles import copy_of
+from kvstore.util.waiting import wait_done
 
 log = logging.getLogger("kvstore.service")
 
@@ -50,7 +51,7 @@ class Tasks:
     async def stop(self) -> None:
         """Give the coroutines a moment to finish, then cancel them."""
         if self._running:
-            await asyncio.wait(self._running, timeout=STOP_SECONDS)
+            await wait_done(self._running, seconds=STOP_SECONDS)
         for task in self._running:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)

@@ -14,6 +14,7 @@ from kvstore.member.api.response import HttpResponse
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.server.counters import Counters
 from kvstore.util.cycles import copy_of
+from kvstore.util.waiting import wait_done
 
 log = logging.getLogger("kvstore.api")
 
@@ -120,7 +121,7 @@ class InflightRequests:
         task = asyncio.ensure_future(self.guarded(work))
         self._cancels[task.cancel] = None
         try:
-            done, _ = await asyncio.wait([task], timeout=seconds)
+            done, _ = await wait_done([task], seconds=seconds)
             if not done:
                 raise ErrorKind.DEADLINE_EXCEEDED.error()
             if task.cancelled():
@@ -132,7 +133,7 @@ class InflightRequests:
             del self._cancels[task.cancel]
             if not task.done():
                 task.cancel()
-                await asyncio.wait([task])
+                await wait_done([task])
             if not task.cancelled():
                 # If we were canceled too, nothing else retrieves the exception, and asyncio would
                 # log a client disconnect as an error.

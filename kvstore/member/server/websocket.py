@@ -28,6 +28,7 @@ from kvstore.member.server.counters import timed
 from kvstore.member.server.inflight import InflightRequests
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.util.cycles import drop_frames
+from kvstore.util.waiting import wait_done
 
 _FINAL: Final = 0x80
 _BEARER: Final = "Bearer"
@@ -130,7 +131,7 @@ class Websockets:
         conversation = asyncio.ensure_future(self._running.guarded(work))
         reading = asyncio.ensure_future(exchange.read())
         try:
-            await asyncio.wait([conversation, reading], return_when=asyncio.FIRST_COMPLETED)
+            await wait_done([conversation, reading], return_when=asyncio.FIRST_COMPLETED)
         finally:
             if socket.is_too_large:
                 self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))

@@ -21,6 +21,7 @@ from kvstore.shared.http.intake import DEPARTED_SECONDS, Intake
 from kvstore.shared.http.sockets import SocketFile, dual_stack, open_tcp
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.server import IncomingTls
+from kvstore.util.waiting import wait_done
 
 log = logging.getLogger("kvstore.listener")
 
@@ -188,7 +189,7 @@ class Listener:
         """Wait until no connection is being set up."""
         # Unlike `gather`, this also waits for the callbacks of tasks that have just finished.
         if self._tasks:
-            await asyncio.wait(self._tasks)
+            await wait_done(self._tasks)
 
     # --- Accepting --------------------------------------------------------------------------------
 

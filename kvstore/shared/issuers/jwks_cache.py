@@ -17,6 +17,7 @@ from kvstore.shared.issuers.key_source import (
     discovered_keys_url,
     is_discovery_url,
 )
+from kvstore.util.waiting import wait_done
 
 COOLDOWN_SECONDS: Final = 10.0
 """The minimum interval between fetches from one issuer."""
@@ -103,7 +104,7 @@ class IssuerKeys:
             self._tried[name] = self._clock()
             task = self._running[name] = asyncio.create_task(self._refresh(issuer))
         # Requests share the fetch, so canceling one of them must not cancel it.
-        await asyncio.wait([task])
+        await wait_done([task])
 
     async def refresh_due(self) -> None:
         """Refresh every issuer that is due."""

@@ -30,6 +30,7 @@ from kvstore.types import (
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row, Shape
 from kvstore.util.time_slicing import Budget
+from kvstore.util.waiting import wait_done
 
 EVENTS_PER_SLICE: Final = 256
 """Events (or empty responses) to encode before yielding to the event loop."""
@@ -185,7 +186,7 @@ class StreamHandlers:
         task: asyncio.Future[Any] = asyncio.ensure_future(conversation)
         leave = self._service.when_leaderless(lose)
         try:
-            await asyncio.wait({task, lost}, return_when=asyncio.FIRST_COMPLETED)
+            await wait_done({task, lost}, return_when=asyncio.FIRST_COMPLETED)
             if not task.done():
                 raise lost.result()
             task.result()
@@ -248,4 +249,4 @@ async def _read_watch_requests(
 async def _cancel(task: asyncio.Future[Any]) -> None:
     if not task.done():
         task.cancel()
-        await asyncio.wait([task])
+        await wait_done([task])

@@ -38,6 +38,7 @@ from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget
+from kvstore.util.waiting import wait_done
 
 Stream = Callable[[JsonConversation, CallContext], Coroutine[Any, Any, None]]
 """Serves one stream until it ends, and raises KvError to end it with an error."""
@@ -141,7 +142,7 @@ class Streams:
         finally:
             feed.close()
             reader.cancel()
-            await asyncio.wait([reader])
+            await wait_done([reader])
 
     async def _server_stream(
         self, row: Row, conversation: JsonConversation, caller: CallContext

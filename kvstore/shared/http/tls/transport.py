@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from kvstore.resolver import RESOLVER, STALE_SECONDS, connect_any
 from kvstore.util.cycles import drop_frames
+from kvstore.util.waiting import wait_done
 
 HANDSHAKE_SECONDS_MAX: Final = 5.0
 """Enough for several round trips on a slow network."""
@@ -89,7 +90,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             ticks = 0
             while ticks < HANDSHAKE_TICKS and not self._handshake.done():
                 tick_seconds = HANDSHAKE_SECONDS_MAX / HANDSHAKE_TICKS
-                await asyncio.wait([self._handshake], timeout=tick_seconds)
+                await wait_done([self._handshake], seconds=tick_seconds)
                 if has_input is None or not has_input():
                     ticks += 1
         except BaseException:
