@@ -34,6 +34,20 @@ def with_items(base: Any, items: Iterable[Item], tick: Callable[[], None]) -> li
     return result
 
 
+def has_gap(items: Iterable[Item], tick: Callable[[], None]) -> bool:
+    """Return whether the names skip an index, as ``a[1]`` does without ``a[0]``."""
+    positions: set[ItemPath] = set()
+    for item in items:
+        steps = item_steps(item.name)
+        for end in range(1, len(steps) + 1):
+            tick()
+            positions.add(steps[:end])
+    return any(
+        isinstance(index, int) and index > 0 and (*parent, index - 1) not in positions
+        for *parent, index in positions
+    )
+
+
 def with_inherited_types(
     items: Iterable[Item], earlier: Iterable[Item], tick: Callable[[], None]
 ) -> Iterator[Item]:

@@ -17,7 +17,7 @@ In JSON and YAML, a name holds either a value or other names. In a flat format, 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from kvstore.documents.list_items import Item, item_paths, with_inherited_types, with_items
+from kvstore.documents.list_items import Item, has_gap, item_paths, with_inherited_types, with_items
 from kvstore.documents.properties import PROPERTY_OF, Path, item_steps, list_name
 
 NAME_CHARACTERS_MAX: Final = 64 * 1024 * 1024
@@ -213,16 +213,17 @@ class Merge:
     ) -> tuple[list[Setting], list[Setting]]:
         """Return the settings that a layer's items amount to, and those that they replace.
 
-        Items that form a list replace the earlier one. Items with a gap can only update it.
+        Items without a gap replace the earlier list, even if they cannot form one, as ``a[0]``
+        and ``a[0].b`` cannot. Items with a gap can only update it.
         """
         first, items, tick = group[0], _items_of(group), self._tick
         whole = next((old for old in earlier if not item_steps(old.name)), None)
         sources = group
         typed_items = with_inherited_types(items, _items_of(earlier), tick)
-        if (value := with_items([], typed_items, tick)) is not None:
+        if (value := with_items([], typed_items, tick)) is not None or not has_gap(items, tick):
             if dropped := item_paths(_items_of(earlier), tick) - item_paths(items, tick):
                 self.item_problems.append(ItemProblem(first, earlier[0], len(dropped)))
-            if whole is None:
+            if whole is None or value is None:
                 return group, earlier
         elif whole is not None and (value := with_items(whole.value, items, tick)) is not None:
             kept = item_paths([Item("", value)], tick)

@@ -251,6 +251,8 @@ def test_kept_keys_and_a_patch_update_any_spelling_alike(paths, storage, old, ne
 @example({"x-y": 1}, {"x_y": 2}, "put")
 @example({"a": [1, 2]}, {"a[1]": 3}, "put")
 @example({"b.a": 1, "b": 1}, {"b": {"a": 2}}, "put")
+@example({"a": 1}, {"a[0]": "x", "a[0][0]": "y"}, "properties")
+@example({"a": [1, 2]}, {"a[0]": "x", "a[0].b": "y"}, "properties")
 def test_later_layer_overrides_only_its_properties(earlier, later, method):
     base, prod = Stored(None, VARIABLES), Stored(None, VARIABLES)
     try:
