@@ -21,8 +21,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
-
-from kvstore._lazy import futures, is_ssl_error, ssl
+lazy import ssl
+lazy from concurrent import futures
 
 REFRESH_SECONDS: Final = 5.0
 """The age at which addresses are refreshed in the background."""
@@ -207,10 +207,7 @@ class Resolver:
                 needs_thread = self._threads < THREADS_MAX
                 self._threads += needs_thread
             lookup = name.lookup
-        if needs_thread and sys.is_finalizing():
-            # Python 3.11 would wait forever for the thread to start.
-            self._work()
-        elif needs_thread:
+        if needs_thread:
             try:
                 threading.Thread(target=self._work, name="dns", daemon=True).start()
             except RuntimeError:
@@ -366,7 +363,9 @@ def open_socket(
         limit = seconds if address == addresses[-1] else min(seconds / 2, ADDRESS_SECONDS)
         try:
             with contextlib.ExitStack() as cleanup:
-                sock = cleanup.enter_context(socket.create_connection((address, port), limit))
+                sock = socket.create_connection((address, port), limit)
+                # Not enter_context, which imports a module and therefore fails at exit.
+                cleanup.callback(sock.close)
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if context is not None:
                     if on_handshake is not None:
@@ -380,6 +379,11 @@ def open_socket(
             sock.settimeout(seconds)
             return sock, address
     raise _take_most_relevant(errors)
+
+
+def is_ssl_error(error: object) -> bool:
+    """Check an error's type without an import, which fails at exit or without a file descriptor."""
+    return sys.modules.get("ssl") is not None and isinstance(error, ssl.SSLError)
 
 
 def _take_most_relevant(errors: list[OSError]) -> OSError:

@@ -32,7 +32,6 @@ CLIENT_FILES: Final = (
     "kvstore/file_advice.py",
     "kvstore/py.typed",
     "kvstore/resolver.py",
-    "kvstore/_lazy.py",
     "kvstore/testing/__init__.py",
     "kvstore/types",
     "kvstore/util/__init__.py",
@@ -42,6 +41,7 @@ CLIENT_FILES: Final = (
     "kvstore/util/private_keys.py",
     "kvstore/util/quoting.py",
     "kvstore/util/text_encoding.py",
+    "kvstore/util/waiting.py",
     "kvstore/util/yaml_reader.py",
     "kvstore/version.py",
 )

@@ -10,8 +10,7 @@ frame.
 import asyncio
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from inspect import signature
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
@@ -29,6 +28,7 @@ from kvstore.member.server.counters import timed
 from kvstore.member.server.inflight import InflightRequests
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.util.cycles import drop_frames
+from kvstore.util.waiting import wait_done
 
 _FINAL: Final = 0x80
 _BEARER: Final = "Bearer"
@@ -36,10 +36,6 @@ _WAITING_MAX: Final = 16
 """Maximum queued client messages before backpressure applies."""
 
 _DATA: Final = (WSMsgType.TEXT, WSMsgType.BINARY)
-_UNDECODED: Final[dict[str, Any]] = (
-    {"decode_text": False} if "decode_text" in signature(web.WebSocketResponse).parameters else {}
-)
-"""Receives text messages as bytes, which aiohttp supports since 3.14."""
 
 
 def wants_websocket(headers: MultiMapping[str]) -> bool:
@@ -62,7 +58,7 @@ def websocket_caller(headers: MultiMapping[str], caller: CallContext) -> CallCon
     return caller if token is None else msgspec.structs.replace(caller, token=token)
 
 
-class _Socket(web.WebSocketResponse):
+class _Socket(web.WebSocketResponse[Literal[False]]):
     """A WebSocket that records an oversized message, which aiohttp handles by closing."""
 
     is_too_large = False
@@ -127,7 +123,7 @@ class Websockets:
             # aiohttp's bound is exclusive.
             max_msg_size=self._limits.json_body_bytes_max + 1,
             timeout=self._limits.linger_seconds,
-            **_UNDECODED,
+            decode_text=False,
         )
         await socket.prepare(request)
         exchange = SocketExchange(socket, is_stream=request.path in self._streams)
@@ -135,7 +131,7 @@ class Websockets:
         conversation = asyncio.ensure_future(self._running.guarded(work))
         reading = asyncio.ensure_future(exchange.read())
         try:
-            await asyncio.wait([conversation, reading], return_when=asyncio.FIRST_COMPLETED)
+            await wait_done([conversation, reading], return_when=asyncio.FIRST_COMPLETED)
         finally:
             if socket.is_too_large:
                 self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))
@@ -211,7 +207,7 @@ class SocketExchange:
         is_stream: Whether several requests are allowed. If not, later ones are dropped.
     """
 
-    def __init__(self, socket: web.WebSocketResponse[bool], *, is_stream: bool) -> None:
+    def __init__(self, socket: web.WebSocketResponse[Literal[False]], *, is_stream: bool) -> None:
         self._socket = socket
         self._is_stream = is_stream
         self._requests: asyncio.Queue[bytes] = asyncio.Queue(_WAITING_MAX)
@@ -234,8 +230,7 @@ class SocketExchange:
         while (message := await self._socket.receive()).type in _DATA:
             if self._is_stream or not has_request:
                 has_request = True
-                data = message.data.encode() if isinstance(message.data, str) else message.data
-                await self._requests.put(data + b"\n")
+                await self._requests.put(message.data + b"\n")
 
     async def receive(self) -> bytes:
         """Return the next message."""
