@@ -12,7 +12,7 @@ from kvstore.changes.permissions import ROOT, describe_range
 from kvstore.client.neighbors import find_neighbors
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.auth.ranges import Coverage
-from kvstore.types.teams import admin_prefixes
+from kvstore.types.teams import admin_prefixes, team_prefixes
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
@@ -72,12 +72,31 @@ async def _warnings(reader: Reader, action: t.Record) -> AsyncIterator[str]:
         for holder, kept in await _new_roles(reader, action, replaced):
             for loss in await _losses(reader, holder.roles, kept, replaced):
                 labels_by_loss.setdefault(loss, []).append(holder.label)
+        if isinstance(action, t.AuthRoleDeleteRequest):
+            replaced = {action.role: []}
+        async for label, loss in _team_token_losses(reader, replaced):
+            labels_by_loss.setdefault(loss, []).append(label)
     except KvError as error:
         # The action reports a missing user or role itself.
         if not any(kind.matches(error) for kind in _MISSING):
             raise
     for loss, labels in labels_by_loss.items():
         yield f"{some_of(labels)} {'loses' if len(labels) == 1 else 'lose'} {loss}"
+
+
+async def _team_token_losses(
+    reader: Reader, replaced: Mapping[str, list[t.Permission]]
+) -> AsyncIterator[tuple[str, str]]:
+    """Yield the labels and losses of a team's tokens, which never exceed the team's role."""
+    for role, after in replaced.items():
+        before = await holders.permissions_of(reader, role)
+        teams = team_prefixes(before)
+        for token in (await holders.tokens(reader)).values() if teams else ():
+            if token.team in teams:
+                from_other_roles = _lost_permissions(token.permissions, before)
+                for loss in _lost_permissions(token.permissions, after):
+                    if loss not in from_other_roles:
+                        yield holders.token_holder(token).label, loss
 
 
 async def _lost_rollout_rules(reader: Reader) -> AsyncIterator[str]:

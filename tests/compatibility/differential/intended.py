@@ -33,7 +33,6 @@ INTENDED: Final[list[Intended]] = [
     Intended(r"^POST /v1/(undo|promote)/", "The routes are new."),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
     Intended(r"^(GET|HEAD) /v1/(whoami|access/)", "The routes are new."),
-    Intended(r"^kvstore (whoami|access )", "The commands are new."),
     Intended(
         r"^(GET|HEAD) /v1/config\?(?!.*(wait|digest)=).*revision=2",
         "Unless it is a position, 'revision' reads the past, where it had no effect but a warning.",

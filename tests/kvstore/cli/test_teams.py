@@ -233,6 +233,15 @@ def test_losing_only_admin_is_reported(site: Site) -> None:
     assert "user ann loses the permission to administer" in site.run("root", line).err
 
 
+def test_tokens_that_lose_access_with_their_team_are_named(site: Site) -> None:
+    site.run("ann", "token create shop.web --read config/base/")
+    site.run("ann", "token create shop.ci --write config/shop.")
+    revoked = site.run("root", "role revoke-permission team-shop --prefix config/base/ --dry-run")
+    assert "token shop.web" in revoked.err
+    assert "token shop.ci" not in revoked.err
+    assert "token shop.ci" in site.run("root", "role delete team-shop --dry-run").err
+
+
 def test_lead_manages_and_inspects_routes_and_consumers(site: Site) -> None:
     site.run("root", "put services/blog.web/a 10.0.0.9:80")
     site.run("root", "gateway consumer add blog.reader")
