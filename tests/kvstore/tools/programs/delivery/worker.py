@@ -100,7 +100,17 @@ def run(job: dict[str, Any]) -> dict[str, object]:
         return {"error": error.message}
 
 
+def finish_lazy_imports() -> None:
+    """Import now what a job might need, because its user may be unable to read Python's folder."""
+    sys.set_lazy_imports_filter(lambda *_: False)
+    for name in sorted(sys.lazy_modules):
+        # Some of the names are those of attributes.
+        with contextlib.suppress(ImportError):
+            importlib.import_module(name)
+
+
 def main() -> None:
+    finish_lazy_imports()
     os.umask(0o022)
     setattr(os, "fsync", lambda _: None)  # noqa: B010  # a kill loses no written data
     results = os.fdopen(sys.stdout.fileno(), "w", buffering=1, closefd=False)
