@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from kvstore.documents.merging import Setting
-from kvstore.documents.properties import dotnet_name, shown
+from kvstore.documents.properties import Path, dotnet_name, shown
 
 DOTNET: Final = "dotnet"
 
@@ -28,39 +28,50 @@ def dotnet_settings(
     Raises:
         ValueError: One layer has two values for a name.
     """
-    owners: dict[str, tuple[Setting, Any]] = {}
     results = {setting.path: setting for setting in settings}
-
-    def remainder(setting: Setting, name: str, value: Any) -> Any:
-        """Claim the names in a value, and return the part that no later layer has claimed."""
-        tick()
-        if name in owners:
-            owner, other = owners[name]
-            if layer_of[owner.keys[0]] == layer_of[setting.keys[0]] and other != value:
-                raise ValueError(
-                    f"{shown(owner.path)} and {shown(setting.path)} set the same name in .NET; "
-                    "rename or delete one"
-                )
-            if owner is not setting and owner.path in results:
-                results[owner.path] = results[owner.path].overriding([setting])
-            return _OVERRIDDEN
-        owners[name] = setting, value
-        if not (value and isinstance(value, dict | list)):
-            return value
-        children = value.items() if isinstance(value, dict) else enumerate(value)
-        kept = {}
-        for step, child in children:
-            part = remainder(setting, f"{name}:{dotnet_name([str(step)])}", child)
-            if part is not _OVERRIDDEN:
-                kept[str(step)] = part
-        # A list that has lost an item becomes an object, so that the others keep their indexes.
-        is_whole_list = isinstance(value, list) and len(kept) == len(value)
-        return list(kept.values()) if is_whole_list else kept or _OVERRIDDEN
-
+    claims = _Claims(results, layer_of, tick)
     for setting in sorted(settings, key=lambda each: -layer_of[each.keys[0]]):
-        value = remainder(setting, dotnet_name(setting.path), setting.value)
+        value = claims.remainder(setting, dotnet_name(setting.path), setting.value)
         if value is _OVERRIDDEN:
             del results[setting.path]
         else:
             results[setting.path] = setting._replace(value=value)
     return list(results.values())
+
+
+class _Claims:
+    """The setting that owns each .NET name. Its entry in ``results`` records what it overrides."""
+
+    def __init__(
+        self, results: dict[Path, Setting], layer_of: Mapping[bytes, int], tick: Callable[[], None]
+    ) -> None:
+        self._results = results
+        self._layer_of = layer_of
+        self._tick = tick
+        self._owners: dict[str, tuple[Setting, Any]] = {}
+
+    def remainder(self, setting: Setting, name: str, value: Any) -> Any:
+        """Claim the names in a value, and return the part that no later layer has claimed."""
+        self._tick()
+        if name in self._owners:
+            owner, other = self._owners[name]
+            if self._layer_of[owner.keys[0]] == self._layer_of[setting.keys[0]] and other != value:
+                raise ValueError(
+                    f"{shown(owner.path)} and {shown(setting.path)} set the same name in .NET; "
+                    "rename or delete one"
+                )
+            if owner is not setting and owner.path in self._results:
+                self._results[owner.path] = self._results[owner.path].overriding([setting])
+            return _OVERRIDDEN
+        self._owners[name] = setting, value
+        if not (value and isinstance(value, dict | list)):
+            return value
+        children = value.items() if isinstance(value, dict) else enumerate(value)
+        kept = {}
+        for step, child in children:
+            part = self.remainder(setting, f"{name}:{dotnet_name([str(step)])}", child)
+            if part is not _OVERRIDDEN:
+                kept[str(step)] = part
+        # A list that has lost an item becomes an object, so that the others keep their indexes.
+        is_whole_list = isinstance(value, list) and len(kept) == len(value)
+        return list(kept.values()) if is_whole_list else kept or _OVERRIDDEN

@@ -77,21 +77,22 @@ class _Parts(NamedTuple):
 
 def _count_parts(document: Any) -> _Parts:
     parts = _Parts(Counter(), Counter())
-
-    def visit(node: Any, path: tuple[str, ...]) -> int:
-        if is_parsed_placeholder(node):
-            parts.placeholders[path] += 1
-            return 0
-        count = 1
-        if isinstance(node, dict):
-            count = sum(visit(child, (*path, str(name))) for name, child in node.items())
-        elif isinstance(node, list):
-            count = sum(visit(child, (*path, "*")) for child in node)
-        parts.real[path] += count
-        return count
-
-    visit(document, ())
+    _add_parts(document, (), parts)
     return parts
+
+
+def _add_parts(node: Any, path: tuple[str, ...], parts: _Parts) -> int:
+    """Count the parts of a node, and return how many are no placeholders."""
+    if is_parsed_placeholder(node):
+        parts.placeholders[path] += 1
+        return 0
+    count = 1
+    if isinstance(node, dict):
+        count = sum(_add_parts(child, (*path, str(name)), parts) for name, child in node.items())
+    elif isinstance(node, list):
+        count = sum(_add_parts(child, (*path, "*"), parts) for child in node)
+    parts.real[path] += count
+    return count
 
 
 def _scalars(node: Any, indexed: str, named: str) -> Iterator[tuple[str, str, Any]]:

@@ -64,15 +64,18 @@ def item_paths(items: Iterable[Item], tick: Callable[[], None]) -> set[ItemPath]
 
 
 def _plain_values(items: Iterable[Item], tick: Callable[[], None]) -> dict[ItemPath, Any]:
-    def walk(value: Any, path: ItemPath) -> Iterator[tuple[ItemPath, Any]]:
-        tick()
-        if isinstance(value, dict | list):
-            for step, child in value.items() if isinstance(value, dict) else enumerate(value):
-                yield from walk(child, path + _split([step]))
-        elif path:
-            yield path, value
+    return dict(
+        pair for item in items for pair in _walk(item.value, _split(item_steps(item.name)), tick)
+    )
 
-    return dict(pair for item in items for pair in walk(item.value, _split(item_steps(item.name))))
+
+def _walk(value: Any, path: ItemPath, tick: Callable[[], None]) -> Iterator[tuple[ItemPath, Any]]:
+    tick()
+    if isinstance(value, dict | list):
+        for step, child in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _walk(child, path + _split([step]), tick)
+    elif path:
+        yield path, value
 
 
 def _split(steps: Iterable[str | int]) -> ItemPath:

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 DOTTED_PARTS_MAX: Final = 64
@@ -71,26 +72,28 @@ class Shape:
     def allows_empty_string(self) -> bool:
         """Check whether the position certainly accepts the empty string."""
         results: dict[int, bool] = {}
-
-        def allows(schema: Any) -> bool:
-            if not isinstance(schema, dict):
-                return schema is not False
-            if id(schema) not in results:
-                # The result for a schema that refers to itself.
-                results[id(schema)] = False
-                target = self._definitions.get(schema.get("$ref", "").removeprefix("#/$defs/"))
-                results[id(schema)] = (
-                    _admits_empty_string(schema)
-                    and all(map(allows, (target, *schema.get("allOf", ()))))
-                    and any(map(allows, schema.get("anyOf", [True])))
-                    and sum(map(allows, schema.get("oneOf", [True]))) == 1
-                )
-            return results[id(schema)]
-
         try:
-            return all(allows(each) for each in self._roots if each is not False)
+            return all(
+                self._allows_empty(each, results) for each in self._roots if each is not False
+            )
         except RecursionError:
             return False
+
+    def _allows_empty(self, schema: Any, results: dict[int, bool]) -> bool:
+        if not isinstance(schema, dict):
+            return schema is not False
+        if id(schema) not in results:
+            # The result for a schema that refers to itself.
+            results[id(schema)] = False
+            allows = partial(self._allows_empty, results=results)
+            target = self._definitions.get(schema.get("$ref", "").removeprefix("#/$defs/"))
+            results[id(schema)] = (
+                _admits_empty_string(schema)
+                and all(map(allows, (target, *schema.get("allOf", ()))))
+                and any(map(allows, schema.get("anyOf", [True])))
+                and sum(map(allows, schema.get("oneOf", [True]))) == 1
+            )
+        return results[id(schema)]
 
     def conditional(self) -> Shape:
         """Return the shape of the subschemas that apply only under a condition."""

@@ -136,17 +136,17 @@ def with_unquoted(value: Any, text: str, tick: Callable[[], None] = lambda: None
     if not (isinstance(value, list) and _MARKED.search(text)):
         return value
     marks = (match[3] for match in _JSON_STRING.finditer(text) if not match[2])
+    return _unquote_marked(value, marks, tick)
 
-    def converted(node: Any) -> Any:
-        tick()
-        if isinstance(node, dict):
-            return {name: converted(child) for name, child in node.items()}
-        if isinstance(node, list):
-            return list(map(converted, node))
-        is_marked = isinstance(node, str) and next(marks, None)
-        return Unquoted(node) if is_marked and unquoted_kind(node) else node
 
-    return converted(value)
+def _unquote_marked(node: Any, marks: Iterator[str], tick: Callable[[], None]) -> Any:
+    tick()
+    if isinstance(node, dict):
+        return {name: _unquote_marked(child, marks, tick) for name, child in node.items()}
+    if isinstance(node, list):
+        return [_unquote_marked(child, marks, tick) for child in node]
+    is_marked = isinstance(node, str) and next(marks, None)
+    return Unquoted(node) if is_marked and unquoted_kind(node) else node
 
 
 def without_marks(text: str) -> str:

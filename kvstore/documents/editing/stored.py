@@ -4,7 +4,7 @@ Unlike the merged document, the text is lossless: ``1.10`` keeps its digits, a k
 ``app.yaml`` is not expanded, and no schema applies.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -79,9 +79,7 @@ def stored_text(
         ShapeError: The format cannot represent it.
     """
 
-    def convert(node: Tree | Leaf) -> Any:
-        if not isinstance(node, Leaf):
-            return {name.decode(): convert(child) for name, child in node.items()}
+    def convert(node: Leaf) -> Any:
         if not reveal and is_secret_value(policies, prefix + node.name, node.value):
             return MASK.decode()
         try:
@@ -94,12 +92,18 @@ def stored_text(
     if text_format == "properties":
         _check_distinct_properties(tree)
     try:
-        body = encode_document(convert(tree), text_format)
+        body = encode_document(_converted(tree, convert), text_format)
     except UnicodeDecodeError:
         raise ShapeError("a key is not UTF-8 text; rename it, or use 'kvstore export'") from None
     except ValueError as error:
         raise ShapeError(str(error)) from None
     return msgspec.json.format(body) + b"\n" if text_format == "json" else body
+
+
+def _converted(node: Tree | Leaf, convert: Callable[[Leaf], Any]) -> Any:
+    if isinstance(node, Leaf):
+        return convert(node)
+    return {name.decode(): _converted(child, convert) for name, child in node.items()}
 
 
 def _check_distinct_properties(tree: Tree) -> None:

@@ -166,22 +166,23 @@ def _merged(tables: Sequence[Table]) -> Table:
     ]
     originals = {path: entry for table in reversed(tables) for path, entry in _entries(table)}
 
-    def table_of(mapping: dict[str, Any], parent: Path) -> Table:
-        entries = []
-        for name, child in mapping.items():
-            path, encoded = (*parent, name), name.encode(errors="surrogateescape")
-            if isinstance(child, Entry):
-                entries.append(child._replace(name=encoded))
-            else:
-                original = originals.get(path, Entry(encoded, []))
-                entries.append(original._replace(value=table_of(child, path)))
-        return Table(entries)
-
     try:
         merge = Merge(layers, "properties", as_written=True)
-        return table_of(document_of(merge.settings(_is_heading)), ())
+        return _table_of(document_of(merge.settings(_is_heading)), (), originals)
     except ValueError as error:
         raise FormatError(str(error)) from None
+
+
+def _table_of(mapping: dict[str, Any], parent: Path, originals: dict[Path, Entry]) -> Table:
+    entries = []
+    for name, child in mapping.items():
+        path, encoded = (*parent, name), name.encode(errors="surrogateescape")
+        if isinstance(child, Entry):
+            entries.append(child._replace(name=encoded))
+        else:
+            original = originals.get(path, Entry(encoded, []))
+            entries.append(original._replace(value=_table_of(child, path, originals)))
+    return Table(entries)
 
 
 def _is_heading(entry: Entry) -> bool:
