@@ -41,9 +41,9 @@ CLIENT_FILES: Final = (
     "kvstore/util/private_keys.py",
     "kvstore/util/quoting.py",
     "kvstore/util/text_encoding.py",
-    "kvstore/util/waiting.py",
     "kvstore/util/yaml_reader.py",
     "kvstore/version.py",
+    "kvstore/waiting.py",
 )
 """The sources that kvstore-client has its own copies of."""
 CLIENT_DIRECTORY: Final = "_kvstore_client"

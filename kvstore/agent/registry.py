@@ -35,7 +35,7 @@ from kvstore.client.lowlevel import jittered, keep_alive
 from kvstore.client.recipes.drain import deregister, last_version, revoke
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import KeyValue, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, calls
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log: Final = logging.getLogger("kvstore.agent")
 

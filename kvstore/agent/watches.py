@@ -13,7 +13,7 @@ from kvstore.agent.cluster import Cluster, Range
 from kvstore.client import AsyncStore, Change, Resynced
 from kvstore.client.lowlevel import FollowStatus, RangeFollower, jittered
 from kvstore.errors import KvError
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log: Final = logging.getLogger("kvstore.agent")
 

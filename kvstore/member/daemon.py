@@ -67,7 +67,7 @@ from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
 from kvstore.shared.tracing.spans import Span, encoded
 from kvstore.util.time_slicing import ClockBudget
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 from raft.errors import RaftError
 from wal.disk import OsDisk
 from wal.errors import WalError, disk_error, error_message

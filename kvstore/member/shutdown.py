@@ -7,7 +7,7 @@ from typing import Any, Final
 from kvstore.member.node.node import Node
 from kvstore.member.server.server import ClientServer
 from kvstore.shared.runtime.sd_notify import STOPPING, notify
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 CHECK_SECONDS: Final = 0.25
 """The pause between checks of the other members, which may begin to stop a moment later."""

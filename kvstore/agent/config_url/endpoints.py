@@ -32,7 +32,7 @@ from kvstore.client.lowlevel import jittered
 from kvstore.errors import Code
 from kvstore.types.event_stream import position_event
 from kvstore.util.durations import nanoseconds
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 REPORTS_PATH: Final = "/v1/instances/"
 SERVICES_PATH: Final = "/v1/services"

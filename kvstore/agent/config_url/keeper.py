@@ -26,7 +26,7 @@ from kvstore.agent.config_url.position import read_position
 from kvstore.agent.config_url.read import Read, refresh_request
 from kvstore.agent.default_token import DefaultToken
 from kvstore.agent.last_known import LastKnown
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log: Final = logging.getLogger("kvstore.agent")
 

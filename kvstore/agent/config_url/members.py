@@ -24,7 +24,7 @@ from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.tls.contexts import reason
 from kvstore.types import MemberListResponse
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 HEDGE_SECONDS: Final = 0.5
 """How long a member may be late before the next one is tried as well."""

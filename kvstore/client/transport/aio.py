@@ -31,7 +31,7 @@ from kvstore.client.transport.token import Login
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.resolver import RESOLVER, connect_any
 from kvstore.util.cycles import copy_of, drop_frames
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 
 class AsyncConnection(HttpConnection):

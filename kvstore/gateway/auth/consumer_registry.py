@@ -23,7 +23,7 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks_cache import Fetch, IssuerKeys
 from kvstore.util.password_gate import WINDOW_SECONDS, PasswordGate
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 CHECKS_MAX: Final = 64
 """The limit on queued password checks. One thread needs several seconds for this many."""

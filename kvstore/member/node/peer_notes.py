@@ -34,7 +34,7 @@ from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log = logging.getLogger("kvstore.peers")
 

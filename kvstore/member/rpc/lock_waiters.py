@@ -33,7 +33,7 @@ from kvstore.member.rpc.watch import WatchHandlers
 from kvstore.member.rpc.watch_reader import WatchReader
 from kvstore.store.commands import Kind
 from kvstore.util.cycles import copy_of
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 WAITING_MAX: Final = 10_000
 LEASE_SECONDS: Final = 60

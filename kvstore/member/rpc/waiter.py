@@ -13,7 +13,7 @@ from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.types import Record
 from kvstore.util.cycles import copy_of
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log = logging.getLogger("kvstore.service")
 

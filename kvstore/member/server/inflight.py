@@ -14,7 +14,7 @@ from kvstore.member.api.response import HttpResponse
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.server.counters import Counters
 from kvstore.util.cycles import copy_of
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log = logging.getLogger("kvstore.api")
 

@@ -28,7 +28,7 @@ from kvstore.member.server.counters import timed
 from kvstore.member.server.inflight import InflightRequests
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.util.cycles import drop_frames
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 _FINAL: Final = 0x80
 _BEARER: Final = "Bearer"

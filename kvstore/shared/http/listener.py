@@ -21,7 +21,7 @@ from kvstore.shared.http.intake import DEPARTED_SECONDS, Intake
 from kvstore.shared.http.sockets import SocketFile, dual_stack, open_tcp
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.server import IncomingTls
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 log = logging.getLogger("kvstore.listener")
 

@@ -17,7 +17,7 @@ from kvstore.shared.issuers.key_source import (
     discovered_keys_url,
     is_discovery_url,
 )
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 COOLDOWN_SECONDS: Final = 10.0
 """The minimum interval between fetches from one issuer."""

@@ -30,7 +30,7 @@ from kvstore.types import (
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row, Shape
 from kvstore.util.time_slicing import Budget
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 EVENTS_PER_SLICE: Final = 256
 """Events (or empty responses) to encode before yielding to the event loop."""

@@ -38,7 +38,7 @@ from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 Stream = Callable[[JsonConversation, CallContext], Coroutine[Any, Any, None]]
 """Serves one stream until it ends, and raises KvError to end it with an error."""

@@ -32,7 +32,7 @@ from kvstore.member.node.transport.interfaces import (
 from kvstore.store.apply import Capture, SnapshotLoader, StateMachine
 from kvstore.store.mvcc.divergence import diverging_revision
 from kvstore.util.time_slicing import Budget
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 from raft.errors import LogConflictError
 from raft.events import LogCompacted, Receive, SnapshotSent
 from raft.messages import InstallSnapshot

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from kvstore.resolver import RESOLVER, STALE_SECONDS, connect_any
 from kvstore.util.cycles import drop_frames
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 HANDSHAKE_SECONDS_MAX: Final = 5.0
 """Enough for several round trips on a slow network."""

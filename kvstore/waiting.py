@@ -1,4 +1,4 @@
-"""A replacement for ``asyncio.wait`` that leaves no reference cycle (``cycles.py``)."""
+"""A replacement for ``asyncio.wait`` that leaves no reference cycle (``util/cycles.py``)."""
 
 import asyncio
 from collections.abc import Iterable

@@ -6,7 +6,7 @@ import weakref
 from pathlib import Path
 
 import kvstore
-from kvstore.util.waiting import wait_done
+from kvstore.waiting import wait_done
 
 
 async def test_task_canceled_while_it_waits_is_freed_without_a_collection() -> None:
@@ -37,4 +37,4 @@ async def test_wait_ends_with_the_first_future_or_the_time_limit() -> None:
 def test_only_wait_done_calls_asyncio_wait() -> None:
     package = Path(kvstore.__file__).parent
     callers = [path for path in package.rglob("*.py") if b"asyncio.wait(" in path.read_bytes()]
-    assert callers == [package / "util/waiting.py"]
+    assert callers == [package / "waiting.py"]
