@@ -34,7 +34,7 @@ CHROMIUM_FLAGS: Final = (
 """With fewer processes, a page takes a seventh less CPU time to load."""
 TIMEOUT_MS: Final = 15_000
 """Generous, because other tests may be sharing two cores."""
-PREFIXES: Final = ("bulk/", "copy/", "feed/", "find/", "gateway/", "past/")
+PREFIXES: Final = ("bulk/", "copy/", "feed/", "find/", "gateway/", "past/", "services/billing/")
 """The prefixes that the screen tests write to."""
 
 expect.set_options(timeout=TIMEOUT_MS)

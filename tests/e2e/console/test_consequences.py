@@ -137,7 +137,7 @@ def secured(new_cluster) -> str:
             client.user_grant_role(name, name)
         client.role_grant_permission("ann", PermissionType.READWRITE, ROUTE)
         client.token_create("web", ["ann"])
-        client.put(ROUTE, PROTECTED)
+        client.put(ROUTE, OPEN)
         client.auth_enable()
     return cluster.urls[0]
 
