@@ -140,7 +140,7 @@ def secured(new_cluster) -> str:
             "ann", PermissionType.READWRITE, "services/billing/", "services/billing0"
         )
         client.token_create("web", ["ann"])
-        client.put(ROUTE, PROTECTED)
+        client.put(ROUTE, OPEN)
         client.auth_enable()
     return cluster.urls[0]
 
