@@ -68,7 +68,9 @@ def install(name: str, text: str) -> None:
     text = text.replace("/opt/kvstore/bin/kvstore", str(Path(sys.executable).with_name("kvstore")))
     text += "[Service]\nUser=\nGroup=\nDynamicUser=no\nStandardOutput=append:/run/%n.log\n"
     if "ProtectHome=" in text:
-        text += f"ProtectHome=tmpfs\nBindReadOnlyPaths={DEPLOY.parent} {sys.prefix} /run/user\n"
+        # The source, the virtual environment and its Python may each be in a home directory.
+        paths = f"{DEPLOY.parent} {sys.prefix} {sys.base_prefix} /run/user"
+        text += f"ProtectHome=tmpfs\nBindReadOnlyPaths={paths}\n"
     (UNITS / name).write_text(text)
     systemctl("daemon-reload")
 
