@@ -22,7 +22,7 @@ STORED = {b"host": b"db1", b"secret/password": b"hunter2", b"secret/nested/key":
 
 @pytest.fixture(scope="module")
 def node(new_cluster_of_module: ClusterMaker) -> Cluster:
-    """Start one node, on which app/secret/ is secret, and has a nested policy that is not."""
+    """Start one node, on which app/secret/ is secret, including a folder with its own policy."""
     cluster = new_cluster_of_module(size=1)
     with cluster.client() as client:
         client.policy_set(Policy(b"app/secret/", secret=True))
@@ -173,7 +173,8 @@ def test_masked_export_keeps_secrets_on_import(
     db.put("app/extra", "x")
     go(page, "bulk/app/?do=import")
     page.get_by_label("Choose files").set_input_files(path)
-    expect(page.get_by_text(re.compile("stored secrets? app/secret/password"))).to_be_visible()
+    kept = "keeping the stored secrets app/secret/nested/key, app/secret/password"
+    expect(page.get_by_text(kept)).to_be_visible()
     page.get_by_label("Delete other keys").check()
     confirm_action(page, "Delete 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
@@ -181,12 +182,13 @@ def test_masked_export_keeps_secrets_on_import(
     # The file declares its masks, so they are also skipped where no policy applies.
     page.get_by_label("Target prefix").fill("other/")
     page.keyboard.press("Enter")
-    expect(page.get_by_text("not creating masked keys: other/secret/password")).to_be_visible()
+    skipped = "not creating masked keys: other/secret/nested/key, other/secret/password"
+    expect(page.get_by_text(skipped)).to_be_visible()
 
 
 def test_export_reveals_on_request(page: Page, tmp_path: Path) -> None:
     go(page, "bulk/app/?do=export")
-    page.get_by_label("Reveal 1 secret").check()
+    page.get_by_label("Reveal 2 secrets").check()
     text = export(page, "yaml", tmp_path).read_text()
     assert "hunter2" in text
     assert "masked" not in text

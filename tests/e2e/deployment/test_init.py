@@ -142,7 +142,7 @@ def test_first_member_rejects_anonymous_clients_and_can_be_diagnosed(tmp_path: P
         assert "n3" in site.run("member", "list", "--consistency=s")
         assert "no leader" in site.run("endpoint", "status", endpoint)
         done = kvstore("doctor", environ={"KVSTORE_CONFIG": str(site.admin)})
-        assert b"lost quorum: 1 of 3 members respond" in done.stdout
+        assert b"critical: n1 has no data, and waits for n2 and n3" in done.stdout
 
 
 def test_secure_cluster_from_creation_to_new_addresses(tmp_path: Path) -> None:
