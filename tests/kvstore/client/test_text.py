@@ -83,6 +83,8 @@ def test_strings_and_buffers_are_sent_as_bytes(script, http_response, stream, me
     response = stream(created) if method in ("watch", "observe") else http_response("{}")
     if method == "search":
         response = stream('{"result":{"done":true}}')
+    elif method == "role_grant_admin":
+        response = http_response('{"admin":true}')
     for value in (data, text, bytearray(data), memoryview(data)):
         script.on(A, response)
         with Client([A]) as client:
