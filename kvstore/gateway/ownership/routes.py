@@ -7,6 +7,7 @@ from typing import Final
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.ownership.writer import Writer
 from kvstore.gateway.routing.access import Scope
+from kvstore.gateway.routing.matchers import PathPattern
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute
 from kvstore.types.teams import team_of
 
@@ -34,11 +35,16 @@ class RouteOwnership:
         self._routes = routes
         self._by_host: dict[bytes, list[str]] = {}
         """The names of the routes that have each host or wildcard."""
+        self._hostless: list[tuple[str, PathPattern]] = []
+        """The name and the path of each route that matches every host."""
         known = set(services)
         for name, route in routes.items():
+            is_by_name = isinstance(route, GatewayRoute) and route.is_by_name
             for each in (route.conditions,) if isinstance(route, GatewayRoute) else route.scopes:
                 for host in each.hosts:
                     self._by_host.setdefault(host, []).append(name)
+                if not (each.hosts or is_by_name):
+                    self._hostless.append((name, each.path))
             if isinstance(route, GatewayRoute):
                 known |= route.services
         self._services: dict[str, list[str]] = {}
@@ -68,7 +74,10 @@ class RouteOwnership:
             return ""
         kept = _kept_hosts(old, new)
         for host in new.conditions.hosts or (b"",):
-            if host not in kept and (problem := self._host_problem(writer, name, host)):
+            if host not in kept and (
+                problem := self._host_problem(writer, name, host)
+                or self._path_problem(writer, name, host, new.conditions.path)
+            ):
                 return problem
         return ""
 
@@ -89,6 +98,31 @@ class RouteOwnership:
                 if other != route and not self._is_own(writer, route, other):
                     return f"another team's route uses host {pattern.decode()}; {_ASK_ROOT}"
         return ""
+
+    def _path_problem(self, writer: Writer, route: str, host: bytes, path: PathPattern) -> str:
+        """Reject taking requests from another's route without a host, which any host beats.
+
+        Methods and headers are not compared, because a CORS preflight has neither route's.
+        """
+        text = host.decode()
+        if text.endswith(_INTERNAL) and writer.may_register(text.removesuffix(_INTERNAL)):
+            return ""
+        for other, served in self._hostless:
+            if other != route and _overlap(path, served) and not self._is_own(writer, route, other):
+                if self._is_served(host, path):
+                    return ""
+                return (
+                    f"it would take requests for {text} from route {other}, which has no host and "
+                    f"matches {served.text}; choose a path outside that, or ask root to create "
+                    f"this route or to give route {other} its hosts"
+                )
+        return ""
+
+    def _is_served(self, host: bytes, path: PathPattern) -> bool:
+        """Return whether a stored route with exactly this host matches all requests for a path."""
+        stored = (self._routes[name] for name in self._by_host.get(host, ()))
+        conditions = (each.conditions for each in stored if isinstance(each, GatewayRoute))
+        return any(it.path.contains(path) and not (it.methods or it.headers) for it in conditions)
 
     def _may_call_others(self, writer: Writer, route: str, host: str) -> bool:
         """Return whether callers reach another's service through a host, now or once it starts."""
@@ -121,6 +155,15 @@ def _kept_hosts(old: GatewayRoute | None, new: GatewayRoute) -> tuple[bytes, ...
         for each in (old.conditions, new.conditions)
     )
     return (old.conditions.hosts or (b"",)) if before == after else ()
+
+
+def _overlap(first: PathPattern, second: PathPattern) -> bool:
+    """Return whether some path matches both patterns, on a server that ignores case."""
+    shorter, longer = sorted((first, second), key=lambda each: len(each.parts))
+    if len(shorter.parts) < len(longer.parts) and not shorter.is_open:
+        return False
+    pairs = zip(first.folded_parts(), second.folded_parts(), strict=False)
+    return all(one is None or other is None or one == other for one, other in pairs)
 
 
 def _patterns(host: bytes) -> Iterator[bytes]:

@@ -72,6 +72,45 @@ def test_new_route_takes_no_request_from_another_team(fields: str, problem: str)
     assert bool(result) == bool(problem)
 
 
+def beside(other: str, text: str, own: str = "host: unrelated.test") -> str:
+    """Return the objection to a new route of shop, given another route and one of its own."""
+    stored = {
+        other: read_route(other, f"{{service: {other}, path: '/api/{{id}}/*'}}".encode()),
+        "shop.own": read_route("shop.own", f"{{service: shop.web, {own}}}".encode()),
+    }
+    new = read_route("shop.new", f"{{service: shop.web, {text}}}".encode())
+    return RouteOwnership(stored, []).objection(SHOP, "shop.new", new)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_allowed"),
+    [
+        ("host: new.test", False),
+        ("host: shop.example.com", False),
+        ("host: [shop.web.internal, new.test]", False),
+        ("host: new.test, path: /api/7", False),
+        ("host: new.test, path: /API/7/items", False),
+        ("host: new.test, path: '/{page}/*', methods: [GET]", False),
+        ("host: new.test, path: /api", True),
+        ("host: new.test, path: /apis/*", True),
+        ("host: shop.web.internal", True),
+        ("by_name: true", True),
+    ],
+)
+def test_new_host_takes_no_request_from_a_route_without_one(fields: str, is_allowed: bool) -> None:
+    for other in ("blog.api", "roots"):
+        result = beside(other, fields)
+        assert (not result) if is_allowed else f"from route {other}, which has no host" in result
+    assert not beside("shop.api", fields)
+
+
+def test_team_adds_routes_within_the_one_that_root_created() -> None:
+    new = "host: new.test, path: /api/7"
+    assert not beside("roots", new, own="host: new.test")
+    assert beside("roots", new, own="host: new.test, methods: [GET]")
+    assert beside("roots", new, own="host: new.test, path: /api/8")
+
+
 def test_every_target_must_be_registrable() -> None:
     text = "{host: new.test, targets: [{service: shop.web}, {service: cart, weight: 0}]}"
     assert unregistrable_targets(SHOP, read_route("a", text.encode())) == ["cart"]

@@ -38,6 +38,8 @@ _CONDITIONS = [
     *("host: www.test, path: /blog/post", "host: '*.test'", "hots: ["),
     *(f"host: {host}" for host in ("shop.test", "news.test", "blog.web", "blog.web.internal")),
     *(f"host: {host}" for host in ("localhost", "127.0.0.1", "shop.web.internal")),
+    *("host: free.test", "host: free.test, path: /feed/new", "host: free.test, path: '/{page}'"),
+    *("host: free.test, path: /cart/*", "host: ada.pages.test"),
 ]
 _CONSUMERS = [
     *(b"groups: [%b]" % group for group in (b"shop.staff", b"blog.staff", b"staff")),

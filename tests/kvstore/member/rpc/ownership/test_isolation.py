@@ -46,7 +46,14 @@ WAIT_SECONDS = 0.1
 BLOGS_URLS = (
     *("news.test/", "www.test/blog/post", "blog.web/", "blog.web.internal/"),
     *("localhost/blog.web/", "127.0.0.1/blog.web/"),
+    # Routes without a host, or with a wildcard, serve these.
+    *("free.test/feed/new", "free.test/status", "ada.pages.test/"),
 )
+BROAD_ROUTES = {
+    b"blog.feed": b"{service: blog.web, path: /feed/*}",
+    b"blog.pages": b"{service: blog.web, host: '*.pages.test'}",
+    b"status": b"{service: blog.web, path: /status}",
+}
 
 
 def keys_of(team: str, text: str) -> dict[str, str]:
@@ -202,6 +209,8 @@ async def try_calls(cluster: Cluster, seed: int, rows: Sequence[Row]) -> Counter
     await host.put(b"config/base/region", b"eu", caller=root)
     tokens = [await populate(host, root, "shop", shop)]
     await populate(host, root, "blog", blog)
+    for name, route in BROAD_ROUTES.items():
+        await host.put(b"gateway/routes/" + name, route, caller=root)
     # The checks of shop's writes then see a document with blog's values.
     await view(host, t.Reporter([b"secrets/blog.web/", b"config/shop.web/"]), root)
     requests, succeeded = Requests(rng, host.machine.store.revision), Counter[str]()
