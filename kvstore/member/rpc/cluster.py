@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import ConfigError, ErrorKind
-from kvstore.health.models import ClusterHealth, PrefixQuota
+from kvstore.health.models import ClusterHealth, PrefixQuota, TokenExpiry
 from kvstore.member.config.urls import checked_url
 from kvstore.member.node.maintenance.cluster_health import ClusterHealthCollector, with_findings
 from kvstore.member.node.membership.changes import ChangeResult, MembershipChanges
@@ -16,6 +16,7 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.policy.handlers import may_list_policy, restricted_access
 from kvstore.store.auth.identity import Identity
+from kvstore.store.auth.service_accounts import token_principal
 from kvstore.store.commands import MembershipAction
 
 URLS_MAX = 64
@@ -66,18 +67,29 @@ class ClusterHandlers:
         self._backend.admit(request, caller, reply, admitted)
 
     def _visible(self, health: ClusterHealth, identity: Identity) -> ClusterHealth:
-        """Omit the names of the prefixes whose policies a user may not list."""
-        access = restricted_access(self._backend.machine.auth, identity)
-        if access is None or not any(member.prefix_quotas for member in health.members):
+        """Omit others' tokens, and the names of the prefixes whose policies a user may not list."""
+        auth = self._backend.machine.auth
+        access = restricted_access(auth, identity)
+        if access is None or not any(it.prefix_quotas or it.tokens for it in health.members):
             return health
+
+        def is_concerned(expiry: TokenExpiry) -> bool:
+            # Root's tokens concern the users outside any team, such as a monitor.
+            token = auth.services.tokens.get(expiry.name)
+            is_caller = identity.user == token_principal(expiry.name)
+            return is_caller or (token.team if token else "") in (access.teams or ("",))
 
         def visible(quota: PrefixQuota) -> PrefixQuota:
             may_list = may_list_policy(access, (quota.prefix or "").encode())
             return quota if may_list else replace(quota, prefix=None)
 
         members = [
-            replace(each, prefix_quotas=tuple(map(visible, each.prefix_quotas)))
-            if each.prefix_quotas
+            replace(
+                each,
+                prefix_quotas=tuple(map(visible, each.prefix_quotas)),
+                tokens=tuple(filter(is_concerned, each.tokens)),
+            )
+            if each.prefix_quotas or each.tokens
             else each
             for each in health.members
         ]
