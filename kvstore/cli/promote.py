@@ -16,6 +16,7 @@ from kvstore.cli.gitops.common import keys_only_option
 from kvstore.cli.previewed import PreviewedChange
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client
+from kvstore.errors import ErrorKind, KvError
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -54,7 +55,15 @@ def promote(client: Client, source_prefix: str, target_prefix: str, **options: A
     missing = list(map(encoded, options["allow_missing"]))
     source = t.PromoteSource(encoded(source_prefix), allow_missing=missing)
     request = t.ChangeRequest(encoded(target_prefix), promote=source, unmask=options["unmask"])
-    change = PreviewedChange(client, request, options)
+    try:
+        change = PreviewedChange(client, request, options)
+    except KvError as error:
+        if ErrorKind.PERMISSION_DENIED.matches(error) and "/" not in source_prefix + target_prefix:
+            error.hint = (
+                "SOURCE and TARGET are prefixes; did you mean "
+                f"'kvstore promote config/{source_prefix}/ config/{target_prefix}/'?"
+            )
+        raise
     if asks and change.preview.changes and not sys.stdin.isatty():
         raise click.UsageError("cannot prompt without a terminal: pass --yes to promote")
     # Later edits of the source are not in the plan that was shown.

@@ -116,7 +116,7 @@ def _check_effect(
             return
         owners.append(setting[-1])
     if owners:
-        advice = "turn it off there"
+        advice = "turn it off there" + ("" if owners[0].delegated else ", which only root can do")
         if named[0] == "schema":
             advice = "to exempt these keys, give them the schema {}, which accepts everything"
         raise ErrorKind.INVALID_POLICY.detailed(

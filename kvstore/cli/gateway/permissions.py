@@ -6,13 +6,13 @@ from contextlib import contextmanager
 
 from kvstore.changes.permissions import DENIED, check_writable
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.common.readable import readable_ranges
 from kvstore.client import Item, KvError, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import Pages, range_of
 from kvstore.errors import ErrorKind
 from kvstore.gateway.config.document_types import READERS
 from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.tools.common.readable import readable_ranges
 from kvstore.types.health_rule import SERVICES
 from kvstore.util.quoting import escape_text
 

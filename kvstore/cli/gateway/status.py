@@ -12,7 +12,6 @@ import msgspec
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.common.readable import readable_ranges
 from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.cli.services.health import Verdict, read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
@@ -41,6 +40,7 @@ from kvstore.gateway.discovery.instances import (
 )
 from kvstore.gateway.reach.inheritance import inherited_rules
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options

@@ -371,7 +371,7 @@ def _permitted_instances(client: Client) -> tuple[list[Item], int]:
         if error != DENIED:
             raise
         # Imported lazily, so that `service register` does not load the store's code.
-        from kvstore.cli.common.readable import readable_ranges
+        from kvstore.tools.common.readable import readable_ranges
 
         if not (parts := readable_ranges(Store(client.transport), SERVICES)):
             raise

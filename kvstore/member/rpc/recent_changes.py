@@ -19,6 +19,7 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.mvcc.recent_versions import RecentVersions, Step
+from kvstore.types.health_rule import GATEWAYS, SHORT_HOSTS
 from kvstore.util.time_slicing import Budget, Sliced
 
 PAGE_REVISIONS_MAX: Final = 1000
@@ -135,6 +136,9 @@ class RecentChanges:
         if not key.startswith(self._request.prefix) or not self._readable.covers_key(key):
             return False
         if not self._lists_all:
+            if key == SHORT_HOSTS and not self._request.prefix.startswith(GATEWAYS):
+                # It has no lease, but is status like the gateways' other keys.
+                return False
             if key.startswith(t.SYSTEM_PREFIX):
                 self._skipped.add("reserved")
                 return False

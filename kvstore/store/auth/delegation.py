@@ -132,14 +132,17 @@ def check_policy_change(policies: PolicyTable, prefix: bytes, policy: Policy | N
     """
     own = policies.get(prefix)
     if own is not None and not own.delegated:
-        raise _denied(f"Root set the policy on {_quoted(prefix)}. Set one on a longer prefix.")
+        raise _denied(
+            f"Root set or last changed the policy on {_quoted(prefix)}. Ask root to change it, or "
+            "to delete it so that you can set it again."
+        )
     if policy is None:
         return
     if not policy.delegated:
         raise _denied("Your roles changed during the request. Try again.")
     for names, problem in lifted_rules(policies, policy):
         if own is None or any(getattr(own, name) != getattr(policy, name) for name in names):
-            raise _denied(f"This policy would {problem}, which root set.")
+            raise _denied(f"This policy would {problem}, which root set. Ask root.")
 
 
 def lifted_rules(policies: PolicyTable, policy: Policy) -> Iterator[tuple[tuple[str, ...], str]]:

@@ -53,7 +53,7 @@ HINTS: Final = {
     "'enable-grpc-gateway: true'",
     "use GET or HEAD": "this is a gateway's metrics port; use a member's client port, "
     "2379 by default",
-    "Not Found": "the server does not support this request; it may be etcd",
+    "Not Found": "the server does not support this request; it may be etcd, or an older kvstore",
 }
 
 

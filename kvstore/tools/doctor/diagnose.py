@@ -9,7 +9,7 @@ from kvstore.client import Client, Store
 from kvstore.client.lowlevel import Lookup, is_unknown_call, run
 from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.health.certificate_checks import describe_expiries
 from kvstore.health.cluster_checks import CHECKED, SEVERITIES, problems
 from kvstore.health.formatting import listed
@@ -22,6 +22,7 @@ from kvstore.health.models import (
 )
 from kvstore.health.rollout_checks import check_rollouts
 from kvstore.health.setup_warnings import setup_warnings
+from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.doctor.auth_service_checks import check_auth_services
 from kvstore.tools.doctor.document_checks import check_documents, check_readers
 from kvstore.tools.doctor.marker_checks import check_markers
@@ -197,9 +198,15 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
     """Check all services and their instances, if possible."""
     findings: list[Problem] = []
     with client.clone(urls) as connected, _skipping("services", skipped):
-        lookup = Lookup(connected.transport, *range_of(SERVICES))
-        run(lookup.with_kept())
-        findings += check_services(lookup.statuses)
+        whole, statuses = [range_of(SERVICES)], dict[bytes, str]()
+        parts = readable_ranges(Store(connected.transport), SERVICES) or whole
+        for part in parts:
+            lookup = Lookup(connected.transport, *part)
+            run(lookup.with_kept())
+            statuses |= lookup.statuses
+        if parts != whole:
+            skipped.append("services that this user may not read")
+        findings += check_services(statuses)
         try:
             health = connected.call(calls.SERVICE_HEALTH, ServiceHealthRequest())
         except KvError as error:
@@ -241,7 +248,8 @@ def _skipping(area: str, skipped: list[str]) -> Iterator[None]:
     try:
         yield
     except KvError as error:
-        skipped.append(f"{area} ({error.message})")
+        is_denied = ErrorKind.PERMISSION_DENIED.matches(error)
+        skipped.append(f"{area} ({'this user may not read them' if is_denied else error.message})")
 
 
 def _other_urls(results: Sequence[EndpointHealth]) -> list[str]:

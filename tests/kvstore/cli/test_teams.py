@@ -4,7 +4,7 @@ import io
 import json
 import shlex
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -13,6 +13,7 @@ import pytest
 from kvstore import types as t
 from kvstore.client import Client, Store
 from kvstore.testing import MemoryServer
+from kvstore.tools.doctor.diagnose import _service_findings
 from kvstore.tools.teams import QUOTA_BYTES, team_permissions
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.gateway.auth.support import public_jwk
@@ -259,3 +260,70 @@ def test_lead_manages_and_inspects_routes_and_consumers(site: Site) -> None:
     assert "shop.cart" in status
     assert "blog.web" not in status
     site.run("ann", "gateway delete consumers/shop.web --force")
+
+
+@pytest.mark.parametrize("rule", ["--require-rollout --min-bake 1m", "--require-approval"])
+def test_error_leads_to_deleting_a_retired_service(site: Site, rule: str) -> None:
+    site.run("ann", "put config/shop.cart/a 1")
+    site.run("ann", f"policy set config/shop.cart/ {rule}")
+    error = site.rejection("ann", "del --prefix config/shop.cart/")
+    site.run("ann", error.partition("first lift the rule: kvstore ")[2])
+    assert site.run("ann", "del --prefix config/shop.cart/").out == "1\n"
+
+
+def test_error_leads_to_deleting_keys_under_roots_rule(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deletion = "del --prefix config/shop.cart/"
+    site.run("root", "team add shop --lead bob")
+    site.run("ann", "put config/shop.cart/a 1")
+    site.run("root", "policy set config/shop. --require-rollout")
+    assert "root repeats this deletion with --emergency" in site.rejection("ann", deletion)
+    site.run("root", f"{deletion} --emergency -m retired --dry-run")
+
+    site.run("root", "policy set config/shop. --require-approval")
+    command = site.rejection("ann", deletion).split("`")[1].removeprefix("kvstore ")
+    Path("empty").write_text("{}\n")
+    monkeypatch.delenv("VISUAL", raising=False)
+    monkeypatch.setenv("EDITOR", "cp empty")
+    site.run("ann", f"{command} --detach")
+    assert "config/shop.cart/" in site.run("bob", "rollout list").out
+
+
+def test_root_is_told_that_it_takes_over_a_policy(site: Site) -> None:
+    own = "policy set config/shop.cart/ --keep-history 5"
+    site.run("ann", own)
+    assert "A team set" not in site.run("ann", own).err
+    assert "A team set" not in site.run("root", "policy set config/shop. --quota 1GB").err
+    assert "A team set" in site.run("root", "policy set config/shop.cart/ --quota 1MB").err
+    assert "Ask root" in site.rejection("ann", own)
+    site.run("root", "policy delete config/shop.cart/")
+    site.run("ann", own)
+    assert "only root can" in site.rejection("ann", "policy set secrets/shop.cart/ --no-secret")
+
+
+def test_promote_with_service_names_suggests_their_prefixes(site: Site) -> None:
+    error = site.rejection("ann", "promote shop.cart-staging shop.cart")
+    assert "promote config/shop.cart-staging/ config/shop.cart/" in error
+    assert "did you mean" not in site.rejection("ann", "promote config/a-staging/ config/a/")
+
+
+def test_recent_changes_omit_the_hosts_that_gateways_remember(site: Site) -> None:
+    site.run("root", "put gateway/members/short-hosts cart")
+    assert "short-hosts" not in site.run("root", "history gateway/ --since 1h").out
+    assert "short-hosts" in site.run("root", "history gateway/members/ --since 1h").out
+
+
+def test_doctor_checks_the_services_that_a_team_may_read(
+    site: Site, kvstore_server: MemoryServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site.run("root", "put services/shop.cart/1 not-an-address --force")
+    site.run("root", "put services/blog.web/1 not-an-address --force")
+    monkeypatch.setattr(Client, "clone", lambda client, _: nullcontext(client))
+    skipped: list[str] = []
+    with kvstore_server.connect(user="ann", password="ann") as store:
+        findings = repr(_service_findings(Client.of(store.transport), [], skipped))
+    assert "shop.cart" in findings
+    assert "blog.web" not in findings
+    assert skipped[0] == "services that this user may not read"
+    assert "permission denied" not in str(skipped)

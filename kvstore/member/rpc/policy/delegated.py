@@ -62,3 +62,15 @@ def check_overriding_policies(
         raise ErrorKind.POLICY_NEEDS_FORCE.detailed(
             f"{some_of(conflicts)}; change or delete that first, or pass --force to exempt its keys"
         )
+
+
+def takeover_warnings(policy: t.Policy | None, old: t.Policy | None) -> list[str]:
+    """Tell root that its change takes a policy from the team that set it."""
+    if policy is None or policy.delegated or old is None or not old.delegated:
+        return []
+    warning = (
+        "A team set this policy. After root's change, only root can change it, including its "
+        "schema. To leave it with the team, set root's rules on the team's own prefix instead. To "
+        "hand it back, delete it, and let the team set it again."
+    )
+    return [warning]

@@ -18,6 +18,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.policy.delegated import takeover_warnings
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.put_check import PutCheck
@@ -339,6 +340,7 @@ class PolicyHandlers:
             if response.policy and (checked or response.previous is None):
                 warnings += await self._empty_prefix_warnings(response.policy.prefix)
             warnings += neighbors
+            warnings += takeover_warnings(response.policy, response.previous)
             warnings += exemption_warnings(self._backend, response.policy, response.previous)
             warnings += self._rollout_warnings(response.policy, response.previous)
             warnings += await secret_policy_warnings(self._backend, response.policy, identity)

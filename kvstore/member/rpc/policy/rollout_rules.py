@@ -4,6 +4,7 @@ Leases need no check here. The state machine rejects the rule while one of its k
 (``kvstore/store/apply/policies.py``), and no write can attach one afterward.
 """
 
+import shlex
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final
@@ -17,6 +18,7 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import SYSTEM_AUTH_REVISION, Body
 from kvstore.store.mvcc.keyrange import prefix_end, upper_bound
+from kvstore.util.quoting import escape_bytes
 
 _SYSTEM_END: Final = prefix_end(t.SYSTEM_PREFIX)
 
@@ -39,7 +41,7 @@ def check_rollout_rules(
     for key, range_end, lease in _writes(machine, request, may_mark=not caller.hints):
         policy = machine.policies.rollout_policy(key, range_end)
         if policy is not None:
-            _check_protected(policy, caller, has_lease=bool(lease))
+            _check_protected(policy, caller, key if range_end else None, has_lease=bool(lease))
         if is_client and _is_reserved(key, range_end):
             if not is_root:
                 raise _reserved_error()
@@ -47,7 +49,10 @@ def check_rollout_rules(
     return needs_root
 
 
-def _check_protected(policy: t.Policy, caller: CallContext, *, has_lease: bool) -> None:
+def _check_protected(
+    policy: t.Policy, caller: CallContext, deleted_from: bytes | None, *, has_lease: bool
+) -> None:
+    """Reject a write under a policy. ``deleted_from`` is the start of a deleted range."""
     if has_lease:
         raise ErrorKind.ROLLOUT_REQUIRED.detailed(
             f"keys under \"{key_text(policy.prefix)}\" change only through 'kvstore rollout', so "
@@ -61,7 +66,30 @@ def _check_protected(policy: t.Policy, caller: CallContext, *, has_lease: bool) 
                 "'kvstore rollout approve'"
             )
     elif not caller.emergency:
+        if deleted_from is not None:
+            raise _deletion_error(policy, deleted_from)
         raise t.rollout_required(policy)
+
+
+def _deletion_error(policy: t.Policy, start: bytes) -> KvError:
+    """Explain how to delete a range of keys, even if no instance is left for a rollout."""
+    folder = start if start.startswith(policy.prefix) and start.endswith(b"/") else policy.prefix
+    needs_instances = bool(policy.min_bake_seconds) or not policy.require_approval
+    steps = "" if needs_instances else " --steps none"
+    command = f"kvstore edit --prefix {shlex.quote(escape_bytes(folder[:200]))} --rollout{steps}"
+    error = t.rollout_required(policy, f"remove them in `{command}`")
+    if policy.delegated:
+        error.hint = (
+            "if their service is retired, first lift the rule: kvstore policy set "
+            f"{shlex.quote(escape_bytes(policy.prefix[:200]))} "
+            "--no-require-rollout --no-require-approval --min-bake 0"
+        )
+    elif needs_instances:
+        error.hint = (
+            "a rollout needs a running instance; if their service is retired, root repeats this "
+            "deletion with --emergency -m REASON"
+        )
+    return error
 
 
 def _is_reserved(key: bytes, range_end: bytes) -> bool:

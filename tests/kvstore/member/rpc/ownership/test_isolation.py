@@ -21,6 +21,7 @@ from kvstore.gateway.auth.consumer import read_consumer
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.dry_run import build_request_head, build_table
 from kvstore.gateway.ownership.instances import canonical_address
+from kvstore.gateway.ownership.routes import RouteOwnership
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.ownership.guard import OwnershipGuard
 from kvstore.tools.teams import owned_prefixes, team_permissions
@@ -253,6 +254,16 @@ def test_missing_check_of_ownership_is_noticed() -> None:
             await try_calls(cluster, 1, [PUT])
 
     with mock.patch.object(OwnershipGuard, "_has_rule", return_value=False):
+        run_scenario(run, 1, size=1)
+
+
+@pytest.mark.search
+def test_missing_check_of_routes_without_a_host_is_noticed() -> None:
+    async def run(cluster: Cluster) -> None:
+        with pytest.raises(AssertionError, match="another team's state changed"):
+            await try_calls(cluster, 1, [PUT] * 10)
+
+    with mock.patch.object(RouteOwnership, "_path_problem", return_value=""):
         run_scenario(run, 1, size=1)
 
 
