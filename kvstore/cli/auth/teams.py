@@ -11,7 +11,20 @@ from kvstore.tools.teams import QUOTA_BYTES, Group, add_team, check_team, owned_
 from kvstore.util.sizes import format_size, size_bytes
 
 
-@click.group(cls=ClientGroup)
+class _TeamGroup(ClientGroup):
+    """A command group that points to the roles, because a team is stored only as its role."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Explain how to list the teams."""
+        if args[:1] in (["list"], ["ls"]):
+            ctx.fail(
+                f"No such command {args[0]!r}: 'kvstore role list' shows each team as the role "
+                "team-NAME, and 'kvstore policy list' shows its usage."
+            )
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=_TeamGroup)
 def team() -> None:
     """Let a team run its own services without root."""
 

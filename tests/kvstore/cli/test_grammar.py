@@ -80,6 +80,7 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("revert --prefix app/", "'kvstore undo PREFIX'"),
         ("revert --last", "'kvstore undo PREFIX'"),
         ("promote node4", "'kvstore member promote MEMBER'"),
+        ("team list", "'kvstore role list'"),
         ("retire web", "'kvstore help retire a service'"),
         ("route add shop", "kvstore gateway apply"),
         ("schema set app/", "kvstore policy set"),
