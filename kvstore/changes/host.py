@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Host(Protocol):
-    """The caller's access to the cluster, and the answers that a member has without a call.
+    """The caller's access to the cluster, and the facts that a member has without a call.
 
     Attributes:
         has_message: Whether the caller gives a reason for the change.

@@ -1,4 +1,4 @@
-"""The layout of a service's keys, which says where an environment keeps what is its own.
+"""The layout of a service's keys, which specifies where an environment keeps its own values.
 
 =======================  ===============================================
 ``config/NAME/``         the configuration, which a promotion copies

@@ -74,7 +74,7 @@ class Reverted(msgspec.Struct):
 
 
 class ChangedPrefix(msgspec.Struct, kw_only=True):
-    """The changes of an undo or a promotion. `notes` say what is undone, or what is left out."""
+    """The changes of an undo or a promotion. `notes` report what is undone or omitted."""
 
     revision: int
     dry_run: bool

@@ -83,7 +83,7 @@ def _versions(store: Store, prefix: bytes) -> Iterator[list[t.KeyValue]]:
 def _truncated_key(
     store: Store, prefix: bytes, after: PolicyTable, budget: Budget
 ) -> Sliced[bytes]:
-    """Return a key whose retained versions are deleted, at once or earlier than promised."""
+    """Return a key whose retained versions are deleted, immediately or earlier than promised."""
     for versions in store.retained.under(prefix):
         for key in dict.fromkeys(each.record.key for each in versions):
             old, new = store.policies.match(key) or t.Policy(), after.match(key) or t.Policy()
