@@ -86,7 +86,7 @@ class ClusterHandlers:
         members = [
             replace(
                 each,
-                prefix_quotas=tuple(map(visible, each.prefix_quotas)),
+                prefix_quotas=each.prefix_quotas and tuple(map(visible, each.prefix_quotas)),
                 tokens=tuple(filter(is_concerned, each.tokens)),
             )
             if each.prefix_quotas or each.tokens
