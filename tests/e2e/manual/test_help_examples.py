@@ -22,7 +22,7 @@ FILES: Final = {
     "app.conf.j2": 'host {{ key("db/host") }}\n',
     "routes/web.yaml": "service: web\nhost: shop.example.com\n",
     "password.txt": "secret\n",
-    "editor": '#!/bin/sh\necho db2 >"$1"\n',
+    "editor": '#!/bin/sh\nsed -i -e s/db1/db2/ -e "s/^db:$/&\\n  port: 1/" "$1"\n',
     "reload.sh": "#!/bin/sh\necho reloaded\n",
     "migrate.sh": "#!/bin/sh\n",
     "server": "#!/bin/sh\n",
