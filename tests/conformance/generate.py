@@ -290,7 +290,8 @@ class Draw:
         shares = {}
         for field in fields_of(record):
             name = f"{record.__name__}.{field.name}"
-            if name not in self.hidden:
+            # etcd lacks the admin permission.
+            if name not in self.hidden and name != "Permission.admin":
                 shares[field] = _GIVEN.get(name, _GIVEN.get(field.name, 0.2))
         union = {field: share for field, share in shares.items() if field.oneof}
         (chosen,) = self.rng.choices([*union, None], [*union.values(), 0.02])
