@@ -278,7 +278,8 @@ class TestEncryptedCluster:
         output = operator.play("--check")
         assert "Create a cluster of n1, n2, n3" in output
         assert "Member n3: 10.0.0.3, encrypted at rest." in output
-        assert "Warning" not in output
+        # Not the CryptographyDeprecationWarning that Ansible itself causes.
+        assert not re.search(r"\bWarning", output)
         assert operator.state() == before
 
     def test_interrupted_installation_is_finished_and_shows_no_secret(
