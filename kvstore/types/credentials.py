@@ -19,7 +19,7 @@ class TokenInfo(Record):
         last_used_at: The latest use that a reachable member remembers, or 0.
         overlap_ends_at: When the last secret that a rotation replaced stops working, or 0.
         old_last_used_at: The latest use of such a secret, or 0.
-        permissions: What its private role allows now, if it has one instead of ``roles``.
+        permissions: The current grants of its private role, if it has one instead of ``roles``.
         team: The name prefix of the team that created it, or empty if root did.
     """
 

@@ -1,4 +1,4 @@
-"""What the ``admin`` permission allows with tokens and policies.
+"""The rules for the tokens and policies of a user with the ``admin`` permission.
 
 The callers have established that the user is an admin without the root role. A rejection is etcd's
 plain "permission denied", which members hash, and its reason is in the hint, which they do not.
