@@ -108,7 +108,8 @@ nav:
           - Benchmarks: bench/RESULTS.md
       - Reference:
           - CLI: docs/reference/cli.md
-          - Warnings: docs/reference/warnings.md
+          - docs/reference/changes.md
+          - docs/reference/warnings.md
           - Configuration: docs/reference/configuration.md
           - Limits: docs/reference/limits.md
           - REST API: docs/reference/rest.md
