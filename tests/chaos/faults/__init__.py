@@ -125,6 +125,8 @@ FAULTS: Final = (
         Fault(f"recover from {name}", happen, _on_small_disk, True, sandbox.is_inside)
         for name, happen in (("a full leader", recovery.fill_leader), ("a burst", recovery.burst))
     ),
+    Fault("recover from a full quota", recovery.fill_quota, _all, alone=True),
+    Fault("recover from an agent's outage", recovery.lose_quorum_under_agent, _all, alone=True),
     Fault("recover from repeated pauses", recovery.pause_repeatedly, _all, alone=True),
     Fault("recover from a handover", recovery.hand_over, alone=True),
 )

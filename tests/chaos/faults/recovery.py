@@ -1,10 +1,12 @@
 """Incidents from which the cluster must recover without an operator. Each checks its outcome."""
 
 import contextlib
+import json
 import random
 import signal
 import threading
 import time
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
@@ -15,6 +17,7 @@ from kvstore.client import Client, prefix_end
 from kvstore.errors import KvError
 from tests.chaos.faults.machines import LOOK_SECONDS, full_disk
 from tests.chaos.members import SETTLE_SECONDS, ChaosMember, World, hold
+from tests.e2e.agent import Agent
 from tests.e2e.processes import start_all, wait_for
 
 PREFIX: Final = b"incident/"
@@ -29,6 +32,10 @@ PAUSES_MAX: Final = 7
 """The time between this many pauses exceeds the TTL and the longest grace."""
 QUICK_SECONDS: Final = 0.5
 """A handover that takes longer may have lost its election, and may then fail calls."""
+ROOM_BYTES: Final = 8 * 1024 * 1024
+"""The part of a lowered quota that is free at first."""
+KEPT_HISTORY_SECONDS: Final = 2
+"""Five minutes in production."""
 
 
 def _succeeds(client: Client, key: bytes = PREFIX, value: bytes = b"") -> bool:
@@ -109,6 +116,64 @@ def burst(world: World, rng: random.Random, victim: ChaosMember) -> bool:
         wait_for("a write after the compaction", partial(_succeeds, client), SETTLE_SECONDS)
     start_all(absent)
     return written > WRITERS
+
+
+def _restart(world: World, variables: Mapping[str, object]) -> None:
+    """Restart all members, with variables that their next start does not have."""
+    for member in world.members:
+        member.kill()
+    usual = [member.tampering for member in world.members]
+    for member in world.members:
+        member.tampering = {**member.tampering, **variables}
+    start_all(world.members)
+    for member, tampering in zip(world.members, usual, strict=True):
+        member.tampering = tampering
+
+
+def fill_quota(world: World, rng: random.Random, *members: ChaosMember) -> bool:
+    """Overwrite one key until its history exceeds the quota. Nobody compacts, yet writes go on."""
+    with Client([member.client_url for member in world.voters]) as client:
+        quota = client.status().dbSize + ROOM_BYTES
+        settings = {"CHAOS_KEPT_HISTORY": KEPT_HISTORY_SECONDS}
+        _restart(world, {**settings, "KVSTORE_QUOTA_BACKEND_BYTES": quota})
+        write = partial(_succeeds, client, PREFIX, VALUE)
+        for _ in range(2 * ROOM_BYTES // len(VALUE)):
+            wait_for("a write beyond the quota", write, SETTLE_SECONDS)
+            hold(rng, 0.1, 0.2)
+        _restart(world, {})
+        _free_space(world, client)
+    # The members may have chosen any earlier revision.
+    world.compactions += range(world.compactions[-1])
+    return True
+
+
+def lose_quorum_under_agent(world: World, rng: random.Random, *members: ChaosMember) -> bool:
+    """Kill a majority under an agent, which must report the outage until the cluster is back."""
+    urls = [member.client_url for member in world.voters]
+    agent = Agent(world.directory, urls, f"agent{rng.getrandbits(32)}")
+    victims = rng.sample(world.voters, len(world.voters) // 2 + 1)
+
+    def is_served() -> bool:
+        return agent.api.get(f"kv/{PREFIX.decode()}absent?consistent").status == 404
+
+    def reports_outage() -> bool:
+        with urlopen(f"http://127.0.0.1:{agent.port}/health", timeout=LOOK_SECONDS) as response:
+            return bool(json.load(response)["outage"])
+
+    agent.start()
+    try:
+        assert is_served(), "the agent fails without a fault"
+        assert not reports_outage(), "the agent reports an outage without a fault"
+        for victim in victims:
+            victim.kill()
+        assert not is_served(), "the agent serves a consistent read without a quorum"
+        assert reports_outage(), "the agent's requests fail, but it reports no outage"
+        start_all(victims)
+        wait_for("the agent serves again", is_served, SETTLE_SECONDS)
+        wait_for("the agent's outage ends", lambda: not reports_outage(), SETTLE_SECONDS)
+    finally:
+        agent.stop()
+    return True
 
 
 def pause_repeatedly(world: World, rng: random.Random, *members: ChaosMember) -> bool:

@@ -6,8 +6,9 @@ injects faults without any support from the product.
 ``CHAOS_WALL_OFFSET``: seconds added to ``time.time``. ``CHAOS_MONOTONIC_AHEAD``: seconds added to
 the monotonic clock (Linux only; needs permission to create namespaces). ``CHAOS_SLOW_DISK``: a file
 that, while it exists, holds the delay of each sync in seconds (kernel async syncs are rejected, so
-log syncs use a thread). ``CHAOS_SCRUB_PAUSE``: seconds between scrub passes. ``CHAOS_PLANTED``: a
-bug that the run must find.
+log syncs use a thread). ``CHAOS_SCRUB_PAUSE``: seconds between scrub passes.
+``CHAOS_KEPT_HISTORY``: seconds of history that a compaction near the quota keeps.
+``CHAOS_PLANTED``: a bug that the run must find.
 """
 
 import contextlib
@@ -78,6 +79,11 @@ if _scrub_pause:
     from kvstore.member.node.storage import scrub
 
     scrub.PAUSE_SECONDS = float(_scrub_pause)
+
+if _kept_history := os.environ.get("CHAOS_KEPT_HISTORY"):
+    from kvstore.member.node.maintenance import early_compaction
+
+    early_compaction.KEEP_SECONDS = float(_kept_history)  # type: ignore[misc]
 
 if os.environ.get("CHAOS_PLANTED") == "early-deadline":
     from kvstore.errors import ErrorKind, KvError
