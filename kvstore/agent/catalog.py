@@ -7,11 +7,12 @@ import msgspec
 from aiohttp import web
 
 from kvstore.agent import queries
-from kvstore.agent.cluster import SERVICES, Snapshot, under
+from kvstore.agent.cluster import Snapshot, under
 from kvstore.agent.errors import AgentError, requiring
 from kvstore.agent.instances import Instance, Node, prefix_of, select_instances
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import SELECTORS, Call, Route, json_response
+from kvstore.types.prefixes import SERVICES
 
 _STATES: Final = ("any", "passing", "warning", "critical")
 

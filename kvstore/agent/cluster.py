@@ -16,8 +16,8 @@ from kvstore.errors import Code, ErrorKind, KvError, is_unconfirmed_rejection
 from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.types import KeyValue, MemberListRequest, RangeRequest, StatusRequest, calls
 from kvstore.types.browsing import ChildrenRequest, ChildrenResponse
+from kvstore.types.prefixes import SERVICES
 
-SERVICES: Final = b"services/"
 ANONYMOUS: Final = "anonymous"
 """Sent for callers without a token, so that they never get credentials from the environment."""
 IDLE_CLIENT_SECONDS: Final = 7 * 86_400.0

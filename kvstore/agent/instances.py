@@ -11,11 +11,11 @@ from urllib.parse import quote
 
 import msgspec
 
-from kvstore.agent.cluster import SERVICES
 from kvstore.agent.definitions import CheckStatus, ServiceDefinition, ServiceWeights
 from kvstore.agent.errors import AgentError
 from kvstore.types import KeyValue
 from kvstore.types.health_check import HEALTH_CHECK, OPTIONS
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import PASSING, passing_statuses
 from kvstore.types.service_instance import (
     AGENT_STATE,

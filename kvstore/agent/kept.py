@@ -15,9 +15,10 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.agent.cluster import SERVICES, Cluster, Snapshot
+from kvstore.agent.cluster import Cluster, Snapshot
 from kvstore.client.recipes.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
 from kvstore.types import KEPT_MAX
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import (
     FAILING,
     KEEP_SECONDS,

@@ -9,13 +9,14 @@ import msgspec
 from aiohttp import web
 
 from kvstore.agent import queries
-from kvstore.agent.cluster import SERVICES, Cluster, Range, Snapshot, under
+from kvstore.agent.cluster import Cluster, Range, Snapshot, under
 from kvstore.agent.errors import AgentError, requiring, unsupported
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import Call, Route, json_response
 from kvstore.client import ConflictError, attributed, op
 from kvstore.errors import Code, KvError, is_unconfirmed_rejection
 from kvstore.types import DeleteRangeRequest, KeyValue, RangeRequest, RequestOp, calls
+from kvstore.types.prefixes import SERVICES
 
 PATH: Final = "/v1/kv/"
 _REVISION_MAX: Final = 2**63 - 1

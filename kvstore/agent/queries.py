@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
-from kvstore.agent.cluster import QUORUM_SECONDS, SERVICES, Cluster, Range, Snapshot, is_hidden
+from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, Range, Snapshot, is_hidden
 from kvstore.agent.errors import AgentError, is_denied
 from kvstore.agent.indexes import Indexes, digest
 from kvstore.agent.kept import KeptInstances
@@ -16,6 +16,7 @@ from kvstore.agent.request import Call
 from kvstore.agent.watches import Watches
 from kvstore.client import is_transient
 from kvstore.errors import KvError, is_unconfirmed_rejection
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import UNCHECKED, registered_status
 
 PARAMETERS: Final = ("index", "wait", "stale", "consistent", "cached", "max_stale")

@@ -1,10 +1,14 @@
-"""The rules that keep a change to the keys that its prefix names."""
+"""The prefixes that gateways read, and the rules that keep a change to its own prefix."""
 
 from typing import Final
 
 from kvstore.errors import Code, KvError
 from kvstore.types.base import OPEN_END
 from kvstore.types.kv import DeleteRangeRequest, RequestOp
+
+SERVICES: Final = b"services/"
+ROUTES: Final = b"gateway/routes/"
+CONSUMERS: Final = b"gateway/consumers/"
 
 _GATEWAY: Final = b"gateway/"
 _GATEWAY_END: Final = b"gateway0"

@@ -7,12 +7,9 @@ a new state format.
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
 
 from kvstore.types.auth import Permission, PermissionType
-from kvstore.types.prefixes import prefix_end
-
-_SERVICES: Final = b"services/"
+from kvstore.types.prefixes import SERVICES, prefix_end
 
 
 def admin_permission(prefix: bytes) -> Permission:
@@ -29,7 +26,7 @@ def team_prefixes(permissions: Iterable[Permission]) -> tuple[str, ...]:
     """Return the name prefixes that some permissions own, sorted."""
     teams = []
     for prefix in admin_prefixes(permissions):
-        name = prefix.removeprefix(_SERVICES)
+        name = prefix.removeprefix(SERVICES)
         if name and name != prefix and b"/" not in name:
             with suppress(UnicodeDecodeError):
                 teams.append(name.decode())

@@ -70,6 +70,9 @@ class RouteOwnership:
                 f"it leads to service {others[0]}, which this user may not register; name one of "
                 f"your own services, or ask root for write permission on services/{others[0]}/"
             )
+        for service in sorted(new.services):
+            if problem := self.service_objection(writer, service):
+                return problem
         if new.is_by_name:
             return ""
         kept = _kept_hosts(old, new)
@@ -79,6 +82,23 @@ class RouteOwnership:
                 or self._path_problem(writer, name, host, new.conditions.path)
             ):
                 return problem
+        return ""
+
+    def service_objection(self, writer: Writer, service: str) -> str:
+        """Return why a user may not register or route to a service, or an empty string.
+
+        A service's name is a host, which routes without a host stop serving once it is known.
+        """
+        if service.lower() in self._services or not writer.is_domain_name(service):
+            return ""
+        for other, _ in self._hostless:
+            if not self._is_own(writer, service, other):
+                team = writer.team_of(service)
+                return (
+                    f"service {service} would take the requests for that host from route {other}, "
+                    f"which has no host; use a name without another dot after {team} or ask root "
+                    f"to create a route to this service, or to give route {other} its hosts"
+                )
         return ""
 
     def _host_problem(self, writer: Writer, route: str, host: bytes) -> str:

@@ -30,6 +30,11 @@ class Writer(NamedTuple):
         """Return the prefix of the team that owns a name, or an empty string."""
         return team_of(name, self.teams)
 
+    def is_domain_name(self, service: str) -> bool:
+        """Return whether a team's service has a dot after its prefix, like ``shop.example.com``."""
+        team = self.team_of(service)
+        return bool(team) and "." in service.removeprefix(team)
+
     def is_same_team(self, name: str, other: str) -> bool:
         """Return whether one team owns both names."""
         return self.team_of(name) == self.team_of(other) != ""

@@ -13,6 +13,7 @@ from kvstore import types as t
 from kvstore.store.commands import Body, TokenRotation
 from kvstore.store.lease.lease import Lease
 from kvstore.store.mvcc.store import Store
+from kvstore.types.prefixes import SERVICES
 
 INSTANCES_MAX: Final = 10_000
 GATEWAYS_MAX: Final = 100
@@ -23,7 +24,6 @@ LEASE_KEYS_MAX: Final = 1000
 COMMANDS_MAX: Final = 256
 """The limit on deletions, and on revocations."""
 
-_SERVICES: Final = b"services/"
 _GATEWAYS: Final = b"gateway/members/"
 
 
@@ -84,14 +84,14 @@ class ExpiryLog:
     def on_expiry(self, store: Store, lease: Lease, keys: Sequence[bytes]) -> None:
         """Note the keys of a lease, just before its expiry deletes them."""
         for key in keys if len(keys) <= LEASE_KEYS_MAX else ():
-            if key.startswith((_SERVICES, _GATEWAYS)) and (item := store.get(key)):
+            if key.startswith((SERVICES, _GATEWAYS)) and (item := store.get(key)):
                 owner = self._owners.get(lease.id, "")
                 self._add(Expiry(item, store.revision + 1, store.time, lease, owner))
 
     def on_delete(self, request: t.DeleteRangeRequest, revision: int) -> None:
         """Note a deletion, which leaves no history for a key that has already expired."""
         start, end = request.key, request.range_end
-        if start.startswith(_SERVICES) and len(start) + len(end) <= 2 * t.INSTANCE_KEY_BYTES_MAX:
+        if start.startswith(SERVICES) and len(start) + len(end) <= 2 * t.INSTANCE_KEY_BYTES_MAX:
             self._deletions.append((start, end or start + b"\0", revision))
 
     def on_administered(self, body: Body, index: int, time: int) -> None:

@@ -19,13 +19,13 @@ import msgspec
 from kvstore import types as t
 from kvstore.store.apply.expiries import INSTANCES_MAX, LEASE_KEYS_MAX
 from kvstore.store.mvcc.store import Store
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import READY, registered_status, service_prefix
 from kvstore.util.time_slicing import Budget, Sliced
 
 SERVICES_MAX: Final = 1000
 LEASES_MAX: Final = 1000
 
-_SERVICES: Final = b"services/"
 _SERVICES_END: Final = b"services0"
 _STEP: Final = 64
 
@@ -73,7 +73,7 @@ class FailureLog:
     def on_expiry(self, store: Store, keys: Sequence[bytes]) -> None:
         """Note the keys of a lease, just before its expiry deletes them."""
         for key in keys if len(keys) <= LEASE_KEYS_MAX else ():
-            is_instance = key.startswith(_SERVICES) and len(key) <= t.INSTANCE_KEY_BYTES_MAX
+            is_instance = key.startswith(SERVICES) and len(key) <= t.INSTANCE_KEY_BYTES_MAX
             item = store.get(key) if is_instance else None
             if item is not None and registered_status(key, item.value) in READY:
                 self._add(Failure(key, "", store.revision + 1, store.time), is_newest=True)
@@ -105,7 +105,7 @@ class FailureLog:
         """Forget the notes of deregistered instances, whose keys are usually gone already."""
         start, end = request.key, request.range_end or request.key + b"\0"
         end = _SERVICES_END if end == b"\0" else end
-        if start >= _SERVICES_END or end <= _SERVICES:
+        if start >= _SERVICES_END or end <= SERVICES:
             return
         self.clearing_index = index
         if request.range_end:
@@ -182,7 +182,7 @@ class FailureLog:
 
 
 def _is_departure(record: t.KeyValue) -> bool:
-    return not record.version and record.key.startswith(_SERVICES)
+    return not record.version and record.key.startswith(SERVICES)
 
 
 def _has_served_since(last: t.KeyValue, note: Failure) -> bool:

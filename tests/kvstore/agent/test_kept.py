@@ -5,10 +5,11 @@ import asyncio
 import pytest
 
 from kvstore.agent import kept
-from kvstore.agent.cluster import SERVICES, Cluster, under
+from kvstore.agent.cluster import Cluster, under
 from kvstore.agent.indexes import Indexes
 from kvstore.testing import MemoryServer
 from kvstore.types import LeaseGrantRequest, PutRequest, calls
+from kvstore.types.prefixes import SERVICES
 from tests.kvstore.gateway.support import FakeInstance, echo_request
 from tests.support.expiry import expire
 

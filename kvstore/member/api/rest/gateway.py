@@ -28,6 +28,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import SKIPPED_FORBIDDEN, RangeRequest, RangeResponse
 from kvstore.types.health_rule import SHORT_HOSTS
+from kvstore.types.prefixes import ROUTES, SERVICES
 from kvstore.types.rows import Rest
 
 if TYPE_CHECKING:
@@ -43,10 +44,8 @@ WAITING_MAX: Final = 8
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _TOO_LARGE: Final = ErrorKind.RESPONSE_TOO_LARGE.error()
 _USE_CLI: Final = "Run 'kvstore gateway explain' instead, which does the work locally."
-_SERVICES: Final = b"services/"
-_ROUTES: Final = b"gateway/routes/"
 _ISSUERS: Final = b"gateway/issuers/"
-_CONFIG_PREFIXES: Final = (_SERVICES, _ROUTES, b"gateway/consumers/", _ISSUERS)
+_CONFIG_PREFIXES: Final = (SERVICES, ROUTES, b"gateway/consumers/", _ISSUERS)
 _MEMBERS: Final = b"gateway/members/"
 
 
@@ -201,8 +200,8 @@ class RestGateway(Handlers):
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
         from kvstore.gateway.dry_run import describe_issuers, describe_routes
 
-        stored, revision, partial, hidden = await self._stored((_ROUTES, _ISSUERS), 0, caller)
-        if _ROUTES in hidden:
+        stored, revision, partial, hidden = await self._stored((ROUTES, _ISSUERS), 0, caller)
+        if ROUTES in hidden:
             raise _denied("keys under gateway/routes/")
         routes = await asyncio.to_thread(describe_routes, stored)
         issuers = await asyncio.to_thread(describe_issuers, stored)
@@ -210,7 +209,7 @@ class RestGateway(Handlers):
             revision,
             [_GatewayRoute(**fields) for fields in routes],
             [_GatewayIssuer(**fields) for fields in issuers] or UNSET,
-            [SKIPPED_FORBIDDEN] if _ROUTES in partial else UNSET,
+            [SKIPPED_FORBIDDEN] if ROUTES in partial else UNSET,
         )
 
     async def _explain(
@@ -222,7 +221,7 @@ class RestGateway(Handlers):
         head = dry_run.build_request_head(query.method, query.url, query.headers)
         read = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
         # Any route may take the request, or add a rule to the one that does.
-        if _ROUTES in read.partial or _SERVICES in read.hidden:
+        if ROUTES in read.partial or SERVICES in read.hidden:
             raise _denied("all keys under gateway/routes/, and for a service under services/")
         stored, revision = read.values, read.revision
         invalid_docs = await asyncio.to_thread(dry_run.document_errors, stored)

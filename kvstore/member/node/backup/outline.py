@@ -7,7 +7,7 @@ members' IDs, which a seed keeps as removed ones, or through a secret that both 
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -21,10 +21,9 @@ from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.store.auth.store import ROOT
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import KeyValue, Member
+from kvstore.types.prefixes import CONSUMERS
 from wal.encryption import Keyring
 from wal.interfaces import Disk
-
-CONSUMERS: Final = b"gateway/consumers/"
 
 
 class Outline(msgspec.Struct, frozen=True):

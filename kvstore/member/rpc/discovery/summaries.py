@@ -10,7 +10,7 @@ from kvstore.member.node.peer_notes import PeerNotes
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
-from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
+from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.apply.failures import Failure
@@ -18,6 +18,7 @@ from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.types.prefixes import ROUTES, SERVICES
 from kvstore.types.service_health import (
     DEGRADED,
     DOWN,
@@ -41,7 +42,6 @@ EXPIRED_SECONDS: Final = 3600
 """How long a service stays listed after its last instance has expired or failed."""
 EXPIRED: Final = "expired"
 
-_SERVICES: Final = b"services/"
 _FAULTS: Final = frozenset({FAILING, INVALID, KEPT, t.HEALTH_EJECTED})
 _LABELS: Final = {KEPT: "expired but still in use", INVALID: "with an invalid registration"}
 _STEP: Final = 64
@@ -111,8 +111,8 @@ class Summarizer:
         """Return only the verdicts, under any prefix."""
         identity = await self._access.admit_current(request, caller)
         header = self._access.backend.header
-        prefix = _SERVICES if _SERVICES.startswith(request.prefix) else request.prefix
-        if not prefix.startswith(_SERVICES):
+        prefix = SERVICES if SERVICES.startswith(request.prefix) else request.prefix
+        if not prefix.startswith(SERVICES):
             return t.ServiceHealthResponse(header(self._access.store.revision))
         result = await self._summarize(prefix, identity, wants_layers=False)
         verdicts = [
@@ -156,7 +156,7 @@ class _Tally:
         self._ejected = statuses.ejected
         self._has_gateways = statuses.has_gateways
         self._routing = routing
-        self._wants_layers = wants_layers and prefix != _SERVICES
+        self._wants_layers = wants_layers and prefix != SERVICES
         self._expired_since_ms = 1000 * (access.backend.authorizer.wall_clock() - EXPIRED_SECONDS)
         self._services: dict[bytes, ServiceSummary] = {}
         self._failures = list(self._machine.failures.services.values())
@@ -258,7 +258,7 @@ class _Tally:
 
     def _add_target(self, service: str) -> None:
         """List a route's service even if it has no instances."""
-        prefix = _SERVICES + service.encode(errors="replace") + b"/"
+        prefix = SERVICES + service.encode(errors="replace") + b"/"
         if prefix.startswith(self._prefix) and self._visibility.may_read([prefix]):
             self._summary_of(prefix)
 
@@ -277,7 +277,7 @@ class _Tally:
 
 
 def _service_name(key: bytes) -> bytes:
-    return key.removeprefix(_SERVICES).partition(b"/")[0]
+    return key.removeprefix(SERVICES).partition(b"/")[0]
 
 
 def _evidence(summary: ServiceSummary, *, lacks_gateway: bool) -> Iterator[str]:

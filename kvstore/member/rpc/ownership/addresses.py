@@ -8,9 +8,8 @@ from kvstore import types as t
 from kvstore.gateway.ownership.instances import canonical_address
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
+from kvstore.types.prefixes import SERVICES
 from kvstore.util.time_slicing import Budget, Sliced
-
-SERVICES: Final = b"services/"
 
 _STEP: Final = 256
 """Versions read from the log at a time."""

@@ -1,19 +1,18 @@
 """The check of routes and consumers, which runs on a thread because it parses them."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final
 
 from kvstore.errors import ConfigError, ErrorKind, KvError
-from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
+from kvstore.gateway.auth.consumer import ConsumerDocument, read_consumer
 from kvstore.gateway.config.invalid_routes import scan_route
-from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.ownership.consumers import consumer_objection
 from kvstore.gateway.ownership.routes import RouteOwnership
 from kvstore.gateway.ownership.writer import Writer
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute
+from kvstore.member.rpc.ownership.addresses import service_of
+from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.quoting import escape_text
-
-_ROUTES: Final = ROUTES.encode()
 
 type _Parsed = dict[bytes, tuple[bytes, GatewayRoute | InvalidRoute]]
 
@@ -37,31 +36,29 @@ class DocumentCheck:
 
         Args:
             writer: The user.
-            changes: The new values of routes and consumers. None is a deletion.
-            stored: The changed consumers, and all routes if one changes.
+            changes: The new values of routes, consumers and new services. None is a deletion.
+            stored: The changed consumers, and all routes if anything else changes.
             services: The names of the known services.
             tick: Raises an exception once the check has taken too long.
         """
         ownership = None
         for key, value in changes:
             tick()
-            text = key.decode(errors="replace")
             try:
-                if key.startswith(_ROUTES):
-                    ownership = ownership or RouteOwnership(self._routes(stored, tick), services)
-                    name = text.removeprefix(ROUTES)
-                    route = None if value is None else read_route(name, value)
-                    objection = ownership.objection(writer, name, route)
-                else:
-                    name = text.removeprefix(CONSUMERS)
+                if key.startswith(CONSUMERS):
+                    name = _name(key, CONSUMERS)
                     new = None if value is None else read_consumer(name, value)
                     old = _stored_consumer(name, stored.get(key))
                     objection = consumer_objection(writer, name, old, new)
+                else:
+                    ownership = ownership or RouteOwnership(self._routes(stored, tick), services)
+                    objection = _routing_objection(ownership, writer, key, value)
             except ConfigError as error:
                 # An invalid document blocks the requests and tokens that it may be about.
                 return ErrorKind.INVALID_GATEWAY_DOCUMENT.detailed(escape_text(str(error)))
             if objection:
-                return ErrorKind.PERMISSION_DENIED.detailed(escape_text(f"{text}: {objection}"))
+                text = f"{key.decode(errors='replace')}: {objection}"
+                return ErrorKind.PERMISSION_DENIED.detailed(escape_text(text))
         return None
 
     def _routes(
@@ -69,19 +66,28 @@ class DocumentCheck:
     ) -> dict[str, GatewayRoute | InvalidRoute]:
         current: _Parsed = {}
         for key, value in stored.items():
-            if key.startswith(_ROUTES):
+            if key.startswith(ROUTES):
                 known = self._parsed.get(key)
                 if known is None or known[0] != value:
                     tick()
                     # A check that runs out of time keeps its progress.
-                    known = self._parsed[key] = value, _stored_route(_route_name(key), value)
+                    known = self._parsed[key] = value, _stored_route(_name(key, ROUTES), value)
                 current[key] = known
         self._parsed = current.copy()
-        return {_route_name(key): route for key, (_, route) in current.items()}
+        return {_name(key, ROUTES): route for key, (_, route) in current.items()}
 
 
-def _route_name(key: bytes) -> str:
-    return key.removeprefix(_ROUTES).decode(errors="replace")
+def _routing_objection(
+    ownership: RouteOwnership, writer: Writer, key: bytes, value: bytes | None
+) -> str:
+    if key.startswith(SERVICES):
+        return ownership.service_objection(writer, service_of(key))
+    name = _name(key, ROUTES)
+    return ownership.objection(writer, name, None if value is None else read_route(name, value))
+
+
+def _name(key: bytes, prefix: bytes) -> str:
+    return key.removeprefix(prefix).decode(errors="replace")
 
 
 def _stored_route(name: str, value: bytes) -> GatewayRoute | InvalidRoute:

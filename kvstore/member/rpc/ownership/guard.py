@@ -11,7 +11,7 @@ from kvstore.gateway.ownership.instances import canonical_address, is_alias
 from kvstore.gateway.ownership.writer import Writer
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Call
-from kvstore.member.rpc.ownership.addresses import SERVICES, AddressIndex, service_of
+from kvstore.member.rpc.ownership.addresses import AddressIndex, service_of
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
@@ -21,14 +21,13 @@ from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
 from kvstore.types.health_rule import SHORT_HOSTS
+from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_bytes
 
 if TYPE_CHECKING:
     from kvstore.member.rpc.ownership.documents import DocumentCheck
 
-ROUTES: Final = b"gateway/routes/"
-CONSUMERS: Final = b"gateway/consumers/"
 GUARDED: Final = (SERVICES, ROUTES, CONSUMERS)
 """Writes outside these prefixes need no check."""
 PARSE_SECONDS_MAX: Final = 10.0
@@ -134,10 +133,14 @@ class OwnershipGuard:
             await self._access.sliced(partial(self._addresses.update, self._access.store))
         auth = self._backend.machine.auth
         write = write_coverage(auth, identity)
-        writer, documents = Writer(write.covers, auth.teams()), []
+        writer = Writer(write.covers, auth.teams())
+        documents: list[Operation] = []
         for each in operations:
             if isinstance(each, t.PutRequest) and each.key.startswith(SERVICES):
                 self._check_instance(each, writer, write)
+                service = service_of(each.key)
+                if writer.is_domain_name(service) and service not in self._addresses.services():
+                    documents.append(each)
             else:
                 documents.append(each)
         if documents:
@@ -171,7 +174,7 @@ class OwnershipGuard:
                 value = stored.get(each.key) if each.ignore_value else each.value
                 changes.append((each.key, value))
         services: set[str] = set()
-        if any(key.startswith(ROUTES) for key, _ in changes):
+        if not all(key.startswith(CONSUMERS) for key, _ in changes):
             stored |= await self._values(ROUTES, prefix_end(ROUTES))
             services = self._known_services()
 

@@ -9,14 +9,13 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.apply.expiries import Expiry
 from kvstore.store.auth.identity import name_of
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import DRAINING, READY, registered_status, service_prefix
 from kvstore.types.service_instance import stored_address
 from kvstore.util.time_slicing import Budget, Sliced
 
 RENEWAL_MARGIN_SECONDS: Final = 60
 """Added to a TTL to bound the time of the last renewal, because a new leader extends leases."""
-
-_SERVICES: Final = b"services/"
 
 
 class Departures:
@@ -103,7 +102,7 @@ class Departures:
         return self._store.get_deleted(key, self._revision, -1)
 
     def _by_address(self, budget: Budget) -> Sliced[dict[str, list[t.KeyValue]]]:
-        read = t.RangeRequest(_SERVICES, prefix_end(_SERVICES), revision=self._revision)
+        read = t.RangeRequest(SERVICES, prefix_end(SERVICES), revision=self._revision)
         by_address: dict[str, list[t.KeyValue]] = {}
         for item in (yield from self._store.range(read, budget, 2**63)).kvs:
             if budget.spent():

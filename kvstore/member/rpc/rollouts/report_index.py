@@ -14,15 +14,15 @@ from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
 from kvstore.store.watch.stream import WatchStream
+from kvstore.types.prefixes import SERVICES
 
 TAKE_BYTES_MAX: Final = 64 * 1024
 _STEP: Final = 256
-_SERVICES: Final = b"services/"
 
 
 def layers_among(prefixes: list[bytes]) -> list[bytes]:
     """Return the layers among a report's prefixes. A template also follows services."""
-    return [each for each in prefixes if not each.startswith(_SERVICES)]
+    return [each for each in prefixes if not each.startswith(SERVICES)]
 
 
 class ReportIndex:

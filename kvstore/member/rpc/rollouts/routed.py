@@ -8,8 +8,8 @@ from kvstore import types as t
 from kvstore.errors import ConfigError
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.prefixes import ROUTES
 
-ROUTES: Final = b"gateway/routes/"
 ROUTES_MAX: Final = 20_000
 
 

@@ -22,7 +22,7 @@ from kvstore.member.rpc.records.rollouts import (
 from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
-from kvstore.member.rpc.rollouts.routed import ROUTES, RoutedServices, Routing
+from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
 from kvstore.member.rpc.system_access import SystemAccess
@@ -31,6 +31,7 @@ from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.types.health_rule import GATEWAYS
+from kvstore.types.prefixes import ROUTES
 from kvstore.types.service_health import DRAINING, registered_status
 from kvstore.util.time_slicing import Budget, Sliced
 

@@ -66,6 +66,24 @@ async def test_every_call_that_writes_is_checked(cluster: Cluster) -> None:
 
 
 @scenario(1, size=1)
+async def test_service_name_takes_no_host_from_a_route_without_one(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    await host.put(b"gateway/routes/shop.any", b"{service: shop.a, path: /a/*}", caller=root)
+    await host.put(b"services/shop.api.v1/1", ADDRESS, caller=shop)
+    await host.put(b"gateway/routes/site", b"{service: web, path: /*}", caller=root)
+    instance, route = b"services/shop.example.com/1", b"{service: shop.example.com, by_name: true}"
+    for key, value in ((instance, ADDRESS), (instance, b"{"), (ROUTE, route)):
+        for method, request in requests(key, value):
+            with pytest.raises(KvError, match="take the requests for that host from route site"):
+                await host.call(method, request, shop)
+    for service in (b"shop.cart", b"shop.api-v2", b"shop.api.v1"):
+        await host.put(b"services/%b/2" % service, ADDRESS, caller=shop)
+    await host.put(ROUTE, route, caller=root)
+    await host.put(instance, ADDRESS, caller=shop)
+
+
+@scenario(1, size=1)
 async def test_rule_for_another_service_cannot_be_deleted_or_leased(cluster: Cluster) -> None:
     host = cluster[0]
     root, shop, _ = await add_teams(host)
