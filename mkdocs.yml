@@ -40,16 +40,15 @@ nav:
       - docs/how-do-i.md
       - Services:
           - docs/guides/recipes.md
+          - docs/guides/existing-folder.md
           - docs/guides/languages.md
           - docs/guides/containers.md
           - docs/guides/rollouts.md
-          - docs/guides/service-discovery.md
-          - docs/guides/settings.md
-          - docs/guides/gitops.md
           - docs/guides/secrets.md
-          - docs/guides/teams.md
-          - docs/guides/python-client.md
+          - docs/guides/gitops.md
+          - docs/guides/service-discovery.md
           - docs/guides/proxies.md
+          - docs/guides/teams.md
           - docs/guides/console.md
       - Gateway:
           - Overview: docs/gateway/README.md
@@ -115,8 +114,6 @@ nav:
           - REST API: docs/reference/rest.md
           - Agent: docs/reference/agent.md
           - etcd API: docs/reference/api.md
-          - Python API: docs/reference/python-api.md
-          - docs/reference/python-client.md
           - Metrics: docs/reference/metrics.md
           - docs/reference/members.md
           - docs/reference/restarts.md
@@ -129,6 +126,11 @@ nav:
           - docs/reference/rollouts.md
           - docs/reference/discovery.md
           - docs/reference/gateway.md
+      - Python:
+          - docs/guides/python-client.md
+          - docs/guides/settings.md
+          - docs/reference/python-client.md
+          - Python API: docs/reference/python-api.md
       - Security policy: SECURITY.md
   - For contributors:
       - Contributing: CONTRIBUTING.md

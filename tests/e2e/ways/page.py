@@ -5,7 +5,11 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[3]
-_PAGES: Final = ("docs/reference/ways.md", "docs/guides/recipes.md")
+_PAGES: Final = (
+    "docs/reference/ways.md",
+    "docs/guides/recipes.md",
+    "docs/guides/existing-folder.md",
+)
 _TEXT: Final = "".join((ROOT / name).read_text("utf-8") for name in _PAGES)
 
 

@@ -23,8 +23,6 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="the guide's commands need root"),
 ]
 
-GUIDE: Final = "an-existing-folder"
-
 
 class Package(NamedTuple):
     """A program with its shipped folder.
@@ -141,11 +139,11 @@ class Machine:
         return done.stdout
 
     def store(self) -> None:
-        script = page.code(GUIDE, "sh").replace("/etc/ssh", "etc")
+        script = page.code("store-the-folder", "sh").replace("/etc/ssh", "etc")
         self.check(script.replace("ssh", self._package.name))
 
     def roll_out(self) -> str:
-        (command,) = page.commands(GUIDE)
+        (command,) = page.commands("change-the-files")
         return self._shell(f"{command.replace('ssh', self._package.name)} --bake 0s").stdout
 
     def status(self) -> str:
