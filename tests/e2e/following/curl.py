@@ -117,7 +117,7 @@ class Curl:
 
     def stream(self, url: str) -> None:
         """Follow server-sent events with the guide's options, and resume after the last ID."""
-        options = documented_options("guides/languages.md")
+        options = documented_options("reference/ways.md")
         position: list[str] = []
         while not self._stopped.is_set():
             for line in self._run(*options, *position, f"{url}watch"):

@@ -44,7 +44,7 @@ _PREFIX: Final = "/v1/kv/config/shop/?prefix&"
 _SERVICE: Final = "/v1/services/web?passing&"
 _DOCUMENT: Final = "/v1/config?prefix=config/shop/&format=json&"
 _LAYERS: Final = "/v1/config?prefix=config/shop/&instance=a&"
-_GUIDE: Final = (ROOT / "docs/guides/languages.md").read_text("utf-8").partition("### Notice a")[2]
+_GUIDE: Final = (ROOT / "docs/reference/ways.md").read_text("utf-8").partition("### Follow")[2]
 
 
 class Follower(NamedTuple):

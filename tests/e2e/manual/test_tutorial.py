@@ -32,7 +32,7 @@ STARTED: Final = {
     "kvstore run": "kvstore rollout status config/ | grep applied",
     "kvstore gateway\n": "curl -sf http://127.0.0.1:8080/shop/health",
     "client.yaml gateway\n": "kvstore --config prod/admin.yaml get --prefix gateway/ | grep .",
-    "curl -N": "grep -q ^data: $log",
+    "kvstore agent": "curl -sf http://127.0.0.1:8500/health",
 }
 """The commands that keep their own terminal, and what the reader waits for."""
 
@@ -46,16 +46,11 @@ terminals=
 in_new_terminal() {
     env -u KVSTORE_CONFIG -u KVSTORE_USER -u KVSTORE_PASSWORD bash -ec "$1" >$log 2>&1 &
     terminals="$! $terminals"
-    terminal_log=$log
     until eval "$2"; do kill -0 $!; sleep 1; done
 }
 press_ctrl_c() {
     for pid in $terminals; do kill -INT -- -$pid; wait $pid || true; done
     terminals=
-}
-read_watch() {
-    until [ "$(grep -c ^data: $terminal_log)" -gt 1 ]; do kill -0 $!; sleep 0.1; done
-    cat $terminal_log
 }
 node3_pid() {
     grep -oP -m1 '^node3 .* pid \\K[0-9]+' ../00.log
@@ -71,8 +66,6 @@ def step(commands: str, shown: str) -> str:
             start = shlex.join(["in_new_terminal", commands, condition])
             return f"press_ctrl_c; {start}" if command == "kvstore serve" else start
     commands = commands.replace(" PID\n", " $(node3_pid)\n")
-    if shown.startswith("event:"):
-        commands += "read_watch\n"
     if "rolled back" in shown or commands.endswith("kvstore doctor\n"):
         commands = f"{commands.rstrip()} && exit 1\ntrue\n"
     return f"{{\n{commands}}} >$log 2>&1"
