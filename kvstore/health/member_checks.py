@@ -33,6 +33,8 @@ SLOW_SECONDS: Final = 1.0
 DISK_HEADROOM_BYTES: Final = 64 * 1024 * 1024
 """Space that the WAL needs in addition to the next snapshot."""
 EARLY_COMPACTION: Final = SettingValue(flag="--auto-compaction-near-quota", value="true")
+EARLY_COMPACTION_FRACTION: Final = 0.85
+"""The used share of the quota at which that compaction starts."""
 QUOTA_WARNING: Final = 0.80
 QUOTA_CRITICAL: Final = 0.95
 CERTIFICATE_WARNING_SECONDS: Final = 14 * DAY

@@ -7,6 +7,14 @@ import click
 import msgspec
 
 from kvstore.cli.admin.maintenance import requiring_kvstore
+from kvstore.cli.admin.upgrade_findings import (
+    check_accepted,
+    findings_json,
+    read_findings,
+    unaccepted,
+    write_findings,
+    write_verdict,
+)
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
@@ -17,7 +25,8 @@ from kvstore.health.cluster_checks import OLDEST_VERSIONS, differing_builds, sta
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import member_problem
 from kvstore.tools.doctor.diagnose import survey
-from kvstore.tools.upgrade import (
+from kvstore.tools.upgrade.findings import Finding, Step
+from kvstore.tools.upgrade.progress import (
     is_rolling_back,
     next_step,
     other_programs,
@@ -34,25 +43,61 @@ def upgrade() -> None:
 
 @upgrade.command(forms=("simple", "json"))
 @click.argument("name", metavar="[MEMBER]", required=False)
+@click.option(
+    "--before",
+    "steps",
+    type=click.Choice(Step, case_sensitive=False),
+    multiple=True,
+    help="List only what this step would break, and exit with 1 if anything is not accepted. "
+    "Repeatable.",
+)
+@click.option(
+    "--accept",
+    "accepted",
+    metavar="ID|KIND",
+    multiple=True,
+    callback=check_accepted,
+    help="With --before, let this item or all items of this kind pass. Repeatable.",
+)
 @client_command
-def status(client: Client, name: str | None) -> int:
-    """Show each member's version, and the next step of the upgrade.
+def status(client: Client, name: str | None, steps: Sequence[Step], accepted: Sequence[str]) -> int:
+    """Show each member's version, what the upgrade would break, and its next step.
+
+    Each affected item is listed with its fix, and whatever cannot be checked with the reason. Run
+    it as root, which can read everything. It changes nothing.
 
     With a member's name or ID, exit with 0 if the quorum survives stopping that member now, and
     otherwise with 1. Also exit with 1 while a running member is too old to run beside this release.
     """
+    if steps and name is not None:
+        raise click.UsageError("pass only one of MEMBER and --before")
+    if accepted and not steps:
+        raise click.UsageError("--accept requires --before, such as --before members")
     members = _members(client)
-    chosen = None if name is None else _named(members, name)
-    obstacle = "" if chosen is None else _obstacle(members, chosen)
+    if name is not None:
+        return _check_stop(members, name)
+    findings = read_findings(client, members, steps or list(Step))
+    blocking = unaccepted(findings, accepted) if steps else []
     if current_options().write_out == "json":
-        _write_json(members)
-    elif chosen is None:
-        _write_progress(members)
+        write_line(msgspec.json.encode(_progress_json(members) | findings_json(findings)))
+    elif steps:
+        write_findings(findings, accepted)
+        write_verdict(steps, blocking)
+    else:
+        _write_progress(members, findings)
+    return 1 if blocking else 0
+
+
+def _check_stop(members: Sequence[MemberHealth], name: str) -> int:
+    chosen = _named(members, name)
+    obstacle = _obstacle(members, chosen)
+    if current_options().write_out == "json":
+        write_line(msgspec.json.encode(_progress_json(members)))
     elif obstacle:
         print(escape_text(f"Do not stop {name}: {obstacle}"))
     else:
         print(escape_text(f"The quorum survives stopping {name} now"))
-    for error in chosen.startup_errors if chosen else ():
+    for error in chosen.startup_errors:
         click.echo(escape_text(f"warning: {name} would not restart: {error}"), err=True)
     return 1 if obstacle else 0
 
@@ -74,7 +119,7 @@ def _named(members: Sequence[MemberHealth], name: str) -> MemberHealth:
     return matches[0]
 
 
-def _write_progress(members: Sequence[MemberHealth]) -> None:
+def _write_progress(members: Sequence[MemberHealth], findings: Sequence[Finding] = ()) -> None:
     rows = [
         (each.display_name, each.role, each.version or "unknown", member_problem(each) or "ready")
         for each in members
@@ -91,6 +136,9 @@ def _write_progress(members: Sequence[MemberHealth]) -> None:
     )
     if is_unfinished and not is_rolling_back(members):
         print(_also_upgrade(current, newest))
+    if findings:
+        print()
+        write_findings(findings)
     print(f"Next: {escape_text(next_step(members, KVSTORE_VERSION))}")
 
 
@@ -99,7 +147,7 @@ def _also_upgrade(current_format: int, newest_format: int) -> str:
     return "\n- ".join(["Besides the members, upgrade:", *programs])
 
 
-def _write_json(members: Sequence[MemberHealth]) -> None:
+def _progress_json(members: Sequence[MemberHealth]) -> dict[str, object]:
     current, newest = state_formats(members)
     rows = [
         {
@@ -113,14 +161,13 @@ def _write_json(members: Sequence[MemberHealth]) -> None:
         }
         for member in members
     ]
-    report = {
+    return {
         "members": rows,
         "state_format": current,
         "newest_format": newest,
         "next": next_step(members, KVSTORE_VERSION),
         "also_upgrade": other_programs(current, newest),
     }
-    write_line(msgspec.json.encode(report))
 
 
 @upgrade.command()

@@ -7,7 +7,6 @@ public key to each client's folder. Commands therefore look beside their configu
 import contextlib
 import functools
 import os
-import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,7 +14,8 @@ from typing import Any, NamedTuple
 import click
 from click.core import ParameterSource
 
-from kvstore.cli.common.global_options import GlobalOptions, current_options
+from kvstore.cli.common.backup_key import PLAINTEXT_VARIABLE, default_key_file, key_command
+from kvstore.cli.common.global_options import GlobalOptions
 from kvstore.cli.common.param_types import with_options
 from kvstore.client import Client
 from kvstore.client.config import BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE, CONFIG_VARIABLE
@@ -58,11 +58,9 @@ class Encryption(NamedTuple):
                 f"To create a key, run 'age-keygen -o {BACKUP_KEY_FILE}', which prints PUBLIC_KEY. "
                 f"Keep {BACKUP_KEY_FILE} away from the backups: a restore needs it"
             )
-        private = shlex.quote(str(self.key_file.with_name(BACKUP_KEY_FILE)))
         return (
             "Or create a key that backups use by default:\n"
-            f"  age-keygen -o {private} && age-keygen -y {private} > "
-            f"{shlex.quote(str(self.key_file))}\n"
+            f"  {key_command(self.key_file)}\n"
             f"Keep {BACKUP_KEY_FILE} away from the backups: a restore needs it"
         )
 
@@ -75,9 +73,7 @@ def encryption_options[T](function: Callable[..., T]) -> Callable[..., T]:
         source = click.get_current_context().get_parameter_source("plaintext")
         if recipients and plaintext and source is ParameterSource.COMMANDLINE:
             raise click.UsageError("pass only one of --encrypt-to and --plaintext")
-        config = current_options().config_path
-        key_file = Path(config).with_name(BACKUP_PUBLIC_KEY_FILE) if config else None
-        return function(encryption=Encryption(recipients, key_file, plaintext), **options)
+        return function(encryption=Encryption(recipients, default_key_file(), plaintext), **options)
 
     encrypt_to = click.option(
         "--encrypt-to",
@@ -91,7 +87,7 @@ def encryption_options[T](function: Callable[..., T]) -> Callable[..., T]:
     plaintext = click.option(
         "--plaintext",
         is_flag=True,
-        envvar="KVSTORE_BACKUP_PLAINTEXT",
+        envvar=PLAINTEXT_VARIABLE,
         help="Do not encrypt, even if the store is encrypted at rest.",
     )
     return with_options(command, [encrypt_to, plaintext])

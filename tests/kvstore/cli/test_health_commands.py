@@ -125,7 +125,7 @@ def test_no_member_may_stop_while_one_runs_an_unsupported_release(reports, run, 
     actual, output, _ = run("upgrade", "status", "n2")
     assert actual == code
     assert (b"cannot run beside 0.4.0; stop all members" in output) == bool(code)
-    report = json.loads(run("upgrade", "status", "-w", "json")[1])
+    report = json.loads(run("upgrade", "status", "n2", "-w", "json")[1])
     assert [each["can_stop"] for each in report["members"]] == [not code] * 3
 
 

@@ -12,7 +12,7 @@ from kvstore.client import Client
 from kvstore.health.cluster_checks import problems
 from kvstore.health.readiness import LAG_ENTRIES_MAX, member_problem
 from kvstore.tools.doctor.diagnose import survey
-from kvstore.tools.upgrade import next_step, stop_obstacle
+from kvstore.tools.upgrade.progress import next_step, stop_obstacle
 from tests.kvstore.health.support import a_cluster, a_member, reported
 
 STALLED = {"failed_checks": ("commits failed: stalled",)}

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final
 
 from kvstore.errors import KvError
+from kvstore.health.member_checks import EARLY_COMPACTION_FRACTION
 from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.maintenance.auto_compaction import PeriodicRule
 from kvstore.member.node.replication.command_times import CommandTimes
@@ -28,7 +29,7 @@ from kvstore.types import AlarmType, CompactionRequest
 
 log = logging.getLogger("kvstore.server")
 
-START_FRACTION: Final = 0.85
+START_FRACTION: Final = EARLY_COMPACTION_FRACTION
 STOP_FRACTION: Final = 0.70
 KEEP_SECONDS: Final = 300.0
 CERTAIN_FRACTION: Final = 0.4

@@ -18,7 +18,7 @@ from kvstore.member.node.maintenance.member_health import (
     ClientStats,
     quantile,
 )
-from kvstore.tools.upgrade import stop_obstacle
+from kvstore.tools.upgrade.progress import stop_obstacle
 from tests.kvstore.member.node.maintenance.support import QUOTAS, fill_quota
 from tests.support.cluster import Cluster
 from tests.support.host import Host

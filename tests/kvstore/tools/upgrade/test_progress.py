@@ -7,7 +7,7 @@ import pytest
 
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import LAG_ENTRIES_MAX
-from kvstore.tools.upgrade import next_step, other_programs, stop_obstacle
+from kvstore.tools.upgrade.progress import next_step, other_programs, stop_obstacle
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
 NEW = {"version": "0.10.0", "newest_format": 9}

@@ -1,0 +1,89 @@
+"""The list of what an upgrade would break, for ``kvstore upgrade status``."""
+
+import os
+from collections.abc import Collection, Sequence
+from itertools import groupby
+
+import click
+
+from kvstore.cli.common.backup_key import PLAINTEXT_VARIABLE, default_key_file, key_command
+from kvstore.client import Client
+from kvstore.health.formatting import listed
+from kvstore.health.models import MemberHealth
+from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
+from kvstore.util.quoting import counted
+
+
+def check_accepted(_context: object, _option: object, values: Sequence[str]) -> Sequence[str]:
+    """Reject an ``--accept`` of an unknown kind, which would silently accept nothing."""
+    for value in values:
+        if (kind := value.partition(":")[0]) not in Kind:
+            raise click.BadParameter(f"unknown kind {kind!r}; expected one of {', '.join(Kind)}")
+    return values
+
+
+def read_findings(
+    client: Client, members: Sequence[MemberHealth], steps: Collection[Step]
+) -> list[Finding]:
+    """Run the checks of some steps."""
+    # The gateway's parsers are slow to import, and the quorum check does not need them.
+    from kvstore.tools.upgrade.cluster import BackupKey, Cluster
+    from kvstore.tools.upgrade.review import review
+
+    is_plaintext = click.types.BoolParamType.str_to_bool(os.environ.get(PLAINTEXT_VARIABLE, ""))
+    key = BackupKey(bool(is_plaintext))
+    if key_file := default_key_file():
+        key = BackupKey(key.is_chosen or key_file.exists(), key_command(key_file))
+    return review(Cluster(client, members, key), steps)
+
+
+def unaccepted(findings: Sequence[Finding], accepted: Collection[str]) -> list[Finding]:
+    """Return the findings that are accepted neither by ID nor by kind."""
+    return [each for each in findings if not _is_accepted(each, accepted)]
+
+
+def _is_accepted(finding: Finding, accepted: Collection[str]) -> bool:
+    return finding.id in accepted or finding.kind in accepted
+
+
+def findings_json(findings: Sequence[Finding]) -> dict[str, object]:
+    """Return the fields ``affected`` and ``unchecked``."""
+    affected, unchecked = [], []
+    for each in findings:
+        row = {"id": each.id, "step": each.step}
+        match each.result:
+            case Affected(_, problem, advice, command):
+                fix = f"{advice}: {command}" if command else advice
+                affected.append(row | {"problem": problem, "fix": fix})
+            case Unchecked(_, reason):
+                unchecked.append(row | {"reason": reason})
+    return {"affected": affected, "unchecked": unchecked}
+
+
+def write_findings(findings: Sequence[Finding], accepted: Collection[str] = ()) -> None:
+    """Print the findings under their steps."""
+    for step, group in groupby(findings, key=lambda each: each.step):
+        print(f"Before you upgrade the {step}:")
+        for each in group:
+            note = " (accepted)" if _is_accepted(each, accepted) else ""
+            print(f"- {each.id}{note}")
+            match each.result:
+                case Affected(_, problem, advice, ""):
+                    print(f"  {problem}\n  {advice}.")
+                case Affected(_, problem, advice, command):
+                    print(f"  {problem}\n  {advice}:\n  $ {command}")
+                case Unchecked(_, reason):
+                    print(f"  Unchecked: {reason}")
+        print()
+
+
+def write_verdict(steps: Sequence[Step], blocking: Sequence[Finding]) -> None:
+    """Say whether some steps may begin."""
+    programs = listed([str(step) for step in dict.fromkeys(steps)])
+    if blocking:
+        print(
+            f"Do not upgrade the {programs} yet: fix or accept {counted(len(blocking), 'item')} "
+            "(--accept takes an ID, or the kind before its colon)"
+        )
+    else:
+        print(f"No item is left to fix or accept before you upgrade the {programs}")

@@ -1,0 +1,96 @@
+"""The checks of the gateway's documents that will admit nobody, or grant less.
+
+They never quote a parser's error, which may quote a credential.
+"""
+
+from collections.abc import Iterator
+
+from kvstore.errors import ConfigError
+from kvstore.gateway.auth.auth_service import is_auth_service
+from kvstore.gateway.auth.consumer import CONSUMERS
+from kvstore.gateway.auth.issuers import ISSUERS
+from kvstore.gateway.config.document_types import GATEWAY
+from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.gateway.config.stored_issuers import valid_issuers, void_grants
+from kvstore.gateway.dry_run import document_errors
+from kvstore.gateway.routing.policy import EVERY_CONSUMER
+from kvstore.gateway.sections import reading
+from kvstore.shared.issuers.issuer import Issuer
+from kvstore.shared.issuers.public_issuers import is_public
+from kvstore.tools.upgrade.cluster import Cluster
+from kvstore.tools.upgrade.findings import Affected, Result
+from kvstore.util.quoting import escape_bytes, escape_text, noun_with_names
+
+
+def invalid_documents(cluster: Cluster) -> Iterator[Result]:
+    """Find the invalid documents that will reject more requests."""
+    stored = cluster.documents(CONSUMERS) | cluster.documents(ISSUERS)
+    effects = {
+        key: "it will admit nobody, even if it has an earlier valid version"
+        for key in document_errors(stored)
+        if not _lacks_path(key, stored[key])
+    }
+    effects |= {
+        (ROUTES + name).encode(): "the paths that it may protect will get 503 on every route"
+        for name, route in cluster.table.invalid.items()
+        if route.protected
+    }
+    for key, effect in effects.items():
+        yield Affected(
+            escape_bytes(key).removeprefix(GATEWAY),
+            f"The document is invalid, so {effect}.",
+            "Correct the error that 'kvstore gateway status' shows",
+            cluster.write_command("edit", key),
+        )
+
+
+def auth_services_without_path(cluster: Cluster) -> Iterator[Result]:
+    """Find the auth services that rely on a default path."""
+    for key, value in cluster.documents(ISSUERS).items():
+        if _lacks_path(key, value):
+            yield Affected(
+                escape_bytes(key).removeprefix(ISSUERS),
+                "The auth service has no path, so it will admit nobody.",
+                "Add 'path: /', or the endpoint that checks credentials",
+                cluster.write_command("edit", key),
+            )
+
+
+def _lacks_path(key: bytes, value: bytes) -> bool:
+    name = key.decode(errors="replace")
+    if not name.startswith(ISSUERS):
+        return False
+    try:
+        with reading(name.removeprefix(ISSUERS), value, name) as document:
+            return is_auth_service(document) and not document.text("path")
+    except ConfigError:
+        return False
+
+
+def void_issuer_grants(cluster: Cluster) -> Iterator[Result]:
+    """Find the public issuers whose groups or claims will grant nothing."""
+    for name, reason in void_grants(cluster.documents(ISSUERS)).items():
+        yield Affected(
+            name,
+            "A field of the public issuer will grant nothing.",
+            f"Correct {escape_text(reason)}",
+            cluster.write_command("edit", (ISSUERS + name).encode()),
+        )
+
+
+def any_consumer_routes(cluster: Cluster) -> Iterator[Result]:
+    """Find the routes that will stop admitting the unlisted tokens of public issuers."""
+    issuers = valid_issuers(cluster.documents(ISSUERS))
+    public = [each.name for each in issuers if isinstance(each, Issuer) and is_public(each.issuer)]
+    if not public:
+        return
+    for name, route in sorted(cluster.table.routes.by_name.items()):
+        if route.policy.rules and EVERY_CONSUMER in route.policy.rules.consumers:
+            yield Affected(
+                name,
+                f"The route's consumers: ['*'] will not admit the tokens of public "
+                f"{noun_with_names('issuer', public)} that no consumer lists.",
+                "List your subjects under a consumer's 'tokens', and accept this. Or replace '*' "
+                "with the consumers or groups that may call",
+                cluster.write_command("edit", (ROUTES + name).encode()),
+            )

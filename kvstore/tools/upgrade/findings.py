@@ -1,0 +1,83 @@
+"""The steps of an upgrade, and what a check can find before one of them."""
+
+import enum
+import shlex
+from typing import NamedTuple
+
+from kvstore.util.quoting import escape_bytes
+
+
+class Step(enum.StrEnum):
+    """The upgrade of one kind of program. ``PROGRAMS`` are ``run``, ``render`` and agents."""
+
+    MEMBERS = enum.auto()
+    GATEWAYS = enum.auto()
+    BACKUPS = enum.auto()
+    PROGRAMS = enum.auto()
+
+
+class Kind(enum.StrEnum):
+    """A way in which an upgrade affects a cluster. It begins the ID of each finding."""
+
+    EMPTY_LAYER = "empty-layer"
+    NESTED_POLICY = "nested-policy"
+    PRIVATE_KEY = "private-key"
+    ROUTE_WRITER = "route-writer"
+    VOID_MAPPING = "void-mapping"
+    EARLY_COMPACTION = "early-compaction"
+    INHERITED_RULE = "inherited-rule"
+    HOSTLESS_ROUTE = "hostless-route"
+    IDENTITY_HEADER = "identity-header"
+    INVALID_DOCUMENT = "invalid-document"
+    AUTH_SERVICE_PATH = "auth-service-path"
+    VOID_GRANT = "void-grant"
+    ANY_CONSUMER = "any-consumer"
+    BACKUP_KEY = "backup-key"
+    SIGNAL_VARIABLES = "signal-variables"
+
+
+class Affected(NamedTuple):
+    """An item that a step would break.
+
+    Attributes:
+        subject: Distinguishes the items of one kind; empty if there can be only one.
+        advice: How to fix it, without a final period.
+        command: The shell command that does so, or empty if no command can.
+    """
+
+    subject: str
+    problem: str
+    advice: str
+    command: str = ""
+
+
+class Unchecked(NamedTuple):
+    """An item that a step may break. Without a subject, it stands for any item of its kind."""
+
+    subject: str
+    reason: str
+
+
+type Result = Affected | Unchecked
+
+
+class Finding(NamedTuple):
+    """A check's result, with the kind and the step that it checked."""
+
+    kind: Kind
+    step: Step
+    result: Result
+
+    @property
+    def id(self) -> str:
+        """``KIND:SUBJECT``, or only the kind."""
+        return f"{self.kind}:{self.result.subject}" if self.result.subject else str(self.kind)
+
+
+def shell_word(name: bytes | str) -> str:
+    """Quote a key or a name for a shell, on one printable line."""
+    data = name.encode() if isinstance(name, str) else name
+    text = data.decode(errors="replace")
+    if text.isprintable() and text.encode() == data:
+        return shlex.quote(text)
+    return "$'" + escape_bytes(data).replace("'", "\\'") + "'"

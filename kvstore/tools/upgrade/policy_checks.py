@@ -1,0 +1,80 @@
+"""The checks of the keys that gain rules or become secret."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from kvstore import types as t
+from kvstore.tools.upgrade.cluster import Cluster, skipped_keys
+from kvstore.tools.upgrade.findings import Affected, Result, Unchecked, shell_word
+from kvstore.util.private_keys import LABEL_END, contains_private_key
+from kvstore.util.quoting import escape_bytes
+
+CANDIDATES_MAX: Final = 100_000
+"""The most results that a member returns for one search."""
+
+_NEW_RULES: Final = {
+    "schema": ("the schema of {}", "--schema -"),
+    "check_formats": ("format checks", "--check-formats"),
+    "format": ("gateway validation", "--gateway"),
+    "secret": ("masking", "--secret"),
+}
+"""The rules that the previous release did not inherit, each with its name and its option."""
+_ANY_VALUE: Final = "{}"
+
+
+def nested_policies(cluster: Cluster) -> Iterator[Result]:
+    """Find the policies that will gain rules from enclosing ones."""
+    yield from skipped_keys(cluster.policy_list.skipped)
+    accumulated = t.rules_by_prefix(cluster.policy_list.policies)
+    for policy in cluster.policy_list.policies:
+        rules = accumulated[policy.prefix]
+        gained = [name for name in t.inherited_rules(policy, rules) if name in _NEW_RULES]
+        if _schema_text(rules) in ("", _ANY_VALUE):
+            gained = [name for name in gained if name not in ("schema", "check_formats")]
+        if gained:
+            yield _nested_policy(policy, rules, gained)
+
+
+def _schema_text(rules: t.Policy) -> str:
+    return "".join(rules.schema.split())
+
+
+def _nested_policy(policy: t.Policy, rules: t.Policy, gained: list[str]) -> Affected:
+    names = ", ".join(_NEW_RULES[name][0].format(escape_bytes(rules.prefix)) for name in gained)
+    options = " ".join(_NEW_RULES[name][1] for name in gained)
+    command = f"kvstore policy set {shell_word(policy.prefix)} {options}"
+    advice = "If its keys should have these rules, set them now"
+    if "schema" in gained:
+        command = f"echo '{_ANY_VALUE}' | {command}"
+        others = ", and get the other rules now" if gained[1:] else ""
+        advice = f"If the schema describes its keys, accept this. Or let them stay exempt{others}"
+    if "secret" in gained:
+        advice = f"Move public keys out of the secret prefix. {advice}"
+    problem = f"The policy will inherit {names}."
+    return Affected(escape_bytes(policy.prefix), problem, advice, command)
+
+
+def private_keys(cluster: Cluster) -> Iterator[Result]:
+    """Find the private keys that will be masked although no policy says so."""
+    # A member of this release searches a private key only on request.
+    with cluster.store.search(
+        LABEL_END,
+        place=t.SearchPlace.VALUES,
+        limit=CANDIDATES_MAX,
+        reveal=cluster.has_current_member,
+    ) as hits:
+        keys = sorted(hit.key_bytes for hit in hits)
+    yield from skipped_keys(hits.skipped)
+    if hits.more:
+        yield Unchecked("", f"more than {CANDIDATES_MAX:,} values mention a private key")
+    for key in keys:
+        if key.startswith(t.SYSTEM_PREFIX) or cluster.policies.is_secret(key):
+            continue
+        if (item := cluster.store.get(key)) and contains_private_key(item.value):
+            yield Affected(
+                escape_bytes(key),
+                "The value has a private key, so history, search and exports will mask it, and "
+                "only their owner will be able to read new files with it.",
+                "Add --reveal to the scripts that need it from those commands, and mask it now",
+                f"kvstore policy set {shell_word(key)} --secret",
+            )

@@ -1,0 +1,108 @@
+"""The list, the options and the exit codes of ``upgrade status``, for given findings."""
+
+import json
+
+import pytest
+
+from kvstore.cli.admin import upgrade
+from kvstore.tools.upgrade import review
+from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
+from kvstore.version import PREVIOUS_VERSION
+from tests.kvstore.health.support import a_member
+
+FINDINGS = [
+    Finding(Kind.EMPTY_LAYER, Step.MEMBERS, Affected("a:b/", "It is empty.", "Mark it", "mark")),
+    Finding(Kind.PRIVATE_KEY, Step.MEMBERS, Unchecked("", "no permission")),
+    Finding(Kind.BACKUP_KEY, Step.BACKUPS, Affected("", "No key.", "Create one")),
+]
+
+
+@pytest.fixture
+def reviewed(fake, monkeypatch):
+    """Return the cluster of each review."""
+    clusters = []
+
+    def given_findings(cluster, steps):
+        clusters.append(cluster)
+        return [each for each in FINDINGS if each.step in steps]
+
+    members = [a_member(number, version=PREVIOUS_VERSION) for number in (1, 2, 3)]
+    monkeypatch.setattr(upgrade, "_members", lambda _: members)
+    monkeypatch.setattr(review, "review", given_findings)
+    return clusters
+
+
+def test_list_is_printed_before_the_next_step(reviewed, run):
+    code, output, _ = run("upgrade", "status")
+    assert code == 0
+    assert (
+        "Before you upgrade the members:\n"
+        "- empty-layer:a:b/\n  It is empty.\n  Mark it:\n  $ mark\n"
+        "- private-key\n  Unchecked: no permission\n\n"
+        "Before you upgrade the backups:\n"
+        "- backup-key\n  No key.\n  Create one.\n\n"
+        "Next: "
+    ) in output.decode()
+
+
+def test_json_has_only_the_named_steps(reviewed, run):
+    code, output, _ = run("upgrade", "status", "--before=members", "-w", "json")
+    report = json.loads(output)
+    assert code == 1
+    assert report["affected"] == [
+        {
+            "id": "empty-layer:a:b/",
+            "step": "members",
+            "problem": "It is empty.",
+            "fix": "Mark it: mark",
+        }
+    ]
+    assert report["unchecked"] == [
+        {"id": "private-key", "step": "members", "reason": "no permission"}
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("--before=gateways", 0),
+        ("--before=gateways --before=backups", 1),
+        ("--before=backups --accept=backup-key --accept=void-grant:gone", 0),
+        ("--before=members --accept=empty-layer", 1),
+        ("--before=members --accept=empty-layer --accept=private-key", 0),
+        ("--before=members --accept=empty-layer:a:b/ --accept=private-key", 0),
+        ("--before=members --accept=empty-layer:a --accept=private-key", 1),
+    ],
+)
+def test_step_may_begin_once_every_item_is_accepted(reviewed, run, options, code):
+    actual, output, _ = run("upgrade", "status", *options.split())
+    assert actual == code
+    assert (b"Do not upgrade" in output) == bool(code)
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ("--before=members --accept=empty-layers:a/", "unknown kind 'empty-layers'"),
+        ("--before=agents", "'agents' is not one of"),
+        ("--accept=empty-layer", "--accept requires --before"),
+        ("n1 --before=members", "only one of MEMBER and --before"),
+    ],
+)
+def test_usage_errors(reviewed, run, options, error):
+    code, _, message = run("upgrade", "status", *options.split())
+    assert code == 2
+    assert error in message
+
+
+@pytest.mark.parametrize("form", ["simple", "json"])
+def test_quorum_check_reviews_nothing(reviewed, run, form):
+    assert run("upgrade", "status", "n1", "-w", form)[0] == 0
+    assert reviewed == []
+
+
+@pytest.mark.parametrize(("value", "is_chosen"), [("true", True), ("false", False), ("", False)])
+def test_plaintext_variable_replaces_a_backup_key(reviewed, run, monkeypatch, value, is_chosen):
+    monkeypatch.setenv("KVSTORE_BACKUP_PLAINTEXT", value)
+    run("upgrade", "status")
+    assert reviewed[0].backup_key.is_chosen == is_chosen

@@ -1,0 +1,1 @@
+"""Tests of the logic of ``kvstore upgrade status``."""
