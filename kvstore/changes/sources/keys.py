@@ -5,6 +5,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
+from kvstore.changes.errors import ChangeConflictError
 from kvstore.changes.folders.file_warnings import (
     folder_warnings,
     missed_file_key,
@@ -17,11 +18,13 @@ from kvstore.changes.reads import read_listing
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.tags import check_tags
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.listing import Listing
 from kvstore.documents.planning.planner import plan_changes
-from kvstore.documents.planning.safeguards import SkippedFile
+from kvstore.documents.planning.safeguards import SkippedFile, joined_key
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import Code, KvError
 from kvstore.types.prefixes import check_all_keys
+from kvstore.util.quoting import escape_bytes
 
 _WHOLE: Final = "write it to that key, or import its folder"
 _FIRST_HINTS: Final = {
@@ -63,7 +66,21 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     if key := missed_file_key(source, listing.items, layers):
         notices.append(t.Notice.warning(t.NoticeKind.MISSED_FILE, missed_file_warning(key, _WHOLE)))
         notices[-1].key = key
-    return Draft(plan._replace(notices=notices), listing)
+    objection = None if request.force or keys.compare_only else _missing_slash(source, listing)
+    return Draft(plan._replace(notices=notices), listing, objection=objection)
+
+
+def _missing_slash(source: SourceKeys, listing: Listing) -> KvError | None:
+    """Object to a first write that names its keys like ``config/shopport``."""
+    prefix = source.prefix
+    key = joined_key(prefix, source.values)
+    if key is None or any(prefix + name in listing.items for name in source.values):
+        return None
+    return ChangeConflictError(
+        f"prefix '{escape_bytes(prefix)}' has no trailing slash, so keys would be named like "
+        f"{escape_bytes(key)}. Nothing was written; use the prefix '{escape_bytes(prefix)}/', "
+        "or --force if that is intended"
+    )
 
 
 def keys_source(source: SourceKeys) -> t.KeysSource:

@@ -32,7 +32,6 @@ from kvstore.documents.planning.safeguards import (
     HIDDEN,
     SPARSE,
     beyond_prefix,
-    joins_words,
     protected_keys,
 )
 from kvstore.documents.planning.unchanged import is_file, with_stored_leaves
@@ -315,8 +314,8 @@ def _managed_items(
                 )
             )
     suspects = [prefix + name for name in beyond_prefix(prefix, source.values, names - protected)]
-    is_new = names.isdisjoint(source.values)
-    notices += map(_warning_notice, _check_prefix(source, suspects, is_new=is_new, prune=prune))
+    if suspects:
+        notices.append(_warning_notice(_check_prefix(prefix, suspects, prune=prune)))
     for key in suspects:
         del stored[key]
     return stored, notices
@@ -388,27 +387,18 @@ def _omission_notices(
         )
 
 
-def _check_prefix(
-    source: SourceKeys, suspects: Sequence[bytes], *, is_new: bool, prune: bool
-) -> list[str]:
-    """Return a warning if the prefix seems to lack its slash.
+def _check_prefix(prefix: bytes, suspects: Sequence[bytes], *, prune: bool) -> str:
+    """Return the warning about keys that a prefix covers only because it lacks its slash.
 
     Raises:
-        ConfigError: The missing slash would cause keys to be pruned.
+        ConfigError: They would be pruned.
     """
-    prefix = escape_bytes(source.prefix)
-    problem = f"prefix '{prefix}' has no trailing slash"
-    fix = f"use the prefix '{prefix}/'"
-    if suspects:
-        names = some_of(list(map(escape_bytes, suspects)))
-        if prune:
-            raise ConfigError(
-                f"{problem}, so this would delete {names}: {fix}. If the prefix is right, "
-                "delete these keys first"
-            )
-        return [f"{problem}, so it also covers {names}: {fix} unless that is intended"]
-    joined = [name for name in source.values if joins_words(source.prefix, name)]
-    if is_new and joined:
-        key = escape_bytes(source.prefix + min(joined))
-        return [f"{problem}, so keys are named like {key}: {fix} unless that is intended"]
-    return []
+    problem = f"prefix '{escape_bytes(prefix)}' has no trailing slash"
+    fix = f"use the prefix '{escape_bytes(prefix)}/'"
+    names = some_of(list(map(escape_bytes, suspects)))
+    if prune:
+        raise ConfigError(
+            f"{problem}, so this would delete {names}: {fix}. If the prefix is right, "
+            "delete these keys first"
+        )
+    return f"{problem}, so it also covers {names}: {fix} unless that is intended"

@@ -106,9 +106,16 @@ def beyond_prefix(
     return sorted(key for key in suspects if key.startswith(b"/"))
 
 
-def joins_words(prefix: bytes, key: bytes) -> bool:
-    """Check whether a key follows the prefix without a separator, as in ``appport``."""
-    return {_kind(prefix[-1:]), _kind(key)} <= _WORD
+def joined_key(prefix: bytes, names: Collection[bytes]) -> bytes | None:
+    """Return a key in which a name follows the prefix without a separator, as in ``appport``.
+
+    A number may do so, as in ``node1``. A name that starts with a slash shows that the names were
+    made for such a prefix.
+    """
+    if _kind(prefix[-1:]) not in _WORD or any(name.startswith(b"/") for name in names):
+        return None
+    joined = (it for it in names if _kind(it) in _WORD and not it.partition(b"/")[0].isdigit())
+    return min((prefix + name for name in joined), default=None)
 
 
 def _kind(key: bytes) -> bytes:

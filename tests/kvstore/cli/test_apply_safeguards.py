@@ -139,7 +139,7 @@ def test_missing_slash_prevents_pruning(tmp_path, db, run, prefix, name, keys):
     assert (code != 0, out, stored(db)) == (True, b"", before)
     assert f"use the prefix '{prefix}/'" in err
     assert run("diff", str(place)) == (2, b"", err)
-    code, _, err = run("apply", "--dry-run", str(place))
+    code, _, err = run("apply", "--dry-run", "--force", str(place))
     assert (code, err.startswith("warning: prefix "), "--prune" in err) == (0, True, False)
 
 
@@ -160,9 +160,12 @@ def test_intended_prefix_needs_no_slash(tmp_path, db, run, prefix, name, keys):
     assert stored(db) == {prefix.strip("'") + name: "new"}
 
 
-def test_missing_slash_gives_a_warning_on_an_empty_store(top, db, run):
-    write(top, {".kvstore.yaml": "prefix: app", "port": "1"})
-    assert "so keys are named like appport: use the prefix 'app/'" in run("diff", str(top))[2]
+def test_export_of_a_literal_prefix_can_be_applied_to_an_empty_store(tmp_path, db, run):
+    before = fill(db, "app/port", "apple")
+    (tmp_path / "keys.yaml").write_bytes(run("export", "app", "-")[1].partition(b"# stamp")[0])
+    db.delete_prefix("app", force=True)
+    assert run("apply", "--yes", str(tmp_path / "keys.yaml"))[0] == 0
+    assert stored(db) == before
 
 
 def test_changed_json_file_that_is_invalid_gives_a_warning(top, db, run):

@@ -61,6 +61,31 @@ STALE_EXPORT = Rule(
 )
 
 
-@rows(EMPTY_PREFIX, STALE_EXPORT)
+def apply_folder(site, options, *names):
+    for name in names:
+        Path("folder", name).parent.mkdir(parents=True, exist_ok=True)
+        Path("folder", name).write_text("80")
+    return site.cli(f"apply --yes folder --prefix {options}")
+
+
+MISSING_SLASH = Rule(
+    name="folder under a prefix without a slash",
+    given={"config/shop-admin/port": "1", "dbport": "1"},
+    ways={"cli": lambda site, it: apply_folder(site, *it)},
+    absent=NO_FILES,
+    outcomes=[
+        Rejected("joined", ("config/cart", "port"), "like config/cartport.*'config/cart/'"),
+        Rejected("beside a neighbor", ("config/shop", "port"), "like config/shopport"),
+        Rejected("numbered file", ("nginx", "10-base.conf"), "like nginx10-base.conf"),
+        Done("slash", ("config/cart/", "port"), {"config/cart/port": "80"}),
+        Done("punctuation", ("cart.", "port"), {"cart.port": "80"}),
+        Done("numbers", ("node", "1/url", "2"), {"node1/url": "80", "node2": "80"}),
+        Done("stored that way", ("db", "port", "pool"), {"dbport": "80", "dbpool": "80"}),
+        Done("forced", ("config/cart --force", "port"), {"config/cartport": "80"}),
+    ],
+)
+
+
+@rows(EMPTY_PREFIX, STALE_EXPORT, MISSING_SLASH)
 def test_rule(row, site):
     row.check(site)
