@@ -65,7 +65,9 @@ class _RevisionType(click.IntRange):
 )
 @backup_options
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@click.option("--force", is_flag=True, help="Revert even if that breaks a reader.")
+@click.option(
+    "--force", is_flag=True, help="Revert even if that breaks a reader or unmasks a secret."
+)
 @click.option("--rollout", is_flag=True, help="Roll the revert out in steps, as 'kvstore rollout'.")
 @rollout_options
 @message_option

@@ -43,7 +43,6 @@ class NoticeKind:
     REQUIRED_KEY: Final = "required_key"
     RESERVED: Final = "reserved"
     ROLLOUT: Final = "rollout"
-    UNMASKED: Final = "unmasked"
     UNMASKS_SECRET: Final = "unmasks_secret"  # noqa: S105 # a name
     """A secret gets a key that no policy masks. The engine rejects that without ``unmask``."""
 

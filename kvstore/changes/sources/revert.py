@@ -7,13 +7,14 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import some_keys
+from kvstore.changes.errors import conflict, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing, read_state
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.undo import restoring
+from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.placeholders import is_placeholder
@@ -21,7 +22,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.kept_secrets import is_own_secret, kept_notices
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker, restored_hint
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 from kvstore.util.quoting import escape_bytes
@@ -141,10 +142,10 @@ async def plan_restore(host: Host, request: t.ChangeRequest, source: t.RevertSou
     changes = [each for each in differences if each.key not in leased]
     if skipped := [each.key for each in differences if each.key in leased]:
         notices.append(_info(f"skipping keys that have or had a lease: {some_keys(skipped)}"))
-    notices += _exposure_notices(changes, saved_policies, policies)
+    objection = None if request.force else _exposure(changes, saved_policies, policies)
     policies = Policies(policies, also_masking=saved_policies)
     plan = Plan(prefix, current.revision, changes, (), False, notices, policies)
-    return Draft(plan.accounting_for(activity), checks_whole=not request.force)
+    return Draft(plan.accounting_for(activity), checks_whole=not request.force, objection=objection)
 
 
 def _with_markers_as_hints(saved: Listing, current: Listing) -> Listing:
@@ -179,16 +180,20 @@ def _differences(saved: Listing, current: Listing) -> Iterator[PlannedChange]:
             yield change
 
 
-def _exposure_notices(
+def _exposure(
     changes: Iterable[PlannedChange], saved: Policies, current: Policies
-) -> Iterator[t.Notice]:
+) -> KvError | None:
+    """Object to restoring the secrets of a backup to keys that no policy masks."""
     written = (each.key for each in changes if each.value is not None)
-    if exposed := [key for key in written if saved.is_secret(key) and not current.is_secret(key)]:
-        yield t.Notice.warning(
-            t.NoticeKind.UNMASKED,
-            f"{some_keys(exposed)}: secret in the backup, but not in this cluster; to mask the "
-            "values, run 'kvstore policy set PREFIX --secret'",
-        )
+    exposed = [key for key in written if saved.is_secret(key) and not current.is_secret(key)]
+    if not exposed:
+        return None
+    advice = masking_advice(saved.secret_prefix(exposed[0]) or exposed[0])
+    return conflict(
+        ErrorKind.UNMASKS_SECRET,
+        f"{some_keys(exposed)}: secret in the backup, but not in this cluster; {advice}. "
+        "Nothing was written; to store it unmasked, pass --force",
+    )
 
 
 def _warning(text: str) -> t.Notice:

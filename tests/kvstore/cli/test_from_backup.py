@@ -144,17 +144,24 @@ def test_policies_apply(db, run, rule, error):
     assert error in err
 
 
-def test_secrets_of_the_backup_stay_masked_in_another_cluster(db, run, back_up, monkeypatch):
+def test_secrets_of_the_backup_need_a_mask_in_another_cluster(db, run, back_up, monkeypatch):
     db.put("app/password", "hunter2")
     set_policy(db, secret=True)
     back_up()
     with MemoryServer() as server, server.connect() as other:
         ask_in_memory(other, monkeypatch)
-        assert b"hunter2" in run(*REVERT, "--dry-run", "--reveal")[1]
+        code, out, err = run(*REVERT)
+        assert (code, state(other)) == (1, {})
+        assert "kvstore policy set app/ --secret" in err
+        assert "hunter2" not in out.decode() + err
+        assert b"hunter2" in run(*REVERT, "--force", "--dry-run", "--reveal")[1]
         for flags in (["--dry-run", "-w", "json"], []):
-            _, out, err = run(*REVERT, *flags)
+            _, out, err = run(*REVERT, "--force", *flags)
             assert "hunter2" not in out.decode() + err
-            assert "secret in the backup, but not in this cluster" in err
+        assert state(other) == {b"app/password": (b"hunter2", "")}
+        other.delete("app/password")
+        set_policy(other, secret=True)
+        assert run(*REVERT)[0] == 0
         assert state(other) == {b"app/password": (b"hunter2", "")}
         for flags in ([], ["--reveal"]):
             assert run("export", "app/", "out.yaml", SOURCE, *flags)[0] == 0
