@@ -15,17 +15,17 @@ from kvstore.changes.consequences.gateway_documents import (
     route_change,
     routing_table,
     stored_documents,
+    written_routes,
 )
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
 from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
-from kvstore.gateway.auth.headers import is_claim_header
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.last_known_good import search_history
-from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
+from kvstore.gateway.config.route_parser import ROUTES, changed_routes
 from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.instances import SERVICES
@@ -54,7 +54,6 @@ async def document_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notic
         ("how this affects auth services", _auth_service_warnings, f"{ISSUERS} and {ROUTES}"),
         ("whether the auth services have instances", _unavailable_auth_services, SERVICES.decode()),
         ("whether the routes have instances", _instance_warnings, SERVICES.decode()),
-        ("whether the routes read claim headers", _unverified_claims, ""),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS),
         ("which tokens this revokes", _issuer_warnings, ISSUERS),
     ):
@@ -165,17 +164,6 @@ async def _unavailable_auth_services(reader: Reader, changes: KeyChanges) -> Asy
             yield f"auth service {name} has no instance, so its routes respond with 503. {reason}"
 
 
-async def _written_routes(
-    reader: Reader, changes: KeyChanges
-) -> AsyncIterator[tuple[GatewayRoute | None, GatewayRoute]]:
-    """Yield the version in effect, if any, and the new version of each changed route."""
-    if any(put.key.startswith(ROUTES.encode()) for put in changes.puts):
-        before, after = await changed_documents(reader, changes, ROUTES, read_route)
-        for name, route in after.items():
-            if route:
-                yield before.get(name), route
-
-
 async def _instances(reader: Reader, changes: KeyChanges, services: Iterable[str]) -> KnownServices:
     """Return the instances that some services have after a change."""
     stored: dict[bytes, bytes | None] = {}
@@ -192,7 +180,7 @@ async def _instance_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterat
     # Without this, each service would search all the written routes for its instances.
     registrations = changes if changes.touches(SERVICES) else KeyChanges()
     known: dict[frozenset[str], KnownServices] = {}
-    async for old, route in _written_routes(reader, changes):
+    async for old, route in written_routes(reader, changes):
         has_new_targets = old is None or old.targets != route.targets
         has_new_timeouts = _needs_total(route) and (has_new_targets or not _needs_total(old))
         if not (has_new_targets or has_new_timeouts):
@@ -222,18 +210,6 @@ def _needs_total(route: GatewayRoute | None) -> bool:
     timeouts, default = route.policy.timeouts if route else Timeouts(), Timeouts()
     is_set = (timeouts.response, timeouts.idle) != (default.response, default.idle)
     return is_set and timeouts.total is None
-
-
-async def _unverified_claims(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    async for old, route in _written_routes(reader, changes):
-        # Matching on one is rejected, which leaves sticky values and rate counters.
-        headers = set(filter(is_claim_header, route.headers_read - route.headers_matched))
-        headers -= old.headers_read if old else set()
-        for header in sorted(headers):
-            yield (
-                f"route {route.name} reads the client's own {header.decode()}, not the verified "
-                "claim, which only instances receive; use the consumer or its groups instead"
-            )
 
 
 async def _consumer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:

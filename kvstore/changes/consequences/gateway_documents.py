@@ -1,6 +1,6 @@
 """The gateway's documents before and after a change. Each is read and parsed once per action."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from kvstore.gateway.config.route_parser import ROUTES, read_route
 from kvstore.gateway.config.stored_issuers import valid_auth_services
 from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.routing.routes import Routes
+from kvstore.gateway.routing.routes import GatewayRoute, Routes
 from kvstore.gateway.routing.table import RoutingTable
 
 KEPT_ROUTES_MAX: Final = 4096
@@ -183,3 +183,14 @@ async def is_registered(reader: Reader, service: str) -> bool:
         if ErrorKind.PERMISSION_DENIED.matches(error):
             return True
         raise
+
+
+async def written_routes(
+    reader: Reader, changes: KeyChanges
+) -> AsyncIterator[tuple[GatewayRoute | None, GatewayRoute]]:
+    """Yield the version in effect, if any, and the new version of each changed route."""
+    if any(put.key.startswith(ROUTES.encode()) for put in changes.puts):
+        before, after = await changed_documents(reader, changes, ROUTES, read_route)
+        for name, route in after.items():
+            if route:
+                yield before.get(name), route

@@ -18,12 +18,14 @@ from kvstore.changes.consequences.gateway_documents import (
     route_change,
     routing_table,
     stored_documents,
+    written_routes,
 )
 from kvstore.changes.consequences.reader import Reader
 from kvstore.client.models import item_of
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
+from kvstore.gateway.auth.headers import is_claim_header
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.route_parser import ANYONE, ROUTES, lacks_conditions, read_route
@@ -48,6 +50,7 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
         (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES),
         (_UNINTENDED, "whether all gateways can read the routes", _unreadable_routes, ""),
         (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
+        (_UNINTENDED, "whether the routes read claim headers", _unverified_claims, ""),
         (
             _UNINTENDED,
             "whether tokens gain groups",
@@ -120,6 +123,19 @@ async def _missing_logins(reader: Reader, changes: KeyChanges) -> AsyncIterator[
     if changes.written(ROUTES.encode()):
         for problem in routes_without_login(await route_change(reader, changes)):
             yield problem
+
+
+async def _unverified_claims(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    """Yield the routes that start to take a sticky value or a rate counter from a claim header."""
+    async for old, route in written_routes(reader, changes):
+        # Matching on one makes the document invalid.
+        headers = set(filter(is_claim_header, route.headers_read - route.headers_matched))
+        headers -= old.headers_read if old else set()
+        for header in sorted(headers):
+            yield (
+                f"route {route.name} reads the client's own {header.decode()}, not the verified "
+                "claim, which only instances receive; use the consumer or its groups instead"
+            )
 
 
 async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

@@ -140,9 +140,23 @@ DELETED = Rule(
         Done("token gains none", ("gateway/consumers/bob", False), {"gateway/consumers/bob": None}),
     ],
 )
+LIMITED = "{service: cart, host: c.test, rate_limit: {requests: 5, per: 1s, by: 'header:%s'}}"
+STICKY = "{service: cart, host: %s, sticky: 'header:X-Consumer-Claim-Org'}"
+CLAIMS = Rule(
+    name="claim header that clients can forge",
+    prepare=lambda site: site.client.put(ADMIN_KEY.encode(), (STICKY % "a.test").encode()),
+    ways={way: WRITES[way] for way in ("rest", "cli: gateway apply", "python", "console")},
+    outcomes=[
+        Rejected("limit", (NEW_KEY, LIMITED % "X-Consumer-Claim-Org", False), "client's own"),
+        Rejected("sticky", (NEW_KEY, STICKY % "b.test", False), "client's own"),
+        written("forced", NEW_KEY, STICKY % "b.test", force=True),
+        written("another header", NEW_KEY, LIMITED % "X-Claim-Org"),
+        written("already stored", ADMIN_KEY, STICKY % "b.test"),
+    ],
+)
 
 
-@rows(INVALID, WRITTEN, DELETED)
+@rows(INVALID, WRITTEN, DELETED, CLAIMS)
 def test_rule(row, site):
     row.check(site)
 

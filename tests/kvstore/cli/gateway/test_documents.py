@@ -155,14 +155,6 @@ def test_gateway_confirms_only_when_all_of_its_workers_have(run, db):
     assert (code, err) == (1, "stored, but not yet in effect on: x/2\n")
 
 
-@pytest.mark.parametrize(("header", "warns"), [("X-Consumer-Claim-A", True), ("X-Claim-A", False)])
-def test_route_that_reads_a_claim_header_is_stored_with_a_warning(run, tmp_path, header, warns):
-    file = tmp_path / "shop.yaml"
-    file.write_text(f"host: a.test\nservice: shop\nsticky: header:{header}")
-    code, _, err = run("gateway", "apply", "-f", str(file))
-    assert (code, "route shop reads the client's own" in err) == (0, warns)
-
-
 def test_delete_is_atomic(run, db, folder):
     run("gateway", "apply", "-f", str(folder))
     assert "document x not found" in run("gateway", "delete", "shop", "x")[2]
