@@ -74,8 +74,23 @@ FLATTENED = Rule(
     ],
 )
 
+OLD_CURL, APPENDED = "curl/7.81.0", "format=yaml&prefix=shop/app.yml"
+FILE_NAME = Rule(
+    name="file name that curl appends",
+    ways={
+        "rest": lambda site, it: site.rest("PUT", f"/v1/config?{it[1]}", "a: 1\n", User_Agent=it[0])
+    },
+    absent=dict.fromkeys(("cli", "python", "console"), "only curl appends the name"),
+    outcomes=[
+        Rejected("appended", (OLD_CURL, APPENDED), "400.*file name app.yml.*after 'prefix'"),
+        Done("current curl", ("curl/8.5.0", APPENDED), {"shop/app.yml/a": "1"}),
+        Done("prefix first", (OLD_CURL, "prefix=app/a.yml&format=yaml"), {"app/a.yml/a": "1"}),
+        Done("no file name", (OLD_CURL, "format=yaml&prefix=a/b.com"), {"a/b.com/a": "1"}),
+    ],
+)
 
-@rows(MOST_KEYS, FLATTENED)
+
+@rows(MOST_KEYS, FLATTENED, FILE_NAME)
 def test_rule(row, site):
     row.check(site)
 

@@ -137,6 +137,7 @@ class RestDocumentWrites(Handlers):
         self, request: RestRequest, query: _PutQuery, caller: CallContext
     ) -> Response:
         """Replace the keys under a prefix with those of a configuration file, in one revision."""
+        uploads.check_appended_name(request)
         file_format = query.format or _format_of(uploads.media_type_of(request))
         write = _write_of(request, query, _ALIASES.get(file_format, file_format))
         write.profile, write.keep, write.stored = query.profile, not query.prune, query.stored
@@ -146,7 +147,6 @@ class RestDocumentWrites(Handlers):
             result = await self._apply_line(write, caller)
         else:
             result = await response_to(self._service.config_apply, write, caller)
-        result.warnings += uploads.file_name_warnings(request)
         return _response(write, result)
 
     @route(

@@ -54,14 +54,12 @@ def deleting_line_error() -> KvError:
     )
 
 
-def file_name_warnings(request: RestRequest) -> list[str]:
-    """Warn if the URL ends in a prefix with a file's name, which older curl appends after ``/``."""
+def check_appended_name(request: RestRequest) -> None:
+    """Raise a ``KvError`` if curl 7 may have appended a file's name to a URL that ends in ``/``."""
     name, _, prefix = request.query.rpartition("&")[2].partition("=")
     match = _FILE_NAME.fullmatch(unquote_to_bytes(prefix)) if name == "prefix" else None
-    if match is None:
-        return []
-    return [
-        f"the prefix ends in the file name {escape_bytes(match[2])}, which older versions of curl "
-        f"append to a URL that ends in a slash; to write to {escape_bytes(match[1])}, put "
-        "'prefix' before 'format'"
-    ]
+    if match and (request.header("User-Agent") or "").startswith("curl/7."):
+        raise bad_request(
+            f"the prefix ends in the file name {escape_bytes(match[2])}, which curl 7 appends to "
+            "a URL that ends in a slash; put another parameter, such as 'format', after 'prefix'"
+        )

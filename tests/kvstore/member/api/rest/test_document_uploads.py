@@ -129,20 +129,6 @@ def test_line_that_may_hide_assignments_is_rejected_under_a_new_prefix() -> None
     run_scenario(work, 1)
 
 
-def test_prefix_with_an_appended_file_name_warns() -> None:
-    async def work(cluster: Cluster) -> None:
-        client = await shop(cluster)
-        for query, count in [
-            ("format=yaml&prefix=a/app.yml", 1),
-            ("prefix=b/app.yml&format=yaml", 0),
-            ("format=yaml&prefix=c/example.com", 0),
-        ]:
-            warnings = (await client("PUT", f"/v1/config?{query}", SHOP)).json["warnings"]
-            assert ["file name app.yml" in each for each in warnings] == [True] * count
-
-    run_scenario(work, 1)
-
-
 def test_other_names_of_yaml_and_repeated_ini_names_are_accepted() -> None:
     async def work(cluster: Cluster) -> None:
         client, yml = await shop(cluster), f"{URL}&format=yml"
