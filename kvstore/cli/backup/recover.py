@@ -216,6 +216,9 @@ def _recover_survivor(
     check_new_member(
         config, revision=store.revision, bump_revision=bump_revision, size_bytes=store.size_bytes
     )
+    if bump_revision is None and not keep_members:
+        # Fail before the member stops. The bump itself depends on the time of the confirmation.
+        _default_bump(survivor, config, store.revision)
     archiving = ", and archive its current data" if is_archiving else ""
     action = f"create the new member {config.name} in {config.data_dir}{archiving}"
     if not confirmation.ask(action, config.data_dir):
@@ -266,17 +269,20 @@ def _read_state(disk: OsDisk, survivor: Survivor, keys: Keyring, *, is_live: boo
 
 
 def _default_bump(survivor: Survivor, config: ServerConfig, revision: int) -> int:
-    """Return the bump for a survivor, which must not overtake the revision of a later restore."""
+    """Return the bump for a survivor, which must not overtake the revision of a later restore.
+
+    Raises:
+        click.ClickException: The data is from before a restore, and no bump is known to pass it.
+    """
     headroom = clock_revision(datetime.now(UTC).timestamp()) - revision
     # The restore that archived this data has since shown clients the clock's revision.
     undoes_restore = is_of_former_cluster(os.path.abspath(survivor.where.member))
     # Members that are recovered separately must all get the same revision.
     if headroom <= 0 or len(config.initial_cluster) > 1:
         if undoes_restore:
-            print(
-                "warning: this data is from before a restore, so the revision may go back. Use "
-                "--keep-members, or a --bump-revision beyond the restored cluster's revision",
-                file=sys.stderr,
+            raise click.ClickException(
+                "this data is from before a restore, so the revision could go back. Use "
+                "--keep-members, or a --bump-revision beyond the restored cluster's revision"
             )
         return BUMP_REVISION
     return headroom if undoes_restore else min(headroom, BUMP_REVISION)

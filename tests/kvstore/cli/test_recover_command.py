@@ -291,8 +291,12 @@ def test_recovering_an_archive_does_not_lower_the_revision(
     restored = restored_revision(run(*from_backup(directory), "--yes")[1])
     undo = ("recover", f"{directory}/before-restore-1/", "--yes")
     assert restored_revision(run(*undo, f"--data-dir={tmp_path}/alone")[1]) > restored
-    err = run(*undo, f"--data-dir={tmp_path}/one-of-three", f"--initial-cluster={MEMBERS}")[2]
-    assert "the revision may go back" in err
+    one_of_three = (*undo, f"--data-dir={tmp_path}/one-of-three", f"--initial-cluster={MEMBERS}")
+    code, _, err = run(*one_of_three)
+    assert code == 1
+    assert "the revision could go back" in err
+    assert not (tmp_path / "one-of-three").exists()
+    assert restored_revision(run(*one_of_three, f"--bump-revision={restored}")[1]) > restored
 
 
 def test_undo_from_one_archive_points_to_the_others(run, survivor_dir: SurvivorFactory):
