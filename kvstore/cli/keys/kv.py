@@ -2,10 +2,9 @@
 
 import os
 import sys
-import time
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import click
 
@@ -41,9 +40,6 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 
-RANGE_DELAY_SECONDS: Final = 2
-"""How long a person has to cancel ``del KEY RANGE_END``, as in etcdctl."""
-
 
 @click.command(cls=ClientCommand)
 @click.argument("key")
@@ -72,11 +68,12 @@ def put(client: Client, **options: Any) -> None:
         raise click.UsageError("--ttl creates a lease: omit --lease and --ignore-lease")
     content = None if options["ignore_value"] else read_value(options["value"])
     value = options["value"] or ""
-    if value.startswith("@") and is_interactive() and os.access(value[1:], os.F_OK):
+    is_file = value.startswith("@") and is_interactive() and os.path.isfile(value[1:])
+    if is_file and not options["force"]:
         # Consul and curl read @FILE. etcdctl stores the text.
-        print(
-            f"warning: storing the text {value!r}; to store the file, use 'kvstore put KEY < FILE'",
-            file=sys.stderr,
+        raise click.UsageError(
+            f"this would store the text {value!r}; to store the file, use "
+            "'kvstore put KEY < FILE', or --force if the text is intended"
         )
     request = put_request(options, content)
     if options["secret"]:
@@ -183,7 +180,7 @@ def show_put(response: t.PutResponse) -> None:
 @click.argument("range_end", required=False)
 @range_options
 @click.option("--all", "all_keys", is_flag=True, help="Delete all keys. Omit KEY.")
-@click.option("--range", "is_range", is_flag=True, help="Delete up to RANGE_END without a delay.")
+@click.option("--range", "is_range", is_flag=True, help="Delete up to RANGE_END without asking.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted keys and values.")
 @force_deletion_option
 @message_option
@@ -199,16 +196,9 @@ def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
         preview_deletion(client, request, options["message"])
         return
     if options["range_end"] and not options["is_range"] and is_interactive():
-        # The notices must come before the delay, and only once.
+        # The notices must come before the question, and only once.
         make_change(client.transport, change(dry_run=True))
-        write_lines(
-            "warning: two arguments are a range: "
-            f"deleting {describe_range(request.key, request.range_end)} "
-            f"in {RANGE_DELAY_SECONDS} seconds; "
-            "press Ctrl-C to cancel, or pass --range not to wait",
-            stream=sys.stderr,
-        )
-        time.sleep(RANGE_DELAY_SECONDS)
+        _confirm_range(request)
         done = run_change(client.transport, change())
     else:
         done = make_change(client.transport, change())
@@ -217,6 +207,15 @@ def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
     show(response, lambda: show_delete(response))
     if not response.deleted and is_interactive():
         explain_no_match(client, "del", request.key, request.range_end)
+
+
+def _confirm_range(request: t.DeleteRangeRequest) -> None:
+    """Ask before deleting a range, because its two arguments may have been meant as two keys."""
+    keys = describe_range(request.key, request.range_end)
+    if not sys.stdin.isatty():
+        raise click.UsageError(f"two arguments are a range; to delete {keys}, pass --range")
+    if not click.confirm(f"two arguments are a range: delete {keys}?", err=True):
+        raise click.ClickException("nothing was deleted; to delete two keys, run 'del' for each")
 
 
 def _only_result(response: t.ChangeResponse) -> t.ResponseOp:

@@ -121,7 +121,10 @@ def test_valid_command_with_a_likely_mistake_gets_advice_on_a_terminal(
     for module in ("get", "kv"):
         monkeypatch.setattr(f"kvstore.cli.keys.{module}.is_interactive", lambda: is_terminal)
     assert ("< FILE" in run("put", "app/file", f"@{__file__}")[2]) == is_terminal
+    assert (db.get("app/file") is None) == is_terminal
+    assert run("put", "app/file", f"@{__file__}", "--force")[::2] == (0, "")
     assert db.get("app/file").text == f"@{__file__}"
+    assert run("put", "app/folder", "@.")[::2] == (0, "")
     assert ("--prefix" in run("get", "app/")[2]) == is_terminal
     assert run("put", "app/owner", "@alice")[2] == run("get", "--prefix", "none/")[2] == ""
 

@@ -1,6 +1,7 @@
 """An omitted, added or misspelled argument is rejected or reported before it does harm."""
 
 import contextlib
+import io
 import sys
 
 import click
@@ -113,16 +114,20 @@ def test_omitted_or_added_optional_argument_changes_nothing(
     assert [path.name for path in tmp_path.iterdir()] == ["x"]
 
 
-def test_deleting_a_range_can_be_canceled_at_a_terminal(db, run, monkeypatch):
-    def press_ctrl_c(_):
-        raise KeyboardInterrupt
-
+@pytest.mark.parametrize(
+    ("options", "answer", "is_deleted"),
+    [([], "\n", False), ([], None, False), ([], "y\n", True), (["--range"], None, True)],
+)
+def test_two_keys_are_not_deleted_as_a_range_unasked_at_a_terminal(
+    db, run, monkeypatch, options, answer, is_deleted
+):
     db.put("m", "1")
     monkeypatch.setattr(kv, "is_interactive", lambda: True)
-    monkeypatch.setattr(kv, "time", type("Time", (), {"sleep": press_ctrl_c}))
-    code, _, err = run("del", "a", "z")
-    assert (code, "two arguments are a range" in err) == (130, True)
-    assert run("del", "a", "z", "--range") == (0, b"1\n", "")
+    monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: answer is not None)
+    code, _, err = run("del", "a", "z", *options)
+    assert (code == 0, db.get("m") is None) == (is_deleted, is_deleted)
+    assert ("two arguments are a range" in err) == (not options)
 
 
 def test_run_names_a_prefix_without_keys(db, run):
