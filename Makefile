@@ -211,7 +211,7 @@ kubernetes: $(DEV_STAMP) ## Run kube-apiserver on three members, kill leaders, u
 
 ##@ Benchmarks
 .PHONY: bench bench-quick
-bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 100 minutes; PARTS="watch leases")
+bench: $(BENCH_STAMP) ## Compare with other systems and write bench/RESULTS.md (about 20 minutes; PARTS="rest gateway")
 	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
 
 bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing results
@@ -243,7 +243,7 @@ generators: | $(GENERATORS)/bin/python ## Install the OpenAPI client generators 
 # The pages link to files outside docs/, so the site is built from a copy with the same layout.
 docs: $(DOCS_STAMP) ## Build the searchable documentation site into site/
 	@rm -rf .make/pages && mkdir .make/pages
-	@tar -c *.md LICENSE docker-compose.yml docs deploy examples bench/RESULTS.md bench/plots \
+	@tar -c *.md LICENSE docker-compose.yml docs deploy examples bench/RESULTS.md \
 		| tar -x -C .make/pages
 	@NO_MKDOCS_2_WARNING=1 $(DOCS)/bin/mkdocs build --strict
 	@echo 'To browse it: $(DOCS)/bin/python -m http.server --bind 127.0.0.1 --directory site'

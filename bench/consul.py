@@ -17,11 +17,6 @@ from kvstore.cli.serve.processes import NodeProcess, stop_all
 
 PACKAGE: Final = "consul=1.7.3"
 INSTALL_SECONDS_MAX: Final = 600.0
-RULES: Final = """
-key_prefix "config/" { policy = "write" }
-service_prefix "" { policy = "read" }
-node_prefix "" { policy = "read" }
-"""
 
 
 def program() -> str:
@@ -46,20 +41,14 @@ def program() -> str:
 
 
 class Consul:
-    """Three servers with default settings.
-
-    With ``ca_file``, they use TLS and ACLs, and read ``cert.pem`` and ``key.pem`` beside it.
-    """
+    """Three servers with default settings."""
 
     name = "Consul"
 
-    def __init__(self, ca_file: str = "") -> None:
+    def __init__(self) -> None:
         self._program = program()
-        self._ca_file = ca_file
         self._children: list[NodeProcess] = []
         self._ports: list[dict[str, int]] = []
-        self._root_token = ""
-        self._user_token = ""
         output = subprocess.check_output([self._program, "version"], text=True)
         self.version = f"Consul {output.split()[1].removeprefix('v')}"
 
@@ -71,11 +60,10 @@ class Consul:
     @property
     def urls(self) -> list[str]:
         """The nodes' API URLs."""
-        scheme = "https" if self._ca_file else "http"
-        return [f"{scheme}://{HOST}:{ports['api']}" for ports in self._ports]
+        return [f"http://{HOST}:{ports['http']}" for ports in self._ports]
 
     def start(self, base_dir: Path) -> None:
-        """Start the servers, wait for a leader, and create the tokens.
+        """Start the servers, and wait for a leader.
 
         Raises:
             BenchError: The cluster did not start.
@@ -85,7 +73,7 @@ class Consul:
         while abs(gossip - first) in {0, 100, 200}:
             gossip = free_first_port()
         self._ports = [
-            {"api": first + offset, "server": first + offset + 1, "serf_lan": gossip + offset}
+            {"http": first + offset, "server": first + offset + 1, "serf_lan": gossip + offset}
             for offset in (0, 100, 200)
         ]
         for number, ports in enumerate(self._ports, start=1):
@@ -95,18 +83,11 @@ class Consul:
             config.write_text(json.dumps(self._settings(directory, ports)))
             command = [self._program, "agent", f"-config-file={config}"]
             self._children.append(NodeProcess(directory.name, command, directory / "log"))
-        root = self._retry(self.root)
-        if self._ca_file:
-            token = self._retry(lambda: root.call("PUT", "/v1/acl/bootstrap"))
-            self._root_token = token["SecretID"]
-            self.root().call("PUT", "/v1/acl/policy", Name="service", Rules=RULES)
-            token = self.root().call("PUT", "/v1/acl/token", Policies=[{"Name": "service"}])
-            self._user_token = token["SecretID"]
+        self._retry(self.root)
 
     def _settings(self, directory: Path, ports: dict[str, int]) -> dict[str, Any]:
-        listeners = dict.fromkeys(("dns", "grpc", "serf_wan", "http", "https"), -1) | ports
-        listeners["https" if self._ca_file else "http"] = listeners.pop("api")
-        settings = {
+        listeners = dict.fromkeys(("dns", "grpc", "serf_wan", "https"), -1) | ports
+        return {
             "server": True,
             "bootstrap_expect": len(self._ports),
             "node_name": directory.name,
@@ -119,16 +100,6 @@ class Consul:
             "disable_update_check": True,
             "disable_anonymous_signature": True,
             "log_level": "err",
-        }
-        if not self._ca_file:
-            return settings
-        return settings | {
-            "ca_file": self._ca_file,
-            "cert_file": str(Path(self._ca_file).with_name("cert.pem")),
-            "key_file": str(Path(self._ca_file).with_name("key.pem")),
-            "verify_incoming_rpc": True,
-            "verify_outgoing": True,
-            "acl": {"enabled": True, "default_policy": "deny"},
         }
 
     def _retry[T](self, attempt: Callable[[], T]) -> T:
@@ -145,20 +116,20 @@ class Consul:
             time.sleep(0.2)
 
     def root(self) -> HttpApi:
-        """Return the leader's API with the management token.
+        """Return the leader's API.
 
         Raises:
             BenchError: There is no leader.
         """
         for url, ports in zip(self.urls, self._ports, strict=True):
-            api = HttpApi(url, self._ca_file, self._root_token)
+            api = HttpApi(url)
             if api.call("GET", "/v1/status/leader") == f"{HOST}:{ports['server']}":
                 return api
         raise BenchError("Consul has no leader")
 
     def user(self) -> HttpApi:
-        """Return the leader's API with a token that is limited to the workloads."""
-        return self._retry(self.root)._replace(token=self._user_token)
+        """Return the leader's API, which needs no token."""
+        return self._retry(self.root)
 
     def revision(self) -> int:
         """Return the Raft index of the last write to the configuration."""

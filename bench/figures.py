@@ -1,4 +1,4 @@
-"""Benchmark results: tables, plots and goals, stored as JSON.
+"""Benchmark results: tables and goals, stored as JSON.
 
 Each part has its own file (``bench/results/<part>.json``), so that one part can be rerun and the
 report regenerated from all of them.
@@ -26,31 +26,6 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
     caption: str = ""
 
 
-class Series(msgspec.Struct, frozen=True, kw_only=True):
-    """One line in a plot, where ``y[i]`` was measured at ``x[i]``."""
-
-    name: str
-    """The system, such as ``kvstore`` or ``etcd``. A name has the same color in all plots."""
-    x: list[float]
-    y: list[float]
-    y_low: list[float] = []
-    y_high: list[float] = []
-    """Minimum and maximum over the rounds at each ``x``; empty if there was only one round."""
-
-
-class Figure(msgspec.Struct, frozen=True, kw_only=True):
-    """A plot, drawn to ``bench/plots/<name>.svg``."""
-
-    name: str
-    title: str
-    x_label: str
-    y_label: str
-    """Includes the unit, as in ``puts/s`` or ``memory, MB``."""
-    series: list[Series]
-    x_log: bool = False
-    y_log: bool = False
-
-
 class Goal(msgspec.Struct, frozen=True, kw_only=True):
     """A headline result and its target."""
 
@@ -67,24 +42,28 @@ class Section(msgspec.Struct, frozen=True, kw_only=True):
     """The results of one benchmark part, rendered as one section of the report."""
 
     part: str
-    """Name of the part and its result file, such as ``throughput``."""
+    """Name of the part and its result file, such as ``rest``."""
     title: str
     text: str
     """The methodology and caveats, in Markdown."""
-    measured_on: str
-    """The date (ISO 8601) and the versions of the systems."""
-    machine: list[str]
+    release: str
+    date: str
+    machine: str
+    peers: list[str]
+    """The other systems, with their versions."""
     tables: list[Table]
-    figures: list[Figure] = []
     goals: list[Goal] = []
 
 
-def save(section: Section, results_dir: Path = RESULTS_DIR) -> Path:
-    """Save a part's results and return the file's path."""
+def save(section: Section, results_dir: Path = RESULTS_DIR) -> None:
+    """Save a part's results, and delete those of any other release or machine."""
     results_dir.mkdir(parents=True, exist_ok=True)
+    for path in results_dir.glob("*.json"):
+        saved = msgspec.json.decode(path.read_bytes())
+        if (saved["release"], saved["machine"]) != (section.release, section.machine):
+            path.unlink()
     path = results_dir / f"{section.part}.json"
     path.write_bytes(msgspec.json.format(msgspec.json.encode(section), indent=1) + b"\n")
-    return path
 
 
 def load(part: str, results_dir: Path = RESULTS_DIR) -> Section | None:

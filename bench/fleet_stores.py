@@ -1,12 +1,10 @@
 """The layers, tokens and registrations of a configuration fleet, in each system."""
 
 import base64
-import json
 from collections.abc import Mapping
 from typing import Final
 
-from bench.consul import Consul
-from bench.http_api import HttpApi, Request
+from bench.http_api import HttpApi
 from bench.rest_load import V3Cluster, prefix_range
 from bench.systems import System
 
@@ -69,34 +67,7 @@ class EtcdData:
         return _registrations(self._api)
 
 
-class ConsulData:
-    """Plain keys, and ACL tokens."""
-
-    def __init__(self, system: Consul) -> None:
-        self._api = system.root()
-
-    def write(self, prefix: str, document: Mapping[str, object]) -> None:
-        """Set some values of a layer."""
-        puts = [
-            {"KV": {"Verb": "set", "Key": key, "Value": value}}
-            for key, value in _keys(prefix, document).items()
-        ]
-        self._api.send(Request("PUT", "/v1/txn", json.dumps(puts)))
-
-    def add_service(self, name: str) -> str:
-        """Return a token that may read the layers and register a service's instances."""
-        keys = {"config/": {"policy": "read"}, f"services/{name}/": {"policy": "write"}}
-        rules = json.dumps({"key_prefix": keys, "session_prefix": {"": {"policy": "write"}}})
-        self._api.call("PUT", "/v1/acl/policy", Name=name, Rules=rules)
-        return str(self._api.call("PUT", "/v1/acl/token", Policies=[{"Name": name}])["SecretID"])
-
-    def registrations(self) -> set[tuple[str, str]]:
-        """Return each registration's key, and the index that created it."""
-        pairs = self._api.call("GET", "/v1/kv/services/?recurse")
-        return {(each["Key"], str(each["CreateIndex"])) for each in pairs}
-
-
-FleetData = KvstoreData | EtcdData | ConsulData
+FleetData = KvstoreData | EtcdData
 
 
 def _with_authentication(system: System) -> HttpApi:

@@ -50,13 +50,11 @@ class Workload(msgspec.Struct, frozen=True):
 
     Attributes:
         protocol: HTTP/1.1 without or with TLS, or HTTP/2 with TLS.
-        page: The start of the paths to request from each service.
         callers: The headers of each connection.
     """
 
     protocol: Literal["http", "https", "h2"] = "http"
     services: int = 1
-    page: str = "hello"
     callers: Sequence[Headers] = (_SERVICE,) * IN_FLIGHT
     in_flight: int = IN_FLIGHT
 
@@ -89,7 +87,7 @@ def connected(
     """Open and warm up all connections, and provide a function that loads them for some seconds.
 
     Args:
-        port: The port of the proxy, or of a backend for the direct baseline.
+        port: The port of the proxy.
         workload: The requests to send.
         pids: The processes whose CPU time is measured.
 

@@ -50,10 +50,3 @@ def etcd() -> str:
     """Build the etcd server once per process and return its path."""
     build(ETCD_MODULE, "go.etcd.io/etcd/server/v3", PROGRAMS / "etcd")
     return str(PROGRAMS / "etcd")
-
-
-@functools.cache
-def etcdctl() -> str:
-    """Build etcdctl once per process and return its path."""
-    build(ETCD_MODULE, "go.etcd.io/etcd/etcdctl/v3", PROGRAMS / "etcdctl")
-    return str(PROGRAMS / "etcdctl")

@@ -1,40 +1,24 @@
-"""Helpers shared by the benchmark parts: starting systems, and statistics."""
+"""Helpers shared by the benchmark parts: starting systems, and presenting results."""
 
 import contextlib
+import datetime
 import http.client
 import json
 import resource
 import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from statistics import median
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from bench.figures import BenchError, Figure, Goal, Section, Table
-from bench.machine import machine, measured_on
+from bench.figures import BenchError, Goal, Section, Table
+from bench.machine import machine
 from bench.processes import kill_own
-from bench.systems import System, etcd, ours
+from bench.systems import System
+from kvstore.version import KVSTORE_VERSION
 
-FIRST_PORT: Final = 15_000
-PORTS_APART: Final = 500
-"""Port offset between the kvstore and etcd clusters."""
-RETRY_SECONDS: Final = 0.005
-
-
-def both(
-    first_port: int = FIRST_PORT,
-    *,
-    nodes: int = 1,
-    extra: Sequence[str] = (),
-    apart: int = PORTS_APART,
-) -> list[System]:
-    """Return kvstore and etcd, both with the same flags."""
-    return [
-        ours(first_port, nodes=nodes, extra=extra),
-        etcd(first_port + apart, nodes=nodes, extra=extra),
-    ]
+POLL_SECONDS: Final = 0.2
 
 
 @contextlib.contextmanager
@@ -79,24 +63,6 @@ def post(url: str, path: str, body: bytes, seconds: float) -> dict[str, Any]:
     return decoded
 
 
-def post_until_ok(
-    system: System, path: str, body: bytes, seconds_max: float = 120.0
-) -> dict[str, Any]:
-    """Retry a request to a single node until it succeeds.
-
-    Raises:
-        BenchError: The node exited or did not respond in time.
-    """
-    deadline = time.monotonic() + seconds_max
-    while time.monotonic() < deadline:
-        try:
-            return post(system.urls[0], path, body, seconds_max)
-        except OSError, BenchError:
-            system.check_alive()
-            time.sleep(RETRY_SECONDS)
-    raise BenchError(f"{system.name} did not respond within {seconds_max:.0f} s")
-
-
 def raise_file_limit(needed: int) -> None:
     """Raise the open file limit of this process and its children to ``needed``.
 
@@ -111,86 +77,39 @@ def raise_file_limit(needed: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
 
 
-def percentile(values: Sequence[float], share: float) -> float:
-    """Return the sample at quantile ``share`` (0 to 1), without interpolation.
-
-    Raises:
-        BenchError: There are no values.
-    """
-    if not values:
-        raise BenchError("nothing was measured, so there is no percentile")
-    ordered = sorted(values)
-    return ordered[min(int(len(ordered) * share), len(ordered) - 1)]
+def seconds_until(holds: Callable[[], bool], seconds_max: float) -> float | None:
+    """Return how long it took for a condition to hold, or None if it did not in time."""
+    began = time.monotonic()
+    while time.monotonic() - began < seconds_max:
+        if holds():
+            return time.monotonic() - began
+        time.sleep(POLL_SECONDS)
+    return None
 
 
-def typical_percentile(values: Sequence[float], share: float, portion: int) -> float:
-    """Return the median of the percentiles of consecutive batches.
-
-    Occasional 50 ms disk stalls, which affect both systems, dominate the overall percentile but not
-    this one.
-
-    Args:
-        values: Samples in the order in which they were measured.
-        share: The quantile, from 0 to 1.
-        portion: The batch size. An incomplete last batch is ignored.
-
-    Raises:
-        BenchError: There are no values.
-    """
-    starts = range(0, max(len(values) - portion + 1, 1), portion)
-    return median(percentile(values[start : start + portion], share) for start in starts)
-
-
-def growth_of_last_third(x: Sequence[float], y: Sequence[float]) -> float:
-    """Return the growth of ``y`` over the last third of ``x``, relative to its mean there.
-
-    Uses a least-squares fit, so that one high sample at the end does not count as growth.
-
-    Raises:
-        BenchError: There are fewer than two samples in the last third.
-    """
-    start = x[0] + (x[-1] - x[0]) * 2 / 3 if x else 0.0
-    points = [(a, b) for a, b in zip(x, y, strict=True) if a >= start]
-    if len(points) < 2 or points[0][0] == points[-1][0]:
-        raise BenchError("too few samples to fit a slope; run for longer")
-    x_mean = sum(a for a, _ in points) / len(points)
-    y_mean = sum(b for _, b in points) / len(points)
-    slope = sum((a - x_mean) * (b - y_mean) for a, b in points) / sum(
-        (a - x_mean) ** 2 for a, _ in points
-    )
-    return slope * (points[-1][0] - points[0][0]) / y_mean
-
-
-def times(ours_value: float, theirs: float | None) -> str:
-    """Format a value relative to etcd's, if etcd was measured."""
-    return f"{ours_value / theirs:.2f} times etcd's" if theirs else "no etcd to compare with"
-
-
-def goal_of_ratio(
-    what: str, wanted: str, ours_value: float, theirs: float | None, most: float
-) -> Goal:
-    """Return a goal of at most ``most`` times etcd's value. Without etcd, it is not met."""
-    met = theirs is not None and ours_value <= most * theirs
-    return Goal(what=what, wanted=wanted, result=times(ours_value, theirs), met=met)
+def at_most_etcds(what: str, own: float, peer: float) -> Goal:
+    """Return the goal that a value does not exceed etcd's."""
+    result = f"{own / peer:.2f} times etcd's"
+    return Goal(what=what, wanted="at most etcd's", result=result, met=own <= peer)
 
 
 def section(
     part: str,
     title: str,
     text: str,
-    systems: Sequence[System],
+    versions: Iterable[str],
     tables: list[Table],
-    figures: list[Figure],
     goals: list[Goal],
 ) -> Section:
-    """Return a section with today's date, the system versions and the machine description."""
+    """Return a section for this release, day and machine. ``versions`` are of all its systems."""
     return Section(
         part=part,
         title=title,
         text=text,
-        measured_on=measured_on(system.version for system in systems),
+        release=KVSTORE_VERSION,
+        date=datetime.datetime.now(datetime.UTC).date().isoformat(),
         machine=machine(),
+        peers=[each for each in dict.fromkeys(versions) if not each.startswith("kvstore ")],
         tables=tables,
-        figures=figures,
         goals=goals,
     )

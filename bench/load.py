@@ -1,4 +1,4 @@
-"""HTTP/JSON load generation with wrk."""
+"""The results and CPU time of load generators, and the running of wrk."""
 
 import os
 import shutil
@@ -10,23 +10,8 @@ from typing import Final
 import msgspec
 
 from bench.figures import BenchError
-from kvstore.client import Client
 
-SCRIPT: Final = Path(__file__).with_name("load.lua")
 START_SECONDS_MAX: Final = 30
-PUT_EVERY: Final = 5
-"""One in this many requests of the mixed workload is a put, as in load.lua."""
-
-_VALUE_BYTES: Final = 344
-"""256 bytes in base64."""
-_RESPONSE_BYTES_MIN: Final = {
-    "get": _VALUE_BYTES,
-    "serializable": _VALUE_BYTES,
-    "range": 1_000 * _VALUE_BYTES,
-    "mixed": _VALUE_BYTES * (PUT_EVERY - 1) // PUT_EVERY,
-}
-"""Minimum size of a correct response; an average for the mixed workload."""
-_WRITES_EVERY: Final = {"put": 1, "txn": 1, "mixed": PUT_EVERY}
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -42,8 +27,6 @@ class Run(msgspec.Struct, frozen=True):
     """Total response bytes, including headers; 0 if not measured."""
     cpu_us: int = 0
     """Total CPU time of all nodes; 0 if not measured."""
-    leader_moved: bool = False
-    """The leader changed during the run, so some requests went to a follower."""
 
     @property
     def rate(self) -> float:
@@ -73,27 +56,6 @@ def wrk() -> str:
     return program
 
 
-def run(urls: Sequence[str], call: str, connections: int, seconds: int, seed: int) -> Run:
-    """Run one workload with one wrk process per node, dividing the connections among them.
-
-    Raises:
-        BenchError: wrk failed, or its success count could not be verified.
-    """
-    before = _revision(urls[0])
-    commands = [
-        [
-            *(wrk(), "-t1", f"-c{share}", f"-d{seconds}s", "--timeout=10s"),
-            *("-s", str(SCRIPT), url, "--", call, str(seed + number)),
-        ]
-        for number, (url, share) in enumerate(
-            zip(urls, shares(connections, len(urls)), strict=True)
-        )
-    ]
-    result = combine(run_wrk(commands, seconds + START_SECONDS_MAX))
-    check(result, call, connections, writes=_revision(urls[0]) - before)
-    return result
-
-
 def shares(connections: int, nodes: int) -> list[int]:
     """Divide the connections among the nodes as evenly as possible."""
     return [connections // nodes + (number < connections % nodes) for number in range(nodes)]
@@ -110,33 +72,6 @@ def combine(runs: Sequence[Run]) -> Run:
         broken=sum(run.broken for run in runs),
         bytes=sum(run.bytes for run in runs),
     )
-
-
-def check(run: Run, call: str, connections: int, writes: int) -> None:
-    """Verify wrk's counts against the store, because status 200 alone proves nothing.
-
-    Args:
-        run: The result from wrk.
-        call: The workload.
-        connections: Number of requests in flight, which bounds the error in the mix.
-        writes: Number of revisions that the store gained during the run.
-
-    Raises:
-        BenchError: Fewer writes were applied than acknowledged, or responses were too small.
-    """
-    if not run.succeeded:
-        raise BenchError(f"{call}: no request succeeded ({run.errors} errors)")
-    every = _WRITES_EVERY.get(call)
-    if every is not None:
-        # The count cannot be exact: writes that wrk stopped waiting for are still applied.
-        expected = run.succeeded // every - (connections if every > 1 else 0)
-        if writes < expected:
-            raise BenchError(f"{call}: {expected} writes were acknowledged, {writes} were applied")
-    least = _RESPONSE_BYTES_MIN.get(call, 0)
-    if run.bytes < least * (run.succeeded - connections):
-        raise BenchError(
-            f"{call}: {run.succeeded} responses had {run.bytes} bytes, too few for their values"
-        )
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
@@ -170,30 +105,17 @@ def _read(path: Path) -> str:
         return ""
 
 
-def _revision(url: str) -> int:
-    with Client([url]) as client:
-        header = client.get(b"key-00000").header
-    return header.revision if header is not None else 0
+def run_wrk(command: Sequence[str], seconds: float) -> Run:
+    """Run wrk with a script that prints its result.
 
-
-def run_wrk(command_lines: Iterable[Sequence[str]], seconds: float) -> list[Run]:
-    """Run the commands concurrently and return their results."""
-    processes = [
-        subprocess.Popen(one, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        for one in command_lines
-    ]
+    Raises:
+        BenchError: wrk failed or timed out.
+    """
     try:
-        return [_result(*process.communicate(timeout=seconds)) for process in processes]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=seconds, check=False)
     except subprocess.TimeoutExpired as error:
         raise BenchError(f"wrk timed out after {seconds} s") from error
-    finally:
-        for process in processes:
-            process.kill()
-            process.wait()
-
-
-def _result(stdout: str, stderr: str) -> Run:
-    for line in stdout.splitlines():
+    for line in done.stdout.splitlines():
         if line.startswith("RESULT "):
             return msgspec.json.decode(line.removeprefix("RESULT "), type=Run)
-    raise BenchError(f"wrk failed: {stderr.strip() or stdout.strip()}")
+    raise BenchError(f"wrk failed: {done.stderr.strip() or done.stdout.strip()}")

@@ -1,21 +1,12 @@
-"""Descriptions of the machine and software versions that a benchmark ran on."""
+"""A description of the machine that a benchmark ran on."""
 
-import datetime
 import os
 import platform
-import subprocess
 import sysconfig
-from collections.abc import Iterable
 from pathlib import Path
 
 
-def measured_on(versions: Iterable[str]) -> str:
-    """Return today's UTC date and the versions: ``2026-12-01, kvstore 0.1.0 and etcd 3.4``."""
-    today = datetime.datetime.now(datetime.UTC).date().isoformat()
-    return f"{today}, {' and '.join(versions)}"
-
-
-def machine() -> list[str]:
+def machine() -> str:
     """Describe the hardware, operating system and Python build."""
     model = platform.processor() or platform.machine()
     for line in _read("/proc/cpuinfo").splitlines():
@@ -23,14 +14,11 @@ def machine() -> list[str]:
             model = line.partition(":")[2].strip()
             break
     memory = _read("/proc/meminfo").partition("MemTotal:")[2].split("kB")[0].strip()
-    response = subprocess.run(
-        ["stat", "-f", "-c", "%T", "."], capture_output=True, text=True, check=False
+    return (
+        f"{os.cpu_count()} × {model} with {int(memory or 0) / 1e6:.0f} GB of memory, "
+        f"{platform.system()} {platform.release()}, "
+        f"and Python {platform.python_version()} {_how_compiled()}"
     )
-    return [
-        f"- {os.cpu_count()} × {model}, {int(memory or 0) / 1e6:.0f} GB of memory",
-        f"- {platform.system()} {platform.release()}, file system {response.stdout.strip()}",
-        f"- Python {platform.python_version()}, {_how_compiled()}",
-    ]
 
 
 def _how_compiled() -> str:

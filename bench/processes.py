@@ -1,4 +1,4 @@
-"""Memory, disk and CPU usage of a process."""
+"""Memory and CPU usage of a process."""
 
 import os
 import signal
@@ -21,8 +21,6 @@ class Memory(msgspec.Struct, frozen=True, kw_only=True):
 
     resident: int
     """Allocated memory plus touched pages of mapped files (VmRSS)."""
-    peak: int
-    """Peak resident memory (VmHWM)."""
     mapped: int
     """The file-backed part of ``resident`` (RssFile), which the kernel can reclaim."""
 
@@ -36,10 +34,10 @@ def parse_memory(status: str) -> Memory:
     fields: dict[str, int] = {}
     for line in status.splitlines():
         name, _, rest = line.partition(":")
-        if name in {"VmRSS", "VmHWM", "RssFile"}:
+        if name in {"VmRSS", "RssFile"}:
             fields[name] = int(rest.split()[0]) * 1024
     try:
-        return Memory(resident=fields["VmRSS"], peak=fields["VmHWM"], mapped=fields["RssFile"])
+        return Memory(resident=fields["VmRSS"], mapped=fields["RssFile"])
     except KeyError as missing:
         raise BenchError(f"{missing} is missing from the status: the process has exited") from None
 
@@ -81,14 +79,3 @@ def wait_quiet(pids: list[int], seconds_max: float = 60.0) -> bool:
         if max(used, default=0.0) <= QUIET_CPU_SHARE * QUIET_WINDOW_SECONDS:
             return True
     return False
-
-
-def disk_bytes(directory: Path) -> int:
-    """Return the disk space allocated to the files under a directory, in bytes."""
-    total = 0
-    for path in directory.rglob("*"):
-        try:
-            total += path.lstat().st_blocks * 512
-        except FileNotFoundError:
-            continue  # Logs are truncated and snapshots are renamed during the scan.
-    return total

@@ -2,17 +2,15 @@
 
 import base64
 import json
-import re
-import subprocess
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, Literal, NamedTuple
+from typing import Final
 
 import msgspec
 
-from bench import grpc_load, load
+from bench import load
 from bench.consul import Consul
 from bench.figures import BenchError
 from bench.http_api import HttpApi, Request
@@ -32,7 +30,7 @@ system_default = default_settings
 [default_settings]
 Groups = P-256
 """
-"""Consul would choose P-384, whose handshakes take longer than ``CONNECT_SECONDS`` in total."""
+"""With P-384, the handshakes would take longer than ``CONNECT_SECONDS`` in total."""
 ERROR_SHARE_MAX: Final = 0.01
 PREFIX: Final = "config/app/"
 KEYS: Final = tuple(f"{PREFIX}k{number}" for number in range(50))
@@ -42,7 +40,8 @@ TXN_OPS: Final = 50
 VALUE: Final = "v" * 256
 ADDRESS: Final = "10.0.0.1"
 INSTANCES: Final = 20
-TTL_SECONDS: Final = 300
+TTL_SECONDS: Final = 86_400
+"""Longer than any run, because nothing renews the instances."""
 
 
 class Call(msgspec.Struct, frozen=True):
@@ -52,15 +51,6 @@ class Call(msgspec.Struct, frozen=True):
     marker: str = ""
     count: int = 1
     writes: bool = False
-
-
-class Load(NamedTuple):
-    """A workload, its load generator, and the members among which the connections are divided."""
-
-    call: str
-    client: Literal["wrk", "HTTP/1.1", "HTTP/2"] = "wrk"
-    """wrk, or h2load with this version. h2load repeats the first body, without a trace ID."""
-    members: Literal["all", "leader", "follower"] = "all"
 
 
 def _base64(text: str) -> str:
@@ -76,28 +66,16 @@ def _v3(path: str, **fields: object) -> Request:
     return Request("POST", f"/v3/{path}", json.dumps(fields, separators=(",", ":")))
 
 
-def _gets(query: str = "") -> list[Request]:
-    return [Request("GET", f"/v1/kv/{key}{query}") for key in MANY_KEYS]
-
-
+_GETS: Final = [Request("GET", f"/v1/kv/{key}") for key in MANY_KEYS]
 _PUTS: Final = [Request("PUT", f"/v1/kv/{key}", VALUE) for key in MANY_KEYS]
 _VALUE_START: Final = VALUE[:252]
 _VALUE_BASE64: Final = _base64(_VALUE_START)
 
 KVSTORE: Final = {
-    "get": Call(_gets(), _VALUE_START),
+    "get": Call(_GETS, _VALUE_START),
     "put": Call(_PUTS, writes=True),
     "config": Call([Request("GET", f"/v1/config?prefix={PREFIX}")], _VALUE_START, len(KEYS)),
-    "document": Call(
-        [Request("GET", f"/v1/config?prefix={PREFIX}&format=json")], _VALUE_START, len(KEYS)
-    ),
     "discover": Call([Request("GET", "/v1/services/web")], ADDRESS, INSTANCES),
-    "heartbeat": Call(
-        [
-            Request("PUT", f"/v1/services/web/i{number}?ttl={TTL_SECONDS}s", f"{ADDRESS}:80")
-            for number in range(INSTANCES)
-        ]
-    ),
 }
 ETCD: Final = {
     "get": Call([_v3("kv/range", key=_base64(key)) for key in MANY_KEYS], _VALUE_BASE64),
@@ -109,14 +87,9 @@ ETCD: Final = {
     "discover": Call(
         [_v3("kv/range", **prefix_range("services/web/"))], _base64(f"{ADDRESS}:80"), INSTANCES
     ),
-    "heartbeat": Call(
-        [_v3("lease/keepalive", ID=str(number + 1)) for number in range(INSTANCES)],
-        f'"{TTL_SECONDS}"',
-    ),
 }
 CONSUL: Final = {
-    "get": Call(_gets(), _VALUE_BASE64),
-    "consistent get": Call(_gets("?consistent"), _VALUE_BASE64),
+    "get": Call(_GETS, _VALUE_BASE64),
     "put": Call(_PUTS, "true", writes=True),
     "config": Call([Request("GET", f"/v1/kv/{PREFIX}?recurse")], _VALUE_BASE64, len(KEYS)),
     "discover": Call([Request("GET", "/v1/health/service/web?passing")], ADDRESS, INSTANCES),
@@ -198,7 +171,8 @@ def fill(cluster: Cluster) -> None:
         api.send(_put_all(keys[first : first + TXN_OPS], is_consul=calls is CONSUL))
     for number in range(INSTANCES):
         if calls is KVSTORE:
-            api.send(calls["heartbeat"].requests[number])
+            target = f"/v1/services/web/i{number}?ttl={TTL_SECONDS}s"
+            api.send(Request("PUT", target, f"{ADDRESS}:80"))
         elif calls is ETCD:
             key, value = _base64(f"services/web/i{number}"), _base64(f"{ADDRESS}:80")
             api.send(_v3("lease/grant", ID=number + 1, TTL=TTL_SECONDS))
@@ -208,41 +182,27 @@ def fill(cluster: Cluster) -> None:
             api.call("PUT", "/v1/catalog/register", Node="host", Address="host", Service=service)
 
 
-def run(cluster: Cluster, workload: Load, seconds: int, scratch_dir: Path) -> Run:
-    """Send one workload, with one load generator for each member that receives it.
+def run(cluster: Cluster, workload: str, seconds: int, scratch_dir: Path) -> Run:
+    """Send one workload, with one load generator for each member.
 
     Raises:
         BenchError: A load generator failed, or the responses were not successes.
     """
-    call, api, before = CALLS[cluster.name][workload.call], cluster.user(), cluster.revision()
-    follower = next(url for url in cluster.urls if url != api.url)
-    urls = {"all": cluster.urls, "leader": [api.url], "follower": [follower]}[workload.members]
-    apis = [api._replace(url=url) for url in urls]
+    call, api, before = CALLS[cluster.name][workload], cluster.user(), cluster.revision()
+    apis = [api._replace(url=url) for url in cluster.urls]
     (scratch_dir / "requests.tsv").write_text("".join("\t".join(it) + "\n" for it in call.requests))
-    (scratch_dir / "targets").write_text("".join(it.target + "\n" for it in call.requests))
-    (scratch_dir / "body").write_text(call.requests[0].body)
     (scratch_dir / "openssl.cnf").write_text(OPENSSL_CONFIG)
     start = time.monotonic() + CONNECT_SECONDS
 
     def send(member: HttpApi, connections: int) -> Run:
-        if workload.client == "wrk":
-            return _wrk(member, connections, seconds, scratch_dir, start)
-        version = ["--h1"] if workload.client == "HTTP/1.1" else ["--npn-list=h2"]
-        return _h2load(
-            member, call.requests[0], [f"-c{connections}", *version], seconds, scratch_dir
-        )
+        return _wrk(member, connections, seconds, scratch_dir, start)
 
     with ThreadPoolExecutor(len(apis)) as pool:
-        running = pool.map(send, apis, load.shares(CONNECTIONS, len(apis)))
-        time.sleep(max(start - time.monotonic(), 0))
-        cpu_before = load.cpu_seconds(cluster.pids)
-        result = load.combine(list(running))
-    cpu_us = round((load.cpu_seconds(cluster.pids) - cpu_before) * 1e6)
+        result = load.combine(list(pool.map(send, apis, load.shares(CONNECTIONS, len(apis)))))
     sample = api.send(call.requests[0])
     if problem := check(call, result, sample, cluster.revision() - before):
-        raise BenchError(f"{cluster.name}: {', '.join(workload)}: {problem}")
-    moved = cluster.user().url != api.url
-    return msgspec.structs.replace(result, cpu_us=cpu_us, leader_moved=moved)
+        raise BenchError(f"{cluster.name}: {workload}: {problem}")
+    return result
 
 
 def _wrk(api: HttpApi, connections: int, seconds: int, directory: Path, start: float) -> Run:
@@ -253,32 +213,7 @@ def _wrk(api: HttpApi, connections: int, seconds: int, directory: Path, start: f
         *("-s", str(SCRIPT), api.url),
         *("--", str(directory / "requests.tsv"), str(start), str(connections)),
     ]
-    return load.run_wrk([command], seconds + load.START_SECONDS_MAX)[0]
-
-
-def _h2load(
-    api: HttpApi, request: Request, options: list[str], seconds: int, directory: Path
-) -> Run:
-    log = directory / f"h2load-{api.url.rpartition(':')[2]}.log"
-    log.unlink(missing_ok=True)
-    warm_ms = round(CONNECT_SECONDS * 1000)
-    counted_ms = seconds * 1000 - warm_ms
-    headers = {":method": request.method, **api.headers}
-    command = [
-        *(grpc_load.h2load(), *options, f"--warm-up-time={warm_ms}ms", f"-D{counted_ms}ms"),
-        *(f"--header={header}: {value}" for header, value in headers.items()),
-        *([f"--data={directory / 'body'}"] if request.body else []),
-        *(f"--log-file={log}", f"--base-uri={api.url}"),
-        f"--input-file={directory / 'targets'}",
-    ]
-    timeout = seconds + load.START_SECONDS_MAX
-    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
-    lines = log.read_text().splitlines() if log.exists() else []
-    result = grpc_load.parse(done.stdout, [int(line.split("\t")[2]) for line in lines])
-    total = re.search(r"\((\d+)\) total", done.stdout)
-    if result is None or total is None:
-        raise BenchError(f"h2load failed: {done.stderr.strip() or done.stdout.strip()}")
-    return msgspec.structs.replace(result, duration_us=counted_ms * 1000, bytes=int(total[1]))
+    return load.run_wrk(command, seconds + load.START_SECONDS_MAX)
 
 
 def check(call: Call, result: Run, sample: bytes, writes: int) -> str:

@@ -5,33 +5,28 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
+
+import trustme
 
 from bench import go
 from bench.figures import BenchError
 from bench.http_api import HttpApi
 from kvstore.cli.serve.cluster_nodes import HOST, LocalNode, ask, check_ports, plan
 from kvstore.cli.serve.processes import NodeProcess, port_is_free, stop_all
-from kvstore.client import Client
-from kvstore.types import PutRequest, RequestOp
 from kvstore.version import KVSTORE_VERSION
 
 READY_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 2.0
 """An etcd leader with no member to transfer leadership to takes longer, and is killed."""
-KEYS: Final = 10_000
-VALUE: Final = b"value-" * 42 + b"valv"
-TXN_OPS: Final = 100
-FILL_CLIENTS: Final = 8
 
 
 class System:
     """A cluster whose nodes run with default settings plus the ``extra`` flags.
 
     With ``ca_file``, all URLs use TLS, and ``extra`` must name the certificates. Such a cluster
-    does not support ``leader``, ``fill`` or ``compact``.
+    does not support ``leader``.
     """
 
     def __init__(
@@ -68,11 +63,6 @@ class System:
     def pids(self) -> list[int]:
         """The nodes' PIDs, in node order."""
         return [child.pid for child in self._children]
-
-    @property
-    def data_dirs(self) -> list[Path]:
-        """The nodes' data directories, in node order."""
-        return [node.data_dir for node in self._nodes]
 
     def start(self, base_dir: Path) -> None:
         """Start the nodes and wait until they have a leader.
@@ -154,14 +144,6 @@ class System:
                     f"{self.name}: {child.name} {child.describe_exit()}:\n{child.log_tail()}"
                 )
 
-    def leader_url(self) -> str:
-        """Return the current leader's client URL.
-
-        Raises:
-            BenchError: There is no leader, or a node exited.
-        """
-        return self._nodes[self.leader()].client_url
-
     def leader(self) -> int:
         """Return the index of the current leader.
 
@@ -176,28 +158,6 @@ class System:
                     return position
             time.sleep(0.1)
         raise BenchError(f"{self.name} has lost its leader")
-
-    def fill(self) -> None:
-        """Write every key once, so that every get finds a value."""
-        url = self.leader_url()
-
-        def put_every(first: int) -> None:
-            with Client([url]) as client:
-                for start in range(first * TXN_OPS, KEYS, FILL_CLIENTS * TXN_OPS):
-                    numbers = range(start, start + TXN_OPS)
-                    puts = [PutRequest(key=b"key-%05d" % number, value=VALUE) for number in numbers]
-                    client.txn([], [RequestOp(request_put=put) for put in puts])
-
-        with ThreadPoolExecutor(FILL_CLIENTS) as clients:
-            list(clients.map(put_every, range(FILL_CLIENTS)))
-
-    def compact(self) -> None:
-        """Compact all history, so that later runs do not measure a larger store."""
-        with Client([self.leader_url()]) as client:
-            # Write first: after a read-only run there is nothing new to compact.
-            header = client.put(b"key-00000", VALUE).header
-            if header is not None:
-                client.compact(header.revision, physical=True)
 
 
 def free_first_port() -> int:
@@ -237,3 +197,22 @@ def etcd(
     version = f"etcd {response.stdout.splitlines()[0].rpartition(' ')[2]}"
     quiet = ["--log-level=error", *extra]
     return System("etcd", version, [program], first_port, nodes=nodes, extra=quiet, ca_file=ca_file)
+
+
+def write_certificates(directory: Path) -> tuple[str, list[str]]:
+    """Write a CA and one certificate for all nodes, and return the CA's path and the TLS flags."""
+    ca_file, cert, key = (str(directory / f"{name}.pem") for name in ("ca", "cert", "key"))
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(ca_file)
+    issued = authority.issue_cert(HOST)
+    issued.cert_chain_pems[0].write_to_path(cert)
+    issued.private_key_pem.write_to_path(key)
+    Path(key).chmod(0o600)
+    return ca_file, [
+        f"--cert-file={cert}",
+        f"--key-file={key}",
+        f"--peer-cert-file={cert}",
+        f"--peer-key-file={key}",
+        f"--peer-trusted-ca-file={ca_file}",
+        "--peer-client-cert-auth",
+    ]

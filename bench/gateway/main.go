@@ -21,7 +21,6 @@ const sampleEvery = 100
 type plan struct {
 	Address  string
 	Protocol string // http, https or h2
-	Page     string
 	Services int
 	InFlight int                 `json:"in_flight"`
 	Callers  []map[string]string // The headers of each connection.
@@ -41,7 +40,7 @@ func (p *plan) send(c caller) (int, error) {
 	if rand.Intn(sampleEvery) == 0 {
 		flags = 1
 	}
-	path := fmt.Sprintf("/svc-%05d/%s/%d", rand.Intn(p.Services), p.Page, id%1e9)
+	path := fmt.Sprintf("/svc-%05d/hello/%d", rand.Intn(p.Services), id%1e9)
 	return c.get(path, fmt.Sprintf("00-%016x%016x-%016x-%02x", id, id, id, flags))
 }
 

@@ -6,12 +6,12 @@ import msgspec
 class Options(msgspec.Struct, frozen=True, kw_only=True):
     """Settings that control the length of a benchmark."""
 
-    rounds: int = 5
+    rounds: int
     """Number of rounds; each round runs every system once."""
-    seconds: int = 3
+    seconds: int
     """Duration of each steady-load run."""
     quick: bool = False
-    """Run a smoke test of a few seconds per part, with less data and fewer points."""
+    """Run a smoke test with less data and fewer clients."""
 
 
 def plural(count: int, noun: str) -> str:

@@ -1,4 +1,4 @@
-"""Write downtime after the leader is killed. Takes about four minutes.
+"""Write downtime after the leader is killed. Takes about a minute.
 
 Both systems run three nodes with the same timeouts. The leader receives SIGKILL, and a client sends
 puts to the two other nodes until one is acknowledged.
@@ -18,12 +18,12 @@ from typing import Final
 
 import msgspec
 
-from bench.figures import BenchError, Figure, Goal, Section, Series, Table
-from bench.growth import both, goal_of_ratio, post, running, section
+from bench.figures import BenchError, Goal, Section, Table
+from bench.growth import at_most_etcds, post, running, section
 from bench.parts import Options, say
-from bench.systems import System
+from bench.systems import System, etcd, ours
 
-KILLS_PER_ROUND: Final = 3
+KILLS_PER_ROUND: Final = 2
 HEARTBEAT_MS: Final = 100
 ELECTION_MS: Final = 1_000
 PUT_EVERY_SECONDS: Final = 0.02
@@ -37,7 +37,6 @@ CALL_SECONDS_MAX: Final = 10.0
 FAILOVER_SECONDS_MAX: Final = 60.0
 SETTLE_SECONDS: Final = 1.0
 """Pause between the killed node's recovery and the next kill: about ten heartbeats."""
-PORTS_APART: Final = 1_000
 KEY: Final = b"failover"
 
 TEXT: Final = """\
@@ -66,11 +65,8 @@ def measure(options: Options, base_dir: Path) -> Section:
         BenchError: A system did not recover.
     """
     kills = KILLS_PER_ROUND * options.rounds
-    systems = both(
-        nodes=3,
-        extra=[f"--heartbeat-interval={HEARTBEAT_MS}", f"--election-timeout={ELECTION_MS}"],
-        apart=PORTS_APART,
-    )
+    flags = [f"--heartbeat-interval={HEARTBEAT_MS}", f"--election-timeout={ELECTION_MS}"]
+    systems = [ours(extra=flags), etcd(extra=flags)]
     results: dict[str, list[Failover]] = defaultdict(list)
     with contextlib.ExitStack() as stack:
         for system in systems:
@@ -87,15 +83,8 @@ def measure(options: Options, base_dir: Path) -> Section:
         every=PUT_EVERY_SECONDS * 1000,
         kills=kills,
     )
-    return section(
-        "failover",
-        "Failover",
-        text,
-        systems,
-        [_table(results)],
-        [_figure(results)],
-        _goals(results),
-    )
+    versions = [system.version for system in systems]
+    return section("failover", "Failover", text, versions, [_table(results)], _goals(results))
 
 
 def _fail_over(system: System, number: int, *, is_last: bool) -> Failover:
@@ -188,34 +177,11 @@ def _lost(failovers: list[Failover]) -> int:
     return sum(not one.kept for one in failovers)
 
 
-def _figure(results: dict[str, list[Failover]]) -> Figure:
-    return Figure(
-        name="failover",
-        title="Time from leader SIGKILL to the next write",
-        x_label="failovers, sorted by duration",
-        y_label="s",
-        series=[
-            Series(
-                name=name,
-                x=[float(rank) for rank in range(1, len(each) + 1)],
-                y=sorted(one.seconds for one in each),
-            )
-            for name, each in results.items()
-        ],
-    )
-
-
 def _goals(results: dict[str, list[Failover]]) -> list[Goal]:
-    theirs = results.get("etcd")
+    own, peer = _median(results["kvstore"]), _median(results["etcd"])
     lost = _lost(results["kvstore"])
     return [
-        goal_of_ratio(
-            "leader SIGKILL to next write",
-            "no longer than etcd",
-            _median(results["kvstore"]),
-            _median(theirs) if theirs else None,
-            1.0,
-        ),
+        at_most_etcds("leader SIGKILL to next write", own, peer),
         Goal(
             what="writes acknowledged before the leader was killed",
             wanted="none lost",

@@ -1,43 +1,32 @@
-"""Overhead of the gateway, compared with nginx, HAProxy, Traefik and Envoy."""
+"""Overhead of the gateway, compared with nginx, HAProxy and Traefik."""
 
 import contextlib
 import hashlib
-import threading
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
 from typing import Final
 
 from bench.figures import Goal, Section, Table
 from bench.gateway_load import IN_FLIGHT, KEY, Workload, connected, signed_in_users
-from bench.growth import running
+from bench.growth import running, section
 from bench.load import Run
-from bench.machine import machine, measured_on
 from bench.parts import Options, plural, say
-from bench.proxies import AUTH_PORT, INSTANCE_PORTS, Nginx, Proxy, backends, others, ours, service
+from bench.proxies import AUTH_PORT, INSTANCE_PORTS, Proxy, backends, others, ours, service
 from bench.systems import System
 from bench.systems import ours as our_store
 from kvstore.cli.serve.cluster_nodes import HOST
-from kvstore.client import Client, connect
+from kvstore.client import connect
 
-SERVICES: Final = (1, 1_000)
+SERVICES: Final = 1_000
 USERS: Final = 1_500
 USERS_QUICK: Final = 100
-CHANGE_SECONDS: Final = 1.0
-NEW_INSTANCES: Final = 100
-NEW_INSTANCES_QUICK: Final = 20
-NEW_SECONDS_MAX: Final = 5.0
-DIRECT: Final = "direct"
 WITH_USERS: Final = ("kvstore", "nginx", "Traefik")
 TO_NGINX_MIN: Final = 0.5
-TO_ENVOY_MIN: Final = 2.0
 P99_TO_NGINX_MAX: Final = 2.0
 CPU_TO_TRAEFIK_MAX: Final = 0.75
 AUTH_TO_TRAEFIK_MIN: Final = 1.0
-NEW_MS_MAX: Final = 50.0
 
 TEXT: Final = """\
 A Go program keeps {in_flight} requests for a short response from nginx in flight through each
@@ -45,8 +34,7 @@ gateway, for {rounds} of {seconds} s. It opens its connections first, so handsha
 measured. Each request has its own path and trace, and 1% of the traces are sampled.
 Each gateway has one worker and keeps its connections to the instances
 alive. kvstore also authenticates the caller by API key, and records traces and metrics. With TLS,
-the instances still use plain HTTP. With churn, one instance is added or removed every second, and
-nginx reloads its configuration each time.
+the instances still use plain HTTP.
 
 In the workloads with users, {users:,} browsers take turns, each with its own TLS connection,
 cookies and RS256 JWT, and the gateways write buffered access logs. Only kvstore checks the tokens,
@@ -57,10 +45,7 @@ every request and passes on the user: nginx with `auth_request`, and Traefik wit
 Only kvstore also logs and traces the check.
 
 The load generator and the instances share the cores with the gateway, which limits the highest
-rates. CPU time per request is therefore the better comparison.
-
-Through kvstore, the median time from registering a service to its first response is
-{new}.{absent}
+rates. CPU time per request is therefore the better comparison.{absent}
 """
 
 type Results = Mapping[str, Sequence[Run]]
@@ -68,81 +53,63 @@ type Results = Mapping[str, Sequence[Run]]
 
 
 def measure(options: Options, base_dir: Path) -> Section:
-    """Load each gateway in turn. Takes a minute per round.
+    """Load each gateway in turn. Takes about 45 seconds per round.
 
     Raises:
         BenchError: A gateway did not start or respond.
     """
     competitors, absent = others()
     workloads: dict[str, Results] = {}
-    discovery_result = ""
     goals = []
     users = USERS_QUICK if options.quick else USERS
     store = our_store(first_port=16_100, nodes=1)
-    with running(store, base_dir), _started(backends(), base_dir, 1):
+    with running(store, base_dir), _all_started([backends()], base_dir, 1):
         gateways = [ours(store.urls[0]), *competitors]
-        for services in SERVICES:
-            _register(store, services)
-            with contextlib.ExitStack() as stack:
-                for each in gateways:
-                    stack.enter_context(_started(each, base_dir, services))
-                title = plural(services, "service")
-                workloads[title] = _rounds(gateways, Workload(services=services), options)
-                goals += goals_of(workloads[title], title)
-                if services == 1:
-                    workloads["TLS"] = _rounds(gateways, Workload("https"), options)
-                    goals += goals_of(workloads["TLS"], "with TLS")
-                    large = _rounds(gateways, Workload("https", page="large"), options)
-                    workloads["TLS, 1 MB responses"] = large
-                else:
-                    changing = [each for each in gateways if each.name in ("kvstore", "nginx")]
-                    with _changes(store, changing, services):
-                        churn = _rounds(changing, Workload(services=services), options)
-                    workloads[f"{title}, churn"] = churn
-                    discovery = _new_instances(store, gateways[0], options)
-                    goals.append(discovery)
-                    discovery_result = discovery.result
+        _register(store, range(1))
+        with _all_started(gateways, base_dir, 1):
+            workloads["1 service"] = _rounds(gateways, Workload(), options)
+            workloads["TLS"] = _rounds(gateways, Workload("https"), options)
+        goals += goals_of(workloads["1 service"], "1 service")
+        goals += goals_of(workloads["TLS"], "with TLS")
+        _register(store, range(1, SERVICES))
+        with _all_started(gateways, base_dir, SERVICES):
+            many = _rounds(gateways, Workload(services=SERVICES), options)
+        workloads[plural(SERVICES, "service")] = many
         for title, results in _user_workloads(store, gateways, users, options, base_dir).items():
             workloads[title] = results
             goals += cpu_goals(results, title)
         checked = _auth_workload(store, gateways, users, options, base_dir)
         workloads["users with an auth service"] = checked
         goals += auth_goals(checked)
-    text = "".join(f"\n\n{name} was skipped: it is not installed." for name in absent)
-    return Section(
-        part="gateway",
-        title="Gateway",
-        text=TEXT.format(
-            in_flight=IN_FLIGHT,
-            users=users,
-            rounds=plural(options.rounds, "round"),
-            seconds=options.seconds,
-            new=discovery_result,
-            absent=text,
-        ),
-        measured_on=measured_on(each.version for each in gateways),
-        machine=machine(),
-        tables=tables(workloads),
-        goals=goals,
+    text = TEXT.format(
+        in_flight=IN_FLIGHT,
+        users=users,
+        rounds=plural(options.rounds, "round"),
+        seconds=options.seconds,
+        absent="".join(f"\n\n{name} was skipped: it is not installed." for name in absent),
     )
+    versions = [each.version for each in gateways]
+    return section("gateway", "Gateway", text, versions, tables(workloads), goals)
 
 
 @contextlib.contextmanager
-def _started(proxy: Proxy, base_dir: Path, services: int, **options: bool) -> Iterator[None]:
-    try:
-        proxy.start(base_dir, services, **options)
+def _all_started(
+    proxies: Sequence[Proxy], base_dir: Path, services: int, **options: bool
+) -> Iterator[None]:
+    with contextlib.ExitStack() as stack:
+        for proxy in proxies:
+            stack.callback(proxy.stop)
+            proxy.start(base_dir, services, **options)
         yield
-    finally:
-        proxy.stop()
 
 
-def _register(store: System, services: int) -> None:
-    """Register all instances and one consumer in the store."""
+def _register(store: System, services: range) -> None:
+    """Register the instances of some services, and one consumer in the store."""
     digest = hashlib.sha256(KEY.encode()).hexdigest()
     with connect(store.urls) as db:
         db.put("gateway/consumers/bench", f'{{"keys": [{{"sha256": "{digest}"}}]}}')
-        for number in range(services):
-            for port in INSTANCE_PORTS[:2]:
+        for number in services:
+            for port in INSTANCE_PORTS:
                 db.put(f"services/{service(number)}/{port}", f"{HOST}:{port}")
 
 
@@ -156,8 +123,7 @@ def _user_workloads(
     with contextlib.ExitStack() as stack:
         db = stack.enter_context(connect(store.urls))
         db.put("gateway/issuers/users", issuer)
-        for each in compared:
-            stack.enter_context(_started(each, base_dir, 1, has_access_log=True))
+        stack.enter_context(_all_started(compared, base_dir, 1, has_access_log=True))
         # Only now, because the readiness check has no token.
         db.put("gateway/routes/users", route)
         return {
@@ -181,25 +147,17 @@ def _auth_workload(
         db.put("services/auth/1", f"{HOST}:{AUTH_PORT}")
         db.put("gateway/issuers/users", f"{{{auth}, groups: [users]}}")
         db.put("gateway/routes/users", route)
-    with contextlib.ExitStack() as stack:
-        for each in compared:
-            stack.enter_context(
-                _started(each, base_dir, 1, has_access_log=True, asks_auth_service=True)
-            )
+    with _all_started(compared, base_dir, 1, has_access_log=True, asks_auth_service=True):
         return _rounds(compared, Workload("https", callers=callers), options)
 
 
 def _rounds(gateways: Sequence[Proxy], workload: Workload, options: Options) -> Results:
     results: dict[str, list[Run]] = defaultdict(list)
-    if workload.protocol == "http":
-        targets = [(one.name, one.port, one.pids) for one in gateways]
-        targets.insert(0, (DIRECT, INSTANCE_PORTS[0], []))
-    else:
-        targets = [(one.name, one.port + 1, one.pids) for one in gateways]
+    offset = 0 if workload.protocol == "http" else 1
     with contextlib.ExitStack() as stack:
         loads = [
-            (name, stack.enter_context(connected(port, workload, pids)))
-            for name, port, pids in targets
+            (one.name, stack.enter_context(connected(one.port + offset, workload, one.pids)))
+            for one in gateways
         ]
         for number in range(options.rounds):
             for name, load in loads if number % 2 == 0 else loads[::-1]:
@@ -232,14 +190,14 @@ def tables(workloads: Mapping[str, Results]) -> list[Table]:
 
 def _rate_cell(results: Results, name: str) -> str:
     cell = f"{median(map(_rate, results[name])):,.0f}"
-    if name != "nginx" and "nginx" in results:
+    if name != "nginx":
         cell += f" ({_ratio(results, name, 'nginx', _rate):.2f})"
     errors = sum(run.errors for run in results[name])
     return f"{cell}, {plural(errors, 'error')}" if errors else cell
 
 
 def _cpu_cell(results: Results, name: str) -> str:
-    return "" if name == DIRECT else f"{median(map(_cpu, results[name])):,.0f}"
+    return f"{median(map(_cpu, results[name])):,.0f}"
 
 
 def _cpu(run: Run) -> float:
@@ -260,32 +218,23 @@ def _ratio(results: Results, name: str, other: str, value: Callable[[Run], float
 
 
 def goals_of(results: Results, what: str) -> list[Goal]:
-    """Return the goals relative to the gateways that were measured."""
-    goals = []
-    for other, least in (("nginx", TO_NGINX_MIN), ("Envoy", TO_ENVOY_MIN)):
-        if other in results:
-            times = _ratio(results, "kvstore", other, _rate)
-            wanted = f"at least {least} times {other}"
-            goals.append(
-                _goal(
-                    f"requests through the gateway, {what}",
-                    wanted,
-                    f"{times:.2f} times {other}'s rate",
-                    met=times >= least,
-                )
-            )
-    if "nginx" in results:
-        times = _ratio(results, "kvstore", "nginx", lambda run: run.p99_us)
-        wanted = f"at most {P99_TO_NGINX_MAX:.0f} times nginx"
-        goals.append(
-            _goal(
-                f"p99 through the gateway, {what}",
-                wanted,
-                f"{times:.2f} times nginx's",
-                met=times <= P99_TO_NGINX_MAX,
-            )
-        )
-    return goals
+    """Return the goals relative to nginx."""
+    rate = _ratio(results, "kvstore", "nginx", _rate)
+    p99 = _ratio(results, "kvstore", "nginx", lambda run: run.p99_us)
+    return [
+        _goal(
+            f"requests through the gateway, {what}",
+            f"at least {TO_NGINX_MIN} times nginx",
+            f"{rate:.2f} times nginx's rate",
+            met=rate >= TO_NGINX_MIN,
+        ),
+        _goal(
+            f"p99 through the gateway, {what}",
+            f"at most {P99_TO_NGINX_MAX:.0f} times nginx",
+            f"{p99:.2f} times nginx's",
+            met=p99 <= P99_TO_NGINX_MAX,
+        ),
+    ]
 
 
 def cpu_goals(results: Results, what: str) -> list[Goal]:
@@ -322,56 +271,3 @@ def auth_goals(results: Results) -> list[Goal]:
 
 def _goal(what: str, wanted: str, result: str, *, met: bool) -> Goal:
     return Goal(what=what, wanted=wanted, result=result, met=met)
-
-
-@contextlib.contextmanager
-def _changes(store: System, gateways: Sequence[Proxy], services: int) -> Iterator[None]:
-    """Add or remove an instance once per second."""
-    stop = threading.Event()
-
-    def change() -> None:
-        number = 0
-        with Client(store.urls) as client:
-            while not stop.wait(CHANGE_SECONDS):
-                port = INSTANCE_PORTS[2]
-                key = f"services/{service(number // 2 % services)}/{port}"
-                if number % 2:
-                    client.delete(key)
-                else:
-                    client.put(key, f"{HOST}:{port}")
-                for each in gateways:
-                    if isinstance(each, Nginx):
-                        each.write(services, INSTANCE_PORTS[: 2 + (number + 1) % 2])
-                        each.reload()
-                number += 1
-
-    thread = threading.Thread(target=change)
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
-
-
-def _new_instances(store: System, gateway: Proxy, options: Options) -> Goal:
-    """Measure the time from registering a service to its first successful response."""
-    latencies = []
-    connection = HTTPConnection(HOST, gateway.port, timeout=NEW_SECONDS_MAX)
-    with Client(store.urls) as client:
-        for number in range(NEW_INSTANCES_QUICK if options.quick else NEW_INSTANCES):
-            began = time.monotonic()
-            client.put(f"services/new-{number}/1", f"{HOST}:{INSTANCE_PORTS[0]}")
-            status = 0
-            while status != 200 and time.monotonic() < began + NEW_SECONDS_MAX:
-                connection.request("GET", f"/new-{number}/hello")
-                response = connection.getresponse()
-                response.read()
-                status = response.status
-            latencies.append((time.monotonic() - began) * 1e3)
-    connection.close()
-    median_ms = median(latencies)
-    say(f"gateway: new instances: {median_ms:.1f} ms, at most {max(latencies):.1f} ms")
-    summary = f"{median_ms:.1f} ms (at most {max(latencies):.0f})"
-    what = "time from registering a service to its first response"
-    return _goal(what, f"within {NEW_MS_MAX:.0f} ms, median", summary, met=median_ms <= NEW_MS_MAX)

@@ -1,4 +1,4 @@
-"""The memory of kvstore and etcd after the same writes. Takes a few minutes."""
+"""The memory of kvstore and etcd after the same writes. Takes about a minute."""
 
 import base64
 from collections.abc import Iterator
@@ -8,10 +8,10 @@ from typing import Final
 
 from bench.figures import BenchError, Section, Table
 from bench.filling import key_of, send_all
-from bench.growth import both, goal_of_ratio, post, running, section
+from bench.growth import at_most_etcds, post, running, section
 from bench.parts import Options, say
 from bench.processes import memory, wait_quiet
-from bench.systems import System
+from bench.systems import System, etcd, ours
 
 VERSIONS: Final = 100_000
 VERSIONS_QUICK: Final = 2_000
@@ -34,7 +34,7 @@ def measure(options: Options, base_dir: Path) -> Section:
         BenchError: A system did not start, or a put failed.
     """
     versions = VERSIONS_QUICK if options.quick else VERSIONS
-    systems = both(nodes=3)
+    systems = [ours(), etcd()]
     empty, filled = [], []
     for system in systems:
         with running(system, base_dir):
@@ -45,12 +45,13 @@ def measure(options: Options, base_dir: Path) -> Section:
     rows, goals = [], []
     for data, (own, peer) in {"no data": empty, f"{versions:,} versions": filled}.items():
         rows.append([data, f"{own:.0f}", f"{peer:.0f}", f"{own / peer:.2f}"])
-        goals.append(goal_of_ratio(f"memory per node with {data}", "at most etcd's", own, peer, 1))
+        goals.append(at_most_etcds(f"memory per node with {data}", own, peer))
     table = Table(header=["MiB per node", "kvstore", "etcd", "ratio"], rows=rows)
     text = TEXT.format(
         versions=versions, connections=CONNECTIONS, keys=KEYS, value_bytes=VALUE_BYTES
     )
-    return section("history", "Memory with equal data", text, systems, [table], [], goals)
+    peers = [system.version for system in systems]
+    return section("history", "Memory with equal data", text, peers, [table], goals)
 
 
 def _puts(count: int) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""kvstore, etcd, ZooKeeper and NATS, each with its usual Go client. Takes about 6 minutes."""
+"""kvstore, etcd, ZooKeeper and NATS, each with its usual Go client. Takes about 3 minutes."""
 
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -10,8 +10,7 @@ import msgspec
 
 from bench import go, peer_systems
 from bench.figures import BenchError, Goal, Section, Table
-from bench.growth import running
-from bench.machine import machine, measured_on
+from bench.growth import running, section
 from bench.parts import Options, plural, say
 from bench.peer_systems import Cluster
 from bench.processes import memory, wait_quiet
@@ -21,7 +20,7 @@ GRPC: Final = "kvstore gRPC"
 REST: Final = "kvstore REST"
 NATS: Final = "NATS"
 PROGRAM: Final = go.PROGRAMS / "peers"
-JVM_WARM_SECONDS: Final = 15
+JVM_WARM_SECONDS: Final = 8
 OTHERS: Final = ("etcd", "ZooKeeper", NATS)
 FIGURES: Final = {
     "put": "puts/s",
@@ -92,15 +91,9 @@ def measure(options: Options, base_dir: Path) -> Section:
         wait_quiet([pid for _, cluster, _ in targets for pid in cluster.pids])
         for name, cluster, _ in targets:
             results[name][-1]["memory"] = mean(memory(pid).resident for pid in cluster.pids) / 1e6
-    return Section(
-        part="peers",
-        title="Usual clients",
-        text=TEXT.format(rounds=plural(options.rounds, "round"), seconds=options.seconds),
-        measured_on=measured_on([own.version, peer.version, zookeeper.version, nats.version]),
-        machine=machine(),
-        tables=tables(results),
-        goals=goals(results),
-    )
+    text = TEXT.format(rounds=plural(options.rounds, "round"), seconds=options.seconds)
+    versions = [peer.version, zookeeper.version, nats.version]
+    return section("peers", "Usual clients", text, versions, tables(results), goals(results))
 
 
 def _cluster(system: System) -> Cluster:

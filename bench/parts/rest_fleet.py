@@ -1,4 +1,4 @@
-"""One shared configuration change for a fleet with TLS and tokens, in kvstore, etcd and Consul.
+"""One shared configuration change for a fleet with TLS and tokens, in kvstore and etcd.
 
 The clients are in ``bench/kubernetes/restfleet``.
 """
@@ -15,24 +15,18 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench import go, load, rolling_restart
-from bench.consul import Consul
 from bench.figures import BenchError, Goal, Section, Table
-from bench.fleet_load import POLL_SECONDS, seconds_until
-from bench.fleet_stores import BASE, LAYER, ConsulData, EtcdData, FleetData, KvstoreData
-from bench.growth import raise_file_limit, running
-from bench.machine import machine, measured_on
+from bench.fleet_stores import BASE, LAYER, EtcdData, FleetData, KvstoreData
+from bench.growth import POLL_SECONDS, raise_file_limit, running, seconds_until, section
 from bench.parts import Options, say
-from bench.parts.secure import write_certificates
 from bench.processes import memory
-from bench.systems import System, etcd, free_first_port, ours
+from bench.systems import System, etcd, free_first_port, ours, write_certificates
 
 PROGRAM: Final = go.PROGRAMS / "rest-fleet"
 CLIENTS_QUICK: Final = 60
 CLIENTS_PER_SERVICE: Final = 30
 CLIENTS_PER_PROCESS: Final = 5_000
 """Each client may connect to every member, and a process has a limit on open files."""
-CLIENTS_GOAL: Final = 14_000
-"""The goals apply up to this size. Larger fleets show how an overloaded cluster behaves."""
 CHANGES: Final = 3
 CHANGE_PAUSE_SECONDS: Final = 6.0
 CHANGE_SECONDS_GOAL: Final = 10.0
@@ -46,13 +40,7 @@ without a failed request. Three servers share the cores with the clients.
 
 - `poll` gets the merged document with long polls of 30 s.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.
-- `consul` has two blocking queries and a session, and gets the changed layer.
-- `clientv3` has two watches and a lease, and gets only the changed key.
-
-The sizes suit two AMD EPYC cores, and the two largest fleets are beyond their limit. There, new
-connections can use up both cores, so that the generators fall behind their own timeouts. With
-20,000 open files, a member also accepts only 17,952 connections, which the largest fleet can
-exceed."""
+- `clientv3` has two watches and a lease, and gets only the changed key."""
 
 
 class Workload(NamedTuple):
@@ -67,13 +55,11 @@ class Workload(NamedTuple):
 
 WORKLOADS: Final = (
     Workload("kvstore", "poll", 10_000),
-    Workload("Consul", "consul", 10_000),
     Workload("etcd", "clientv3", 10_000),
     Workload("kvstore", "report", 10_000, restarts=True),
-    Workload("kvstore", "report", CLIENTS_GOAL),
-    Workload("kvstore", "report", 18_000),
-    Workload("kvstore", "report", 21_000),
 )
+SMALLER: Final = Workload("kvstore", "report", 9_500)
+"""Runs only if requests of the last fleet failed."""
 
 
 class Run(NamedTuple):
@@ -134,33 +120,18 @@ class Fleet:
 
 
 def measure(options: Options, base_dir: Path) -> Section:
-    """Run each fleet against a new cluster, until a reporting one loses registrations.
+    """Run each fleet against a new cluster.
 
     Raises:
         BenchError: A cluster or a fleet did not start.
     """
     go.build(go.ETCD_MODULE, "./restfleet", PROGRAM)
     quick = Workload("kvstore", "report", CLIENTS_QUICK, 10, restarts=True)
-    runs = []
-    for workload in [quick] if options.quick else WORKLOADS:
-        runs.append(run(base_dir, workload))
-        if workload.loop == "report" and runs[-1].expired:
-            break
-    return section_of(runs)
-
-
-def section_of(runs: Sequence[Run]) -> Section:
-    """Present the results."""
-    return Section(
-        part="rest_fleet",
-        title="A REST fleet",
-        text=TEXT,
-        measured_on=measured_on(dict.fromkeys(each.version for each in runs)),
-        machine=machine(),
-        tables=[table(runs)],
-        figures=[],
-        goals=goals(runs),
-    )
+    runs = [run(base_dir, workload) for workload in ([quick] if options.quick else WORKLOADS)]
+    if runs[-1].failures and not options.quick:
+        runs.append(run(base_dir, SMALLER))
+    versions = [each.version for each in runs]
+    return section("rest_fleet", "A REST fleet", TEXT, versions, [table(runs)], goals(runs))
 
 
 def run(base_dir: Path, workload: Workload) -> Run:
@@ -177,7 +148,7 @@ def run(base_dir: Path, workload: Workload) -> Run:
             changes = [_change(data, fleet, each + 1) for each in range(CHANGES)]
             client_bytes = (_resident_bytes(system.pids) - empty_bytes) / workload.clients
             failures, stops = fleet.count("failures"), [0.0]
-            if workload.restarts and isinstance(system, System):
+            if workload.restarts:
                 stops = [rolling_restart.restart_node(system, n) for n in range(len(system.urls))]
             if failures or workload.restarts:
                 # A missed renewal shows only when the TTL ends.
@@ -206,22 +177,15 @@ def add_services(data: FleetData, clients: int, base_dir: Path) -> None:
 
 
 @contextlib.contextmanager
-def _cluster(name: str, base_dir: Path) -> Iterator[tuple[System | Consul, FleetData]]:
+def _cluster(name: str, base_dir: Path) -> Iterator[tuple[System, FleetData]]:
     ca_file, flags = write_certificates(base_dir)
     if name == "kvstore":
         with running(ours(free_first_port(), extra=flags, ca_file=ca_file), base_dir) as system:
             yield system, KvstoreData(system)
-    elif name == "etcd":
+    else:
         flags += ["--bcrypt-cost=4", "--auth-token-ttl=3600"]
         with running(etcd(free_first_port(), extra=flags, ca_file=ca_file), base_dir) as system:
             yield system, EtcdData(system)
-    else:
-        consul = Consul(ca_file)
-        try:
-            consul.start(base_dir)
-            yield consul, ConsulData(consul)
-        finally:
-            consul.stop()
 
 
 @contextlib.contextmanager
@@ -297,8 +261,6 @@ def table(runs: Sequence[Run]) -> Table:
         "are the totals of all servers. Failed requests are counted before any restart, and the "
         "last failure is timed from the write before it."
     )
-    if missing := len(set(WORKLOADS) - {each.workload for each in runs}):
-        caption += f" {missing} of the {len(WORKLOADS)} fleets were not measured."
     return Table(
         header=[
             *("System", "Loop", "Clients", "Slowest change, s", "Idle cores", "KiB per client"),
@@ -325,15 +287,19 @@ def table(runs: Sequence[Run]) -> Table:
 
 def goals(runs: Sequence[Run]) -> list[Goal]:
     """Return the goals for kvstore's changes, registrations and stops."""
-    own = [
-        each
-        for each in runs
-        if each.workload.system == "kvstore" and each.workload.clients <= CLIENTS_GOAL
-    ]
+    own = [each for each in runs if each.workload.system == "kvstore"]
     slowest = max(each.slowest_change_seconds for each in own)
     expired = sum(each.expired for each in own)
     stop_seconds = max(each.longest_stop_seconds for each in own)
-    changes = [
+    reporting = [each for each in own if each.workload.loop == "report"]
+    served = max((each.workload.clients for each in reporting if not each.failures), default=0)
+    return [
+        Goal(
+            what=f"reporting clients that get {CHANGES} changes without a failure",
+            wanted=f"at least {SMALLER.clients:,}",
+            result=f"{served:,}",
+            met=served >= SMALLER.clients,
+        ),
         Goal(
             what="a shared change in a REST fleet",
             wanted=f"at most {CHANGE_SECONDS_GOAL:.0f} s",
@@ -346,11 +312,6 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
             result=f"{expired:,}",
             met=not expired,
         ),
-    ]
-    if not stop_seconds:
-        return changes
-    return [
-        *changes,
         Goal(
             what="a member's stop under long polls",
             wanted=f"less than {rolling_restart.STOP_SECONDS_MAX:.0f} s",

@@ -11,15 +11,12 @@ from typing import Final, NamedTuple
 from bench import rolling_restart
 from bench.figures import Goal, Section, Table
 from bench.fleet_stores import BASE, KvstoreData
-from bench.growth import raise_file_limit, running
-from bench.machine import machine, measured_on
+from bench.growth import raise_file_limit, running, section
 from bench.parts import Options, say
 from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, busy_cores
-from bench.parts.secure import write_certificates
-from bench.systems import System, free_first_port, ours
+from bench.systems import System, free_first_port, ours, write_certificates
 
-SIZES: Final = range(1_000, 7_000, 1_000)
-COLUMNS: Final = 3
+SIZES: Final = (5_000, 4_000, 3_000)
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
@@ -31,8 +28,7 @@ One process runs the product's client code for many instances of `kvstore run --
 instances and one token. One shared value changes, and every instance drains and restarts in its
 turn. Then the three members restart in turn. They share the cores with the instances.
 The TLS key exchange uses the group P-256. Some systems prefer P-384, whose handshakes cost four to
-six times as much. The fleet grows in steps of 1,000 until it loses registrations. Each column is
-one run, and smaller fleets are omitted."""
+six times as much. If a fleet loses registrations, a smaller one follows. Each column is one run."""
 
 
 class Run(NamedTuple):
@@ -59,13 +55,13 @@ class Run(NamedTuple):
 
 
 def measure(options: Options, base_dir: Path) -> Section:
-    """Run ever larger fleets, until the cluster does not hold one."""
+    """Run ever smaller fleets, until the cluster holds one."""
     runs = []
     for instances in [SIZE_QUICK] if options.quick else SIZES:
         runs.append(run(base_dir, instances))
-        if not runs[-1].holds:
+        if runs[-1].holds:
             break
-    return section_of(runs[-COLUMNS:])
+    return section_of(runs)
 
 
 def run(base_dir: Path, instances: int) -> Run:
@@ -130,22 +126,14 @@ def section_of(runs: Sequence[Run]) -> Section:
         rows=[[name, *(each[name] for each in columns)] for name in columns[0]],
         caption="A renewal is late if its instance had to assume that the registration expired.",
     )
-    messages = runs[0].messages_per_minute
+    messages = runs[-1].messages_per_minute
     goal = Goal(
         what="idle messages of `run` per minute",
         wanted=f"at most {MESSAGES_GOAL}",
         result=f"{messages:.0f}",
         met=messages <= MESSAGES_GOAL,
     )
-    return Section(
-        part="run_fleet",
-        title="Supervised instances",
-        text=TEXT,
-        measured_on=measured_on([ours().version]),
-        machine=machine(),
-        tables=[table],
-        goals=[goal],
-    )
+    return section("run_fleet", "Supervised instances", TEXT, [], [table], [goal])
 
 
 def _cells(result: Run) -> dict[str, str]:

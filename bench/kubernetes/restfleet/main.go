@@ -32,7 +32,7 @@ const (
 var (
 	count  = flag.Int("n", 300, "clients")
 	first  = flag.Int("first", 0, "the number of the first client")
-	loop   = flag.String("loop", "poll", "poll, report, consul or clientv3")
+	loop   = flag.String("loop", "poll", "poll, report or clientv3")
 	urls   = flag.String("urls", "", "the members, separated by commas")
 	ca     = flag.String("ca", "", "the CA file")
 	tokens = flag.String("tokens", "", "a file with one token for each service")
@@ -88,10 +88,6 @@ func (c *client) call(method, path, body string, timeout time.Duration, read fun
 		c.member = (member + 1 + rand.Intn(len(c.members)-1)) % len(c.members)
 	}
 	return false
-}
-
-func into(result any) func(*http.Response) error {
-	return func(response *http.Response) error { return json.NewDecoder(response.Body).Decode(result) }
 }
 
 func (c *client) prefixes() []string { return []string{"config/base/", "config/" + c.service + "/"} }
@@ -227,8 +223,6 @@ func main() {
 			go c.poller()
 		case "report":
 			go c.reporter()
-		case "consul":
-			go c.consul()
 		case "clientv3":
 			go c.clientv3(&dialer, &tls.Config{RootCAs: roots})
 		default:

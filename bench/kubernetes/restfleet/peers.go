@@ -1,17 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
-	"fmt"
-	"io"
 	"log"
 	"net"
-	"net/http"
-	"strings"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -19,45 +12,6 @@ import (
 )
 
 const versionKey = "config/base/version"
-
-// consul follows each layer with a blocking query, and holds a key with a session.
-func (c *client) consul() {
-	var queries []func() bool
-	for _, prefix := range c.prefixes() {
-		index := "0"
-		read := func(response *http.Response) error {
-			body, err := io.ReadAll(response.Body)
-			if err != nil {
-				return err
-			}
-			index = response.Header.Get("X-Consul-Index")
-			// Decoding every key would take CPU time from the servers.
-			if at := bytes.Index(body, []byte(`"Key":"`+versionKey)); at >= 0 {
-				var pair struct{ Value []byte }
-				err = json.NewDecoder(io.MultiReader(strings.NewReader("{"), bytes.NewReader(body[at:]))).Decode(&pair)
-				c.see(string(pair.Value))
-			}
-			return err
-		}
-		queries = append(queries, func() bool {
-			path := fmt.Sprintf("/v1/kv/%s?recurse&wait=%s&index=%s", prefix, pollWait, index)
-			return c.call("GET", path, "", pollWait+2*requestTimeout, read)
-		})
-	}
-	load(queries...)
-	for _, query := range queries {
-		go repeat(0, nil, query)
-	}
-	var session struct{ ID string }
-	put := func(path, body string, read func(*http.Response) error) func() bool {
-		return func() bool { return c.call("PUT", path, body, requestTimeout, read) }
-	}
-	retry(put("/v1/session/create", fmt.Sprintf(`{"TTL":"%s","Behavior":"delete","Checks":[],"NodeChecks":[]}`, *ttl), into(&session)))
-	retry(put("/v1/kv/"+c.key()+"?acquire="+session.ID, c.address(), nil))
-	add("registered")
-	time.Sleep(*ttl / 3)
-	repeat(*ttl/3, nil, put("/v1/session/renew/"+session.ID, "", nil))
-}
 
 func (c *client) RequireTransportSecurity() bool { return true }
 

@@ -1,3 +1,0 @@
-module generator
-
-go 1.27.0
