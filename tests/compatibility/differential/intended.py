@@ -32,6 +32,11 @@ INTENDED: Final[list[Intended]] = [
     ),
     Intended(r"^POST /v1/(undo|promote)/", "The routes are new."),
     Intended(r"^DELETE /v1/readers/", "The route is new."),
+    Intended(
+        r"^kvstore readers ",
+        "Instances are in the list of readers, instead of in a second one.",
+        added=r"\nno instance reports\n",
+    ),
     Intended(r"^(GET|HEAD) /v1/(whoami|access/)", "The routes are new."),
     Intended(
         r"^(GET|HEAD) /v1/config\?(?!.*(wait|digest)=).*revision=2",

@@ -61,8 +61,12 @@ def test_readers_are_listed_and_named_in_warnings(shop: Shop) -> None:
     shop.root.policy_set(t.Policy(base.encode(), schema=schema))
     layers = f"prefix={base}&optional={base}&prefix={shop.prefix}"
     shop.send("ann", "GET", f"/v1/config?{layers}&format=json")
+    shop.report("poller")
     page = shop.open("ann", "document")
-    expect(page.get_by_role("table", name="Readers")).to_contain_text(shop.prefix)
+    rows = page.get_by_role("table", name="Readers").get_by_role("row")
+    expect(rows).to_have_count(3)
+    expect(rows.nth(1)).to_contain_text("poller")
+    expect(rows.nth(2)).to_contain_text(f"{base} + {shop.prefix}")
     expect(page.get_by_text("The list is complete since")).to_be_visible()
     assert faults(page) == []
     set_text(page, "rps: many\n")

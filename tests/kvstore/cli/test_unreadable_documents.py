@@ -3,6 +3,7 @@
 import json
 import re
 from dataclasses import dataclass
+from unittest.mock import ANY
 
 import pytest
 
@@ -46,6 +47,31 @@ def test_readers_are_listed(add_reader, run):
     assert re.search(rb"web .*10.0.0.7 .*base/ \+ shop/ .*json", run("readers")[1])
     listing = json.loads(run("readers", "shop/", "-w", "json")[1])
     assert (listing["readers"][0]["prefixes"], listing["instances"]) == (["base/", "shop/"], [])
+
+
+def test_running_instances_and_clients_are_in_one_list(add_reader, db, kvstore_server, run):
+    def rows():
+        lines = run("readers", "shop/")[1].decode().splitlines()
+        assert lines[-1].startswith("complete since ")
+        assert "no readers" not in lines
+        cells = [line.split("|")[1:-1] for line in lines if line.startswith("|")]
+        return [[each.strip() for each in row[2:]] for row in cells[1:]]
+
+    db.put("shop/host", "a")
+    with open_feed(Client.of(db.transport), [b"shop/"], "one", format_name="yaml"):
+        wait_for("the report", lambda: b"one" in run("readers")[1], 60)
+        assert rows() == [["shop/", "yaml", "running", "starting", "one"]]
+        add_reader("json", "base/", "shop/")
+        assert rows()[1:] == [["base/ + shop/", "json", ANY, "1", ""]]
+        listing = json.loads(run("readers", "shop/", "-w", "json")[1])
+        (instance,) = listing["instances"]
+        assert [each["format"] for each in listing["readers"]] == ["json"]
+
+        # An instance that polls /v1/config is listed once.
+        identity = instance["user"], instance["address"]
+        kvstore_server.service.handlers.readers.record(identity, ((b"shop/",), "yaml", False), 1)
+        polling, _ = rows()
+        assert (polling[2] != "running", polling[-1]) == (True, "one")
 
 
 def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db, run):

@@ -30,7 +30,7 @@ export function readersSection(prefix, signal) {
     attempt(body, async () => {
       const paths = [`/v1/readers/${pathOf(prefix)}`, `${rolloutsPath(prefix)}?keys_only`];
       const [listing, { instances }] = await Promise.all(paths.map((path) => fetchJson("GET", path, { signal })));
-      fill(body, readerList(listing), instanceList(prefix, instances), refresh);
+      fill(body, readerList(prefix, listing, instances), refresh);
     });
   const refresh = h("button.small", { type: "button", on: { click: load } }, "Refresh the readers");
   load();
@@ -38,31 +38,50 @@ export function readersSection(prefix, signal) {
   return h("section.document-readers", {}, h("h2", {}, "Who reads this?"), body);
 }
 
-function readerList({ readers, complete_since: since, missing_members: missing }) {
-  const cells = (each) => [
-    text(each.user) || "anonymous",
-    each.address,
-    layers(each),
-    each.format,
-    [each.last_read ? relativeTime(each.last_read) : "unknown", each.failed ? h("span.warning", {}, " (failed)") : null],
-    each.revision ? count(each.revision) : "unknown",
+/** Pair each instance with its reads of /v1/config, if it polls that, and add the other clients. */
+function combined(clients, instances) {
+  const identity = ({ user, address, prefixes }, format) => JSON.stringify([user, address, prefixes, format]);
+  // An instance that polls may name no format in its reports.
+  const byIdentity = new Map(clients.flatMap((each) => [each.format, ""].map((format) => [identity(each, format), each])));
+  const rows = instances.map((instance) => ({ instance, client: byIdentity.get(identity(instance, instance.format)) }));
+  const shown = new Set(rows.map((row) => row.client));
+  return [...rows, ...clients.filter((each) => !shown.has(each)).map((client) => ({ client }))];
+}
+
+function lastRead(client) {
+  return [client.last_read ? relativeTime(client.last_read) : "unknown", client.failed ? h("span.warning", {}, " (failed)") : null];
+}
+
+function revisionOf({ instance, client }) {
+  if (!instance) return client.revision ? count(client.revision) : "unknown";
+  if (instance.applied_revision) return count(instance.applied_revision);
+  return instance.error ? "none" : "starting";
+}
+
+function cellsOf(prefix, row) {
+  const { instance, client } = row;
+  const reader = client ?? instance;
+  const rejection = instance?.error ? h("span.warning", {}, ` (rejected revision ${count(instance.revision)})`) : null;
+  return [
+    text(reader.user) || "anonymous",
+    reader.address,
+    layers(reader),
+    reader.format,
+    client ? lastRead(client) : "running",
+    revisionOf(row),
+    instance ? [h("a", { href: link("instances", prefix) }, text(instance.name)), rejection] : null,
   ];
-  const summary = readers.length ? `Readers of /v1/config: ${count(readers.length)}.` : "No readers of /v1/config.";
+}
+
+function readerList(prefix, { readers, complete_since: since, missing_members: missing }, instances) {
+  const rows = combined(readers, instances);
+  const list = table("Readers", ["User", "Address", "Layers", "Format", "Last read", "Revision", "Instance"]);
+  list.show(rows.slice(0, SHOWN).map((row, id) => ({ id, signature: "", cells: () => cellsOf(prefix, row) })));
+  const summary = rows.length ? `Readers: ${count(rows.length)}.` : "No readers.";
   return [
     warningBox(missing.map((each) => `The list lacks the readers of ${each}.`)),
     h("p.quiet", {}, summary, since ? [" The list is complete since ", relativeTime(since), "."] : null),
-    listOf("Readers", ["User", "Address", "Layers", "Format", "Last read", "Revision"], readers, cells),
+    list.element,
+    rows.length > SHOWN ? h("p.quiet", {}, `Only the first ${SHOWN} are shown; 'kvstore readers' lists all.`) : null,
   ];
-}
-
-function instanceList(prefix, instances) {
-  const cells = (each) => [text(each.name), text(each.user) || "anonymous", layers(each), each.state, each.revision ? count(each.revision) : ""];
-  const summary = instances.length ? h("a", { href: link("instances", prefix) }, `Instances that report: ${count(instances.length)}`) : "No instance reports.";
-  return [h("p.quiet", {}, summary), listOf("Instances that report", ["Instance", "User", "Layers", "State", "Revision"], instances, cells)];
-}
-
-function listOf(label, columns, items, cells) {
-  const list = table(label, columns);
-  list.show(items.slice(0, SHOWN).map((each, id) => ({ id, signature: "", cells: () => cells(each) })));
-  return [list.element, items.length > SHOWN ? h("p.quiet", {}, `Only the first ${SHOWN} are shown; 'kvstore readers' lists all.`) : null];
 }
