@@ -2,8 +2,6 @@
 
 import contextlib
 import os
-import sys
-from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -29,9 +27,9 @@ from kvstore.shared.runtime.file_checks import rereadable
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.destination import Destination
-from kvstore.tools.programs.feed import START_SECONDS, Rejected, log, merged_keys, open_feed
+from kvstore.tools.programs.feed import START_SECONDS, Rejected, log, open_feed
 from kvstore.tools.programs.files import file_errors
-from kvstore.tools.programs.renderer import Renderer
+from kvstore.tools.programs.renderer import Instances, Renderer
 from kvstore.tools.programs.services import ServiceStatuses
 from kvstore.types import INSTANCE_PREFIXES_MAX
 
@@ -117,8 +115,8 @@ def render(
     needs no --prefix.
     """
     # Imported lazily for `kvstore --help`.
-    from kvstore.tools.programs.document import document_of
-    from kvstore.tools.programs.template import Template, with_checksum
+    from kvstore.tools.programs.render_output import RenderOutput
+    from kvstore.tools.programs.template import Template
 
     queue_stderr()
     if len(paths) != (1 if format_name else 2):
@@ -137,40 +135,17 @@ def render(
         log(f"warning: the last --check was interrupted; restored the previous {dest}")
     services = _service_prefixes(template, len(prefixes))
     health = ServiceStatuses(client.transport, services)
+    output = RenderOutput(
+        template or document_format,
+        None if dest == "-" else destination,
+        key_layers,
+        services,
+        health,
+        allow_empty=allow_empty,
+    )
 
-    def instances_of(view: ConfigView) -> Mapping[bytes, bytes]:
-        layers = zip(services, view.layers[len(prefixes) :], strict=True)
-        return health.instances(
-            {start + key: value for start, layer in layers for key, value in layer.items()}
-        )
-
-    def poll_instances() -> bool:
-        return health.poll() or (template is not None and template.host_names.poll())
-
-    def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
-        # A template decides for itself which keys it needs.
-        if template is None:
-            key_layers.require(view, Rejected)
-        keys = merged_keys(view, len(prefixes))
-        output = (
-            document_of(view, prefixes, document_format)
-            if template is None
-            else template.render(keys, instances, health.statuses)
-        )
-        if template is not None and not output.strip() and not allow_empty:
-            cause = "--prefix" if prefixes else "the services"
-            raise Rejected(f"{source}: the output is empty; check {cause}, or pass --allow-empty")
-        content, checksum = with_checksum(output)
-        if dest == "-":
-            sys.stdout.buffer.write(content)
-            return False
-        return destination.update(
-            content,
-            is_private=bool(view.secrets),
-            has_secret=_uses_secret(view, prefixes, template),
-            checksum=checksum,
-            is_rollback=renderer.is_rollback(view),
-        )
+    def write(view: ConfigView, instances: Instances) -> bool:
+        return output.write(view, instances, is_rollback=renderer.is_rollback(view))
 
     once = once or dest == "-"
     if once:
@@ -193,23 +168,15 @@ def render(
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
         ChildProcess(owns_descendants=False) as process,
     ):
-        renderer = Renderer(dest, feed, len(prefixes), instances_of, write, process.sleep, record)
+        renderer = Renderer(
+            dest, feed, len(prefixes), output.instances_of, write, process.sleep, record
+        )
         if (view := feed.poll()) is None:
             log(f"warning: the cluster is unavailable; keeping {dest}, which may be outdated")
         else:
             renderer.start(view, may_retry=may_retry)
         if not once:
-            renderer.follow(splay, poll_instances)
-
-
-def _uses_secret(view: ConfigView, prefixes: list[bytes], template: Template | None) -> bool:
-    """Return whether the last output was made from a secret."""
-    return any(
-        template is None or os.fsdecode(key.removeprefix(prefix)) in template.read_keys
-        for prefix in prefixes
-        for key in view.secrets
-        if key.startswith(prefix)
-    )
+            renderer.follow(splay, output.poll_instances)
 
 
 def _service_prefixes(template: Template | None, layers: int) -> list[bytes]:

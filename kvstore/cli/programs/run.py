@@ -5,7 +5,7 @@ import dataclasses
 import os
 import shlex
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -42,7 +42,7 @@ from kvstore.tools.programs.access_monitor import AccessMonitor
 from kvstore.tools.programs.check_command import PLACEHOLDER
 from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, KeyFiles
 from kvstore.tools.programs.environment import flat_keys, variables_of
-from kvstore.tools.programs.feed import Rejected, log, open_feed
+from kvstore.tools.programs.feed import Feed, Rejected, log, open_feed
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import without_ipv4_brackets
 from kvstore.tools.programs.start_file import StartFile
@@ -232,10 +232,7 @@ def run(
     elif format_name:
         raise click.UsageError("--format requires --file, such as --file config.json")
     elif directory is not None:
-        if directory in ("", "-"):
-            raise click.UsageError("--dir must name the folder that COMMAND reads, such as conf")
-        separated_format(FILES_FORMAT, env_separator)
-        files = KeyFiles(Path(directory), prefixes, _own_files(cache, settings["ready_file"]))
+        files = _key_files(directory, prefixes, env_separator, [cache, settings["ready_file"]])
     if files is not None and (env_prefix or (allow and format_name not in VARIABLE_FORMATS)):
         mode, option = "--file" if file else "--dir", "--env-prefix" if env_prefix else "--allow"
         raise click.UsageError(f"{mode} sets no variables; omit {option}")
@@ -263,20 +260,9 @@ def run(
         ChildProcess(
             stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
         ) as child,
-        contextlib.ExitStack() as stack,
+        _claimed(files, feed, child) as access,
+        _start_file(cache, options) as start_file,
     ):
-        start_file = access = None
-        if files is not None:
-            stack.enter_context(files.folder.claim())
-            feed.track_files = files.folder.note_applied
-            access = AccessMonitor(
-                files.folder,
-                child.credentials,
-                feed.source.describe_access,
-                child.worker_credentials,
-            )
-        if cache:
-            start_file = stack.enter_context(contextlib.closing(StartFile(cache, options.command)))
         view = feed.poll()
         assert view is not None, "an open feed has a first view"
         if file and view.rules is None:
@@ -293,6 +279,29 @@ def run(
             probes=probes,
             start_file=start_file,
         ).run(view)
+
+
+@contextlib.contextmanager
+def _claimed(
+    files: DocumentFile | KeyFiles | None, feed: Feed, child: ChildProcess
+) -> Iterator[AccessMonitor | None]:
+    """Mark the files as in use, and provide the monitor of the program's access to them."""
+    if files is None:
+        yield None
+        return
+    with files.folder.claim():
+        feed.track_files = files.folder.note_applied
+        yield AccessMonitor(
+            files.folder, child.credentials, feed.source.describe_access, child.worker_credentials
+        )
+
+
+def _start_file(
+    cache: str | None, options: RunOptions
+) -> contextlib.AbstractContextManager[StartFile | None]:
+    if not cache:
+        return contextlib.nullcontext()
+    return contextlib.closing(StartFile(cache, options.command))
 
 
 def _with_all_layers(
@@ -326,11 +335,17 @@ def _check_reloading(options: RunOptions, *, has_files: bool) -> None:
         )
 
 
-def _own_files(cache: str | None, ready_file: Path | None) -> list[str]:
-    """Return the files of this command, which no key may replace."""
+def _key_files(
+    directory: str, prefixes: list[bytes], separator: str, own_files: list[str | Path | None]
+) -> KeyFiles:
+    """Return the files of ``--dir``. No key may replace this command's files or credentials."""
+    if directory in ("", "-"):
+        raise click.UsageError("--dir must name the folder that COMMAND reads, such as conf")
+    separated_format(FILES_FORMAT, separator)
     given = current_options()
     credentials = (given.config_path, given.token_file, given.cacert, given.cert, given.tls_key)
-    return [str(each) for each in (cache, ready_file, *credentials) if each]
+    protected = [str(each) for each in (*own_files, *credentials) if each]
+    return KeyFiles(Path(directory), prefixes, protected)
 
 
 def _readiness(

@@ -78,6 +78,7 @@ class Template:
     """A compiled template file.
 
     Attributes:
+        path: The file.
         service_prefixes: The prefixes of the services that the template uses.
         uses_keys: Whether it refers to ``key`` or ``keys``.
         read_keys: The relative keys that the last rendering has read.
@@ -88,7 +89,7 @@ class Template:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path = path
         self.read_keys: set[str] = set()
         self.host_names = HostNames()
         try:
@@ -149,8 +150,8 @@ class Template:
             lines = [f":{each.lineno}" for each in frames if each.filename == "<template>"]
             is_name = isinstance(error, jinja2.UndefinedError) and "is undefined" in str(error)
             hint = '; read a key with key("NAME")' if is_name else ""
-            raise Rejected(f"{self._path}{''.join(lines[-1:])}: {error}{hint}") from error
-        raise Rejected(f"{self._path}: the output exceeds the limit of 16 MiB")
+            raise Rejected(f"{self.path}{''.join(lines[-1:])}: {error}{hint}") from error
+        raise Rejected(f"{self.path}: the output exceeds the limit of 16 MiB")
 
 
 def with_checksum(output: bytes) -> tuple[bytes, str]:
